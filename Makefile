@@ -24,7 +24,7 @@ SETUP = deploy/prerequisites.sh; \
 	ROCKSDB_LIB_DIR=$${ROCKSDB_LIB_DIR:-$$(deploy/rocksdb.sh)}; \
 	export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1;
 
-.PHONY: help setup build binaries test demo tour image package release containers-check grpc-check redis-check console-check python python-check members-check up down swarm experiments clippy fmt fmt-check
+.PHONY: help setup build binaries test demo tour image package release containers-check grpc-check redis-check console-check python python-check members-check sites-check up down swarm experiments clippy fmt fmt-check
 
 help: ## This list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 12
@@ -86,6 +86,10 @@ python-check: binaries ## The Python package, its manual and its type hints, aga
 members-check: binaries ## A zone grows from one node to six, moves and shrinks back, under load
 	@$(SETUP) cargo build --workspace --profile $(PROFILE) $(FEATURES) --bin kv-chaos
 	@deploy/members-check.sh "$(BIN_DIR)"
+
+sites-check: binaries ## Sites are lost for good, retired and built anew: one of three, and both of two with a witness
+	@deploy/retire-check.sh "$(BIN_DIR)"
+	@deploy/witness-check.sh "$(BIN_DIR)"
 
 up: ## Three zones on containers (NODES=3: three nodes in each; WAN=1: far apart)
 	@deploy/containers.sh fits
