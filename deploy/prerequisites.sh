@@ -40,9 +40,10 @@ command -v protoc >/dev/null || missing+=(protobuf-compiler)
 have_libclang || missing+=(libclang1-14)
 have_libclang_headers || missing+=(libclang-common-14-dev)
 command -v fusermount3 >/dev/null || missing+=(fuse3)
-# What a script needs besides: mostly a command and its package have one name.
+# What a script needs besides: mostly a command and its package have one name; a library is named by its package.
 declare -A package=([chromedriver]=chromium-driver)
 for command in "$@"; do
+    [[ $(dpkg-query -W -f '${db:Status-Status}' "$command" 2>/dev/null) != installed ]] || continue
     command -v "$command" >/dev/null || missing+=("${package[$command]:-$command}")
 done
 

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# Holds the door for clients of Redis against Redis itself, and tries it with what people use: redis-py, Django's cache, redis-benchmark; on
+# Holds the door for clients of Redis against Redis itself, and tries it with the programs that docs/redis.md names; on
 # three zones of its own, one of which is cut off meanwhile. Expects kv and kv-node in BIN_DIR.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 export PATH="${1:?usage: redis-check.sh BIN_DIR}:$PATH"
-deploy/prerequisites.sh redis-server
-tools=$(python/venv.sh redis 'redis>=8,<9' 'django>=5.2,<7')
+deploy/prerequisites.sh redis-server php-cli php-redis php-illuminate-cache php-illuminate-redis ruby ruby-redis ruby-activesupport
+tools=$(python/venv.sh redis 'redis>=8,<9' 'django>=5.2,<7' 'django-redis>=6,<8' 'celery>=5.5,<6' 'limits>=5,<6' 'throttled-py>=3,<4' \
+    'dogpile.cache>=1.3,<2' 'flask-session>=0.8,<1' 'flask-caching>=2,<3' 'channels-redis>=4,<5' 'python-socketio>=5,<6')
 
 source deploy/own-demo.sh
 end_others() {
@@ -18,7 +19,7 @@ redis-server --port 0 --unixsocket "$work/redis.sock" --save '' --dir "$work" --
 host=${KV_ENDPOINTS%%:*}
 
 "$tools/bin/python" deploy/redis/same.py "$host" "$work/redis.sock" "${SEEDS:-60}"
-"$tools/bin/python" deploy/redis/django_cache.py "$host"
+"$tools/bin/python" deploy/redis/programs.py "$host" 7403
 "$tools/bin/python" deploy/redis/zones.py
 for pipeline in 1 16; do
     redis-benchmark -h "$host" -p 7403 -t set,get,incr -n 5000 -P "$pipeline" --csv | tail -n +2 | grep -c '^"' | grep -qx 3

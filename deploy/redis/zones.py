@@ -28,8 +28,12 @@ def shown(key: str) -> set[object]:
 
 
 kv("keyspace", "alter", "default", "--conflicts", "newest")
+listener = ZONES[1].pubsub()
+listener.subscribe("news")
+assert listener.get_message(timeout=30)["type"] == "subscribe"
 kv("fault", "block", "us-east", "eu-west")
 kv("fault", "block", "us-east", "ap-south")
+ZONES[0].publish("news", "lost in the cut")
 for number in range(100):
     for zone in ZONES:
         zone.incr("likes")
@@ -47,3 +51,5 @@ expect("what lost is kept", lambda: "greeting" in kv("conflicts"))
 expect("a limit that ends in every zone", lambda: shown("hits") == {None})
 ZONES[0].set("greeting", "hello")
 assert ZONES[0].wait(2, 20_000) == 2
+ZONES[0].publish("news", "healed")
+assert listener.get_message(timeout=30)["data"] == "healed"

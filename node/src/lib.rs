@@ -16,6 +16,7 @@
 
 mod access;
 mod calls;
+mod channels;
 mod clock;
 pub mod config;
 mod connections;
@@ -28,7 +29,9 @@ mod hearing;
 mod join;
 mod limits;
 mod links;
+mod memory;
 mod metrics;
+mod pattern;
 mod redis;
 mod run;
 mod service;

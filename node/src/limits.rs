@@ -84,6 +84,30 @@ pub(crate) const CONNECTIONS_BEYOND_MAX: usize = 64;
 /// replies wait in memory.
 pub(crate) const REDIS_COMMANDS_MAX: usize = 64;
 
+/// Bytes of replies that wait for one client; past it its next commands wait, too.
+pub(crate) const REDIS_REPLIES_BYTES_MAX: usize = 1 << 20;
+
+/// Bytes of commands that are read meanwhile: libraries send a whole pipeline before they read its first reply.
+pub(crate) const REDIS_READ_AHEAD_BYTES_MAX: usize = 8 << 20;
+
+/// Bytes that wait for all clients together, as one reply may be large. Past it those lose their connections who have stopped reading.
+pub(crate) const REDIS_UNREAD_BYTES_MAX: usize = 256 << 20;
+
+/// Bytes that wait for a subscriber, as in Redis; past it the connection ends, by which it knows that it has missed something.
+pub(crate) const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
+
+/// Bytes of the name of a channel, or of a pattern: matching may take the product of both.
+pub(crate) const CHANNEL_BYTES_MAX: usize = 1024;
+
+/// Subscriptions of all clients of a node: Celery has one for each result that it waits for.
+pub(crate) const SUBSCRIPTIONS_MAX: usize = 131_072;
+
+/// Different patterns among them: each message is held against all.
+pub(crate) const PATTERNS_MAX: usize = 4096;
+
+/// Bytes of what was published that wait for one node. From a quarter on publishers are held back, past it messages are dropped.
+pub(crate) const PUBLISHED_BYTES_MAX: usize = 32 << 20;
+
 /// Scans of Redis' clients that this node remembers; each names two keys.
 pub(crate) const REDIS_CURSORS_MAX: usize = 4096;
 

@@ -15,6 +15,7 @@ use meridian_core::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use meridian_proto::kv::v1 as kv;
 use tokio::sync::watch;
 
+use crate::channels::Channels;
 use crate::clock::Clock;
 use crate::config::{NodeConfig, OnlyHere};
 use crate::health::Health;
@@ -74,6 +75,7 @@ pub(crate) struct Shared {
     poisoned: watch::Sender<Option<String>>,
     /// Whom core threads wake.
     pub(crate) watched: Arc<Watched>,
+    pub(crate) channels: Channels,
 }
 
 impl Shared {
@@ -113,6 +115,7 @@ impl Shared {
             in_flight: AtomicUsize::new(0),
             poisoned: watch::Sender::new(None),
             watched: Arc::default(),
+            channels: Channels::default(),
         })
     }
 

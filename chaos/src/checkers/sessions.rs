@@ -179,6 +179,7 @@ fn dots_of(operation: &Operation) -> Vec<Dot> {
         Outcome::Read(
             Answer::Page { .. }
             | Answer::Digest(_)
+            | Answer::Count(_)
             | Answer::Examined { .. }
             | Answer::Range { .. }
             | Answer::Holds(_)

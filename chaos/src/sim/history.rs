@@ -293,6 +293,7 @@ fn output(operation: &Operation) -> Option<String> {
         }
         Outcome::Read(
             Answer::Digest(_)
+            | Answer::Count(_)
             | Answer::Examined { .. }
             | Answer::Range { .. }
             | Answer::Holds(_)

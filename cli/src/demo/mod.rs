@@ -85,6 +85,15 @@ impl Ends {
     }
 }
 
+fn name_redis(out: &mut Out, plan: Plan) {
+    if let Some(node) = plan.nodes().first() {
+        out.hint(&format!(
+            "for clients of Redis: redis://{}",
+            node.redis_addr()
+        ));
+    }
+}
+
 fn describe(out: &mut Out, (plan, console): (Plan, Option<String>), environment: &Path) {
     out.hint("");
     for node in plan.nodes() {
@@ -103,6 +112,7 @@ fn describe(out: &mut Out, (plan, console): (Plan, Option<String>), environment:
     if let Some(link) = console {
         out.hint(&format!("\nin a browser: {link}"));
     }
+    name_redis(out, plan);
     out.hint(&format!(
         "\nfrom another terminal: source {}\n",
         environment.display()
@@ -150,6 +160,7 @@ async fn detach(nodes: u8, out: &mut Out) -> Outcome {
     if let Some(link) = cluster.console().await {
         out.hint(&format!("console: {link}"));
     }
+    name_redis(out, plan);
     out.hint("running; source the file below, end it with: kv demo --stop");
     out.line(&file.display().to_string())?;
     Ok(Done::AsAsked)

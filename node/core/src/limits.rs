@@ -37,6 +37,9 @@ pub const SCAN_KEYS_MAX: usize = 1000;
 /// Bytes in one page of a scan; one value always fits.
 pub const SCAN_BYTES_MAX: usize = 4 << 20;
 
+/// Entries of an index that one count goes through: some milliseconds, as a core may have to do it between two turns.
+pub const COUNT_ENTRIES_MAX: usize = 4096;
+
 /// Bytes of effects from other zones that a core lets into its logs in one turn, when its clients bring less: some hundred small
 /// writes, for which whoever asks meanwhile waits a few milliseconds.
 pub const MERGE_TURN_BYTES: usize = 64 << 10;

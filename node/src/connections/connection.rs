@@ -4,6 +4,7 @@ use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ pub(crate) struct Connection {
     /// Something was read since `timeout` began.
     heard: bool,
     /// Its protocol has no sign of life: the system asks the other end for one.
-    may_be_silent: bool,
+    may_be_silent: Arc<AtomicBool>,
     /// Dropped with the connection.
     open: Option<oneshot::Sender<()>>,
     _permit: OwnedSemaphorePermit,
@@ -75,7 +76,7 @@ impl Connection {
             certified: ends.map(|ends| Box::pin(sleep_until(ends))),
             unheard: None,
             heard: false,
-            may_be_silent: false,
+            may_be_silent: Arc::default(),
             open: None,
             _permit: permit,
         }
@@ -105,9 +106,9 @@ impl Connection {
         &self.remote
     }
 
-    /// From now on it lasts for as long as the other end does.
-    pub(crate) fn may_be_silent(&mut self) {
-        self.may_be_silent = true;
+    /// Once this is set, it lasts for as long as the other end does.
+    pub(crate) fn may_be_silent(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.may_be_silent)
     }
 
     fn has_lost_its_certificate(&mut self, cx: &mut Context<'_>) -> bool {
@@ -118,7 +119,8 @@ impl Connection {
     /// Whether its time is over; asked when there is nothing to read, so that a busy connection looks at no clock.
     fn is_over(&mut self, cx: &mut Context<'_>) -> bool {
         while self.timeout.as_mut().poll(cx).is_ready() {
-            let heard = std::mem::take(&mut self.heard) || self.may_be_silent;
+            let heard =
+                std::mem::take(&mut self.heard) || self.may_be_silent.load(Ordering::Relaxed);
             if !heard || !self.remote.within_limit {
                 return true;
             }

@@ -253,6 +253,7 @@ fn is_short(query: &Query) -> bool {
         }
         Query::Scan { .. }
         | Query::Digest { .. }
+        | Query::Count { .. }
         | Query::Range { .. }
         | Query::Changed(_)
         | Query::Returned { .. } => false,

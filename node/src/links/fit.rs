@@ -19,6 +19,7 @@ pub(super) fn batches(mut whole: Batch, limit: usize) -> (Vec<Batch>, usize) {
     }
     let mut batches = Vec::new();
     let mut left_out = 0;
+    let published = std::mem::take(&mut whole.published);
     for message in std::mem::take(&mut whole.messages) {
         match fitting(message, limit) {
             Some(message) => batches.push(Batch {
@@ -27,6 +28,9 @@ pub(super) fn batches(mut whole: Batch, limit: usize) -> (Vec<Batch>, usize) {
             }),
             None => left_out += 1,
         }
+    }
+    if !published.is_empty() {
+        batches.push(Batch { published, ..whole });
     }
     (batches, left_out)
 }
@@ -97,6 +101,7 @@ mod tests {
     /// What arrives of these messages, frame by frame.
     fn arrives(messages: Vec<Said>) -> (Vec<Vec<Said>>, usize) {
         let whole = Batch {
+            published: Vec::new(),
             messages: messages.into_iter().map(peer::to_wire).collect(),
             wall_ms: u64::MAX,
             stamp_ms: u64::MAX,

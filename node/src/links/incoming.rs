@@ -8,8 +8,8 @@ use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_server::Peer;
 use meridian_proto::peer::v1::{
-    Batch, Frame, JoinRequest, JoinResponse, LookRequest, LookResponse, UsersRequest,
-    UsersResponse, Welcome,
+    Batch, Frame, JoinRequest, JoinResponse, LookRequest, LookResponse, SubscribedRequest,
+    SubscribedResponse, UsersRequest, UsersResponse, Welcome,
 };
 use prost::Message as _;
 use tokio::sync::mpsc;
@@ -166,6 +166,11 @@ impl Incoming {
 
     async fn take(&self, batch: Batch, from: NodeId) -> Result<(), WireError> {
         let bytes = batch.encoded_len();
+        for message in batch.published {
+            if !self.shared.channels.inbox.push(message) {
+                self.shared.metrics.dropped_incoming(1);
+            }
+        }
         let mut messages = Vec::with_capacity(batch.messages.len());
         for message in batch.messages {
             match peer::from_wire(message) {
@@ -212,6 +217,14 @@ impl Peer for Incoming {
             round_trips,
             ..told
         }))
+    }
+
+    async fn subscribed(
+        &self,
+        request: Request<SubscribedRequest>,
+    ) -> Result<Response<SubscribedResponse>, Status> {
+        let subscriptions = self.shared.channels.subscriptions().list(request.get_ref());
+        Ok(Response::new(SubscribedResponse { subscriptions }))
     }
 
     async fn link(

@@ -1,6 +1,4 @@
 //! How the other nodes say they are, for people who look at a console.
-//!
-//! One question to each, over a connection that is kept. Faults that were set hold for it as they do for messages.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,15 +8,11 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use meridian_causal::ZoneId;
 use meridian_core::ids::NodeId;
-use meridian_proto::peer::v1::peer_client::PeerClient;
 use meridian_proto::peer::v1::{LookRequest, LookResponse, RoundTrip};
-use tokio::time::{Instant, sleep, timeout};
-use tonic::Status;
-use tonic::transport::Channel;
+use tokio::time::{Instant, timeout};
 
 use super::Links;
-use super::connect::connect;
-use super::place::PeerPlace;
+use super::asking::Peer;
 
 /// What this node tells others of itself.
 #[derive(Clone)]
@@ -48,8 +42,6 @@ const ANSWERED_WITHIN: Duration = Duration::from_millis(500);
 /// What is kept from one look to the next.
 #[derive(Debug, Default)]
 pub(super) struct Looks {
-    /// Connections by node, with the address that each leads to.
-    channels: Mutex<BTreeMap<NodeId, (String, Channel)>>,
     trips: Mutex<Trips>,
 }
 
@@ -61,11 +53,6 @@ struct Trips {
 }
 
 impl Looks {
-    fn kept(&self) -> MutexGuard<'_, BTreeMap<NodeId, (String, Channel)>> {
-        let kept = self.channels.lock();
-        kept.unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn trips(&self) -> MutexGuard<'_, Trips> {
         self.trips.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -112,43 +99,11 @@ impl Links {
     }
 
     async fn ask_to_look(&self, node: NodeId, whole: bool) -> Option<Look> {
-        let place = self.place_of(node)?;
-        let own = self.shared.zone;
-        let there = self.conditioner.rule(own, place.zone);
-        let back = self.conditioner.rule(place.zone, own);
-        if there.blocked || back.blocked {
-            return None;
-        }
         let begun = Instant::now();
-        sleep(there.delay).await;
-        let told = self.ask_at(node, &place, whole).await;
-        sleep(back.delay).await;
-        let Ok(told) = told else {
-            self.looks.kept().remove(&node);
-            return None;
-        };
+        let look = |mut peer: Peer| async move { peer.look(LookRequest { whole }).await };
+        let told = self.ask(node, look).await?;
         let took = Duration::from_micros(told.took_us);
         let round_trip = begun.elapsed().saturating_sub(took);
         Some(Look { told, round_trip })
-    }
-
-    async fn ask_at(
-        &self,
-        node: NodeId,
-        place: &PeerPlace,
-        whole: bool,
-    ) -> Result<LookResponse, Status> {
-        let known = self.looks.kept().get(&node).cloned();
-        let known = known.filter(|(addr, _)| *addr == place.peer_addr);
-        let channel = if let Some((_, channel)) = known {
-            channel
-        } else {
-            let channel = connect(place, &self.shared.tls).await?;
-            let kept = (place.peer_addr.clone(), channel.clone());
-            self.looks.kept().insert(node, kept);
-            channel
-        };
-        let answer = PeerClient::new(channel).look(LookRequest { whole }).await?;
-        Ok(answer.into_inner())
     }
 }

@@ -10,6 +10,7 @@
 //! for faults.
 
 mod announced;
+mod asking;
 pub(crate) mod conditioner;
 mod connect;
 mod fit;
@@ -28,15 +29,16 @@ mod weight;
 pub(crate) use weight::weight;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use meridian_causal::ZoneId;
 use meridian_core::api::message::PeerMessage;
 use meridian_core::catalog::Catalog;
 use meridian_core::config::ClusterSeed;
 use meridian_core::ids::NodeId;
-use meridian_proto::peer::v1::Handshake;
+use meridian_proto::peer::v1::{Handshake, Published};
 use tonic::Code;
+use tonic::transport::Channel;
 
 use crate::shared::Shared;
 use announced::Announced;
@@ -58,6 +60,8 @@ pub(crate) struct Links {
     file_addrs: BTreeMap<NodeId, String>,
     outgoing: RwLock<BTreeMap<NodeId, Arc<Outgoing>>>,
     looks: looking::Looks,
+    /// Connections for questions, with the address that each leads to.
+    asked: Mutex<BTreeMap<NodeId, (String, Channel)>>,
     runtime: tokio::runtime::Handle,
 }
 
@@ -75,6 +79,7 @@ impl Links {
                 .collect(),
             outgoing: RwLock::default(),
             looks: looking::Looks::default(),
+            asked: Mutex::default(),
             runtime: tokio::runtime::Handle::current(),
         });
         for node in &seed.nodes {
@@ -177,6 +182,22 @@ impl Links {
             Some(link) => link.send(messages),
             None => self.shared.metrics.dropped_outgoing(messages.len()),
         }
+    }
+
+    /// Queues what a client has published for every node whose link stands.
+    pub(crate) fn publish(&self, message: &Published) {
+        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        for link in outgoing.values() {
+            if !link.is_connected() || !link.published.push(message.clone()) {
+                self.shared.metrics.dropped_outgoing(1);
+            }
+        }
+    }
+
+    /// Whether more is published than some link carries.
+    pub(crate) fn is_crowded(&self) -> bool {
+        let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
+        outgoing.values().any(|link| link.published.is_crowded())
     }
 
     /// Where `node` is, if it is known.

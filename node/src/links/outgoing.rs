@@ -24,6 +24,7 @@ use super::line::Line;
 use super::log_limit::LogLimit;
 use super::place::PeerPlace;
 use super::queue::Queue;
+use crate::channels::Mailbox;
 use crate::clock::Said;
 use crate::convert::{clocks, peer};
 use crate::limits::{LINK_MESSAGE_BYTES_MAX, LINK_MESSAGE_BYTES_UNSAID};
@@ -47,6 +48,8 @@ pub(super) struct Outgoing {
     node: NodeId,
     place: Mutex<PeerPlace>,
     queue: Queue,
+    /// Apart from the queue: no flood of these takes the room of what cores send.
+    pub(super) published: Mailbox,
     connected: AtomicBool,
     ended: AtomicBool,
     /// The node has just been heard.
@@ -69,6 +72,7 @@ impl Outgoing {
             node,
             place: Mutex::new(place),
             queue: Queue::default(),
+            published: Mailbox::default(),
             connected: AtomicBool::new(false),
             ended: AtomicBool::new(false),
             heard: Notify::new(),
@@ -147,7 +151,7 @@ impl Outgoing {
                 tracing::warn!(node, addr, ?code, message, held_back, "no link to node");
             }
             // What waited meanwhile is older than anything its protocol still waits for.
-            self.shared.metrics.dropped_outgoing(self.queue.clear());
+            self.drop_waiting();
             if began.elapsed() > CONNECT_TIMEOUT {
                 // It stood.
                 (backoff_ms, attempt) = (BACKOFF_MS_MIN, 0);
@@ -168,7 +172,7 @@ impl Outgoing {
     ) -> Result<std::convert::Infallible, Status> {
         while self.rule(place).blocked {
             // A cut is silent: nobody learns that an address answers behind it.
-            self.shared.metrics.dropped_outgoing(self.queue.clear());
+            self.drop_waiting();
             tokio::time::sleep(BLOCKED_POLL).await;
         }
         let channel = connect(place, &self.shared.tls).await?;
@@ -197,6 +201,32 @@ impl Outgoing {
             limit,
         };
         self.pump(place, &frames, &mut answers, rng).await
+    }
+
+    fn drop_waiting(&self) {
+        let dropped = self.queue.clear() + self.published.clear();
+        self.shared.metrics.dropped_outgoing(dropped);
+    }
+
+    async fn ready(&self) {
+        tokio::select! {
+            biased;
+            () = self.queue.ready() => {}
+            () = self.published.ready() => {}
+        }
+    }
+
+    /// The next frame with its size, if anything of it gets through.
+    fn take_batch(&self, rule: Rule, rng: &mut SmallRng) -> Option<(Batch, usize)> {
+        let (messages, bytes) = self.queue.take_frame();
+        let (published, more_bytes) = self.published.take();
+        let messages = condition(messages, rule, rng).into_iter();
+        let batch = Batch {
+            published: condition(published, rule, rng),
+            ..self.batch(messages.map(peer::to_wire).collect())
+        };
+        let is_empty = batch.messages.is_empty() && batch.published.is_empty();
+        (!is_empty).then_some((batch, bytes + more_bytes))
     }
 
     fn handshake(&self) -> Handshake {
@@ -314,14 +344,11 @@ impl Outgoing {
                         }
                     }
                 }
-                () = self.queue.ready(), if line.has_room() => {
-                    let (messages, bytes) = self.queue.take_frame();
+                () = self.ready(), if line.has_room() => {
                     let rule = self.rule(place);
-                    let messages = condition(messages, rule, rng);
-                    if messages.is_empty() {
+                    let Some((batch, bytes)) = self.take_batch(rule, rng) else {
                         continue;
-                    }
-                    let batch = self.batch(messages);
+                    };
                     if rule.delay.is_zero() && line.is_empty() {
                         self.send_batch(frames, batch).await?;
                     } else {
@@ -353,14 +380,10 @@ fn taken_by(welcome: &Welcome) -> usize {
 }
 
 /// What of the messages gets through.
-fn condition(messages: Vec<PeerMessage>, rule: Rule, rng: &mut SmallRng) -> Vec<wire::PeerMessage> {
-    if rule.blocked {
-        return Vec::new();
-    }
-    let kept = messages
-        .into_iter()
-        .filter(|_| rule.loss <= 0.0 || !rng.random_bool(rule.loss.min(1.0)));
-    kept.map(peer::to_wire).collect()
+fn condition<T>(mut messages: Vec<T>, rule: Rule, rng: &mut SmallRng) -> Vec<T> {
+    messages
+        .retain(|_| !rule.blocked && (rule.loss <= 0.0 || !rng.random_bool(rule.loss.min(1.0))));
+    messages
 }
 
 async fn send(frames: &mpsc::Sender<Frame>, body: Body) -> Result<(), Status> {

@@ -82,6 +82,7 @@ fn request_weight(request: &Request) -> usize {
             Query::Get { .. }
             | Query::Scan { .. }
             | Query::Digest { .. }
+            | Query::Count { .. }
             | Query::Examine { .. }
             | Query::Range { .. } => BASE,
             Query::Returned { from, .. } | Query::Changed(Changed { from, .. }) => {
@@ -206,7 +207,7 @@ fn answer_weight(answer: &Answer) -> usize {
             .sum(),
         Answer::Leases(leases) => leases.len() * BASE,
         Answer::Shown(shown) => answer_weight(&shown.answer) + shown.seen.len() * 16 + BASE,
-        Answer::Digest(_) | Answer::Holds(_) => BASE,
+        Answer::Digest(_) | Answer::Count(_) | Answer::Holds(_) => BASE,
         Answer::Returned { rows, .. } => rows
             .iter()
             .map(|row| row.key.len() + (1 + row.writes.len()) * BASE)

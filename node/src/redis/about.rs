@@ -1,73 +1,17 @@
 //! What clients ask about the server when they connect.
 
-use std::fmt::Write as _;
-
 use bytes::Bytes;
 
 use super::arguments::is;
 use super::commands::{self, Does, Keys};
-use super::pattern;
 use super::reply::Reply;
+use crate::pattern;
 
 /// The version of Redis whose commands these are. Clients decide by it what they send.
 pub(super) const REDIS_VERSION: &str = "7.2.0";
 
-/// What is said of the node and its connections.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Facts<'a> {
-    pub(super) connections: usize,
-    pub(super) databases: usize,
-    /// Why requests are refused at present, if they are.
-    pub(super) withheld: bool,
-    pub(super) node: &'a str,
-    pub(super) zone: &'a str,
-}
-
-/// `INFO [section …]`
-pub(super) fn info(words: &[Bytes], facts: Facts<'_>) -> Reply {
-    let wanted = words.get(1..).unwrap_or_default();
-    let all = ["default", "all", "everything"];
-    let is_wanted = |name: &str| {
-        let asks = |word: &Bytes| is(word, name) || all.iter().any(|all| is(word, all));
-        wanted.is_empty() || wanted.iter().any(asks)
-    };
-    let Facts {
-        connections,
-        withheld,
-        node,
-        zone,
-        ..
-    } = facts;
-    let version = env!("CARGO_PKG_VERSION");
-    let sections = [
-        (
-            "Server",
-            format!(
-                "redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nmeridian_version:{version}\r\nmeridian_node:{node}\r\nmeridian_zone:{zone}\r\n"
-            ),
-        ),
-        ("Clients", format!("connected_clients:{connections}\r\n")),
-        (
-            "Memory",
-            "maxmemory:0\r\nmaxmemory_policy:noeviction\r\n".to_owned(),
-        ),
-        (
-            "Persistence",
-            format!("loading:{}\r\naof_enabled:1\r\n", u8::from(withheld)),
-        ),
-        ("Replication", "role:master\r\n".to_owned()),
-    ];
-    let mut text = String::new();
-    for (name, facts) in sections.iter().filter(|(name, _)| is_wanted(name)) {
-        let gap = if text.is_empty() { "" } else { "\r\n" };
-        // Into memory it cannot fail.
-        let _written = write!(text, "{gap}# {name}\r\n{facts}");
-    }
-    Reply::Text(text)
-}
-
 /// `CONFIG GET pattern …`: what clients look at, and no more.
-pub(super) fn config(words: &[Bytes], facts: Facts<'_>) -> Result<Reply, Reply> {
+pub(super) fn config(words: &[Bytes], databases: usize) -> Result<Reply, Reply> {
     let [_, action, patterns @ ..] = words else {
         return Err(super::refusals::arity("config"));
     };
@@ -78,13 +22,14 @@ pub(super) fn config(words: &[Bytes], facts: Facts<'_>) -> Result<Reply, Reply> 
     if patterns.is_empty() {
         return Err(super::refusals::arity("config|get"));
     }
-    let databases = facts.databases.to_string();
+    let databases = databases.to_string();
     let settings = [
         ("appendfsync", "always"),
         ("appendonly", "yes"),
         ("databases", &databases),
         ("maxmemory", "0"),
         ("maxmemory-policy", "noeviction"),
+        ("notify-keyspace-events", ""),
         ("save", ""),
         ("timeout", "0"),
     ];
@@ -156,7 +101,12 @@ fn described(spec: &commands::Spec) -> Reply {
         Does::Data(Keys::FirstTwo, _) => (1, 2, 1),
         Does::Data(Keys::All, _) | Does::Gathers(commands::Gathers::Watch) => (1, -1, 1),
         Does::Data(Keys::Pairs, _) => (1, -1, 2),
-        Does::Tells(_) | Does::Gathers(_) | Does::Scripts(_) | Does::Alone(_) => (0, 0, 0),
+        Does::Data(Keys::None, _)
+        | Does::Listens(..)
+        | Does::Tells(_)
+        | Does::Gathers(_)
+        | Does::Scripts(_)
+        | Does::Alone(_) => (0, 0, 0),
     };
     Reply::List(vec![
         Reply::text(spec.name),

@@ -1,5 +1,7 @@
 //! Commands about the connection, or about a keyspace as a whole: each stands by itself.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 
 use super::asking::Asker;
@@ -21,7 +23,7 @@ impl Session {
             Alone::Hello => return self.hello(words).await,
             Alone::Scan => return self.asker().scan(words, &self.door.cursors).await,
             Alone::Keys => return self.asker().keys(word(1)).await,
-            Alone::Dbsize => return self.asker().count_keys().await,
+            Alone::Dbsize => return self.asker().count_keys().await.map(Reply::count),
             Alone::Flushdb => {
                 check_flush(words)?;
                 self.written = Some(Written::Several);
@@ -36,7 +38,10 @@ impl Session {
                 let wanted = usize::try_from(arguments::number(word(1))?).unwrap_or(0);
                 let timeout = waiting::timeout(arguments::number(word(2))?)?;
                 let written = self.written.as_ref();
-                return self.asker().wait(written, (wanted, timeout)).await;
+                self.door.blocked.fetch_add(1, Ordering::Relaxed);
+                let zones = self.asker().wait(written, (wanted, timeout)).await;
+                self.door.blocked.fetch_sub(1, Ordering::Relaxed);
+                return zones;
             }
         }
         Ok(Reply::OK)
@@ -79,6 +84,7 @@ impl Session {
     /// As when the connection began.
     fn reset(&mut self) -> Reply {
         self.gathered = None;
+        self.subscribed = None;
         self.watched.clear();
         self.written = None;
         (self.database, self.protocol, self.name) = (0, Protocol::default(), Bytes::new());

@@ -5,6 +5,7 @@
 //! session   who speaks, to what          simple      commands that are one operation, asked for together
 //! commands  what each does to its keys   transaction the others, and MULTI: read, carry out, write if nothing changed
 //! scripts   Lua that clients send        turns       who changes the same keys waits for each other; crowds: or goes with them
+//! messages  publishing, subscribing      outlet      what waits for a client to read it
 //! ```
 //!
 //! What it is not: nothing is stored, judged or forwarded here. Rights, limits, metrics and the way to a leader are the service's, and a
@@ -18,16 +19,19 @@ mod alone;
 mod arguments;
 mod asking;
 mod batch;
+mod census;
+mod chunks;
 mod commands;
 mod crowds;
 mod cursors;
 mod framing;
 mod gathering;
 mod greeting;
+mod info;
 mod inline;
+mod messages;
 mod outlet;
 mod parts;
-mod pattern;
 mod refusals;
 mod reply;
 mod scanning;
@@ -45,7 +49,7 @@ mod waiting;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -54,6 +58,7 @@ use crate::access::{Passwords, People};
 use crate::connections::{Port, told};
 use crate::links::log_limit::LogLimit;
 use crate::service::KvService;
+use census::Census;
 use crowds::Crowds;
 use cursors::Cursors;
 use scripts::Scripts;
@@ -72,6 +77,14 @@ pub(crate) struct Redis {
     crowds: Arc<Crowds>,
     ids: AtomicU64,
     open: AtomicUsize,
+    commands: AtomicUsize,
+    /// Connections in a `WAIT`.
+    blocked: AtomicUsize,
+    /// Bytes that wait for all clients.
+    unread: Arc<AtomicUsize>,
+    /// Of each database.
+    censuses: Vec<Arc<Census>>,
+    started: Instant,
     /// How long a command is tried.
     patience: Duration,
     browsers: LogLimit,
@@ -87,7 +100,12 @@ impl Redis {
             service,
             people,
             passwords,
+            censuses: databases.iter().map(|_| Arc::default()).collect(),
             databases,
+            commands: AtomicUsize::new(0),
+            blocked: AtomicUsize::new(0),
+            unread: Arc::default(),
+            started: Instant::now(),
             cursors: Cursors::new(entropy),
             scripts: Scripts::default(),
             turns: Turns::new(),
@@ -135,16 +153,5 @@ impl Redis {
     /// By the clock that the nodes agree on, as expiries are.
     fn now_ms(&self) -> u64 {
         self.service.calls.shared.clock.times().wall_ms
-    }
-
-    fn facts(&self) -> about::Facts<'_> {
-        let shared = &self.service.calls.shared;
-        about::Facts {
-            connections: self.open.load(Ordering::Relaxed),
-            databases: self.databases.len(),
-            withheld: shared.is_draining() || shared.withheld().is_some(),
-            node: &shared.node_name,
-            zone: &shared.zone_name,
-        }
     }
 }

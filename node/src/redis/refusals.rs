@@ -8,6 +8,9 @@
 //! At neither does any client try again by itself. At Redis' own words for the first (LOADING, TRYAGAIN, CLUSTERDOWN) some send the whole
 //! pipeline again, and what had taken effect in it a second time.
 
+use std::fmt::Write as _;
+
+use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
 use super::reply::Reply;
@@ -48,6 +51,27 @@ pub(super) fn too_long(bytes: usize, limit: usize) -> Reply {
 
 pub(super) fn not_logged_in() -> Reply {
     Reply::error("NOAUTH Authentication required.")
+}
+
+/// As Redis refuses what it does not know.
+pub(super) fn unknown(words: &[Bytes]) -> Reply {
+    const BYTES_MAX: usize = 128;
+    let cut = |word: &Bytes| {
+        let word = word.get(..BYTES_MAX).unwrap_or(word);
+        word.escape_ascii().to_string()
+    };
+    let name = words.first().map(cut).unwrap_or_default();
+    let mut arguments = String::new();
+    for word in words.iter().skip(1) {
+        if arguments.len() >= BYTES_MAX {
+            break;
+        }
+        // Into memory it cannot fail.
+        let _written = write!(arguments, "'{}' ", cut(word));
+    }
+    Reply::error(format!(
+        "ERR unknown command '{name}', with args beginning with: {arguments}"
+    ))
 }
 
 /// What the store has refused, or cannot say.

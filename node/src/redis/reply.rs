@@ -2,7 +2,9 @@
 
 use std::fmt::Write as _;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
+
+use super::chunks::Chunks;
 
 /// What a client has chosen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,6 +31,8 @@ pub(super) enum Reply {
     /// A transaction that was not done: another nothing in the older version.
     NotDone,
     List(Vec<Self>),
+    /// What a subscriber is told, asked or not.
+    Push(Vec<Self>),
     Map(Vec<(&'static str, Self)>),
 }
 
@@ -43,11 +47,15 @@ impl Reply {
         Self::Bulk(Bytes::copy_from_slice(text.as_bytes()))
     }
 
+    pub(super) fn count(count: impl TryInto<i64>) -> Self {
+        Self::Number(count.try_into().unwrap_or(i64::MAX))
+    }
+
     pub(super) fn flag(holds: bool) -> Self {
         Self::Number(i64::from(holds))
     }
 
-    pub(super) fn write(&self, protocol: Protocol, out: &mut BytesMut) {
+    pub(super) fn write(&self, protocol: Protocol, out: &mut Chunks) {
         let is_new = protocol == Protocol::Resp3;
         match self {
             Self::Status(status) => line(out, '+', status),
@@ -56,13 +64,14 @@ impl Reply {
             Self::Error(message) => line(out, '-', message.replace(['\r', '\n'], " ")),
             Self::Number(number) => line(out, ':', number),
             Self::Bulk(bytes) => bulk(out, '$', bytes),
-            Self::Text(text) if is_new => bulk(out, '=', format!("txt:{text}").as_bytes()),
-            Self::Text(text) => bulk(out, '$', text.as_bytes()),
+            Self::Text(text) if is_new => bulk(out, '=', &format!("txt:{text}").into()),
+            Self::Text(text) => bulk(out, '$', &text.clone().into()),
             Self::Nothing | Self::NotDone if is_new => line(out, '_', ""),
             Self::Nothing => line(out, '$', -1),
             Self::NotDone => line(out, '*', -1),
-            Self::List(replies) => {
-                line(out, '*', replies.len());
+            Self::List(replies) | Self::Push(replies) => {
+                let is_pushed = is_new && matches!(self, Self::Push(_));
+                line(out, if is_pushed { '>' } else { '*' }, replies.len());
                 for reply in replies {
                     reply.write(protocol, out);
                 }
@@ -71,7 +80,7 @@ impl Reply {
                 let (mark, length) = if is_new { ('%', 1) } else { ('*', 2) };
                 line(out, mark, entries.len() * length);
                 for (name, reply) in entries {
-                    bulk(out, '$', name.as_bytes());
+                    bulk(out, '$', &Bytes::from_static(name.as_bytes()));
                     reply.write(protocol, out);
                 }
             }
@@ -79,16 +88,15 @@ impl Reply {
     }
 }
 
-fn line(out: &mut BytesMut, mark: char, text: impl std::fmt::Display) {
+fn line(out: &mut Chunks, mark: char, text: impl std::fmt::Display) {
     // Into memory it cannot fail.
     let _written = write!(out, "{mark}{text}\r\n");
 }
 
-fn bulk(out: &mut BytesMut, mark: char, bytes: &[u8]) {
+fn bulk(out: &mut Chunks, mark: char, bytes: &Bytes) {
     line(out, mark, bytes.len());
-    out.reserve(bytes.len() + 2);
-    out.put_slice(bytes);
-    out.put_slice(b"\r\n");
+    out.share(bytes);
+    out.copy(b"\r\n");
 }
 
 #[cfg(test)]
@@ -96,9 +104,9 @@ mod tests {
     use super::*;
 
     fn written(reply: &Reply, protocol: Protocol) -> String {
-        let mut out = BytesMut::new();
+        let mut out = Chunks::default();
         reply.write(protocol, &mut out);
-        String::from_utf8(out.to_vec()).unwrap()
+        String::from_utf8(out.take().unwrap().to_vec()).unwrap()
     }
 
     #[test]

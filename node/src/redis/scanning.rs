@@ -1,15 +1,19 @@
 //! Commands over all keys of a keyspace: page by page, each key once.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
 use super::arguments::is;
 use super::asking::Asker;
 use super::cursors::{Cursors, Place};
+use super::refusals;
 use super::reply::Reply;
-use super::scripts::is_reserved;
-use super::{pattern, refusals};
+use super::scripts::{RESERVED, is_reserved};
+use crate::convert::Failure;
 use crate::limits::REDIS_KEYS_BYTES_MAX;
+use crate::pattern;
 use crate::service::Single;
 
 /// Keys of a page where the client does not choose.
@@ -86,19 +90,26 @@ impl Asker<'_> {
 
     /// One page, in its own time.
     async fn whole_page(&self, scan: &kv::Scan) -> Result<kv::ScanResponse, Reply> {
-        let asker = self.anew();
         let scan = kv::Scan {
             level: self.level_at_mirror(),
             ..scan.clone()
         };
+        self.retried(|left| {
+            self.service
+                .keys_page(self.keyspace, scan.clone(), (&self.rights, left))
+        })
+        .await
+    }
+
+    /// Reads until it is answered, in a time of its own.
+    async fn retried<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        read: impl Fn(Duration) -> F,
+    ) -> Result<T, Reply> {
+        let asker = self.anew();
         loop {
-            let by = (&*asker.rights, asker.left());
-            let page = asker
-                .service
-                .keys_page(asker.keyspace, scan.clone(), by)
-                .await;
-            let error = match page {
-                Ok(page) => return Ok(page),
+            let error = match read(asker.left()).await {
+                Ok(found) => return Ok(found),
                 Err(failure) => failure.into_wire(),
             };
             let pause = super::asking::pause_after(&error);
@@ -181,14 +192,35 @@ impl Asker<'_> {
         }
     }
 
-    pub(super) async fn count_keys(&self) -> Result<Reply, Reply> {
+    /// The clients' keys, as the shards have counted them; page by page where they cannot tell.
+    pub(super) async fn count_keys(&self) -> Result<u64, Reply> {
+        let counted =
+            self.retried(|left| self.service.count_keys(self.keyspace, (&self.rights, left)));
+        let (counted, reserved) = tokio::try_join!(counted, self.count_pages(RESERVED))?;
+        let all = match counted {
+            Some(all) => all,
+            None => self.count_pages(&[]).await?,
+        };
+        Ok(all.saturating_sub(reserved))
+    }
+
+    /// Their times to live, where the shards can tell.
+    pub(super) async fn count_ends(&self) -> Option<u64> {
+        let counted =
+            self.retried(|left| self.service.count_ends(self.keyspace, (&self.rights, left)));
+        let (counted, reserved) = tokio::try_join!(counted, self.count_pages(RESERVED)).ok()?;
+        Some(counted?.saturating_sub(reserved))
+    }
+
+    async fn count_pages(&self, prefix: &'static [u8]) -> Result<u64, Reply> {
         let (mut count, mut scan) = (0, scan_of(None));
+        scan.prefix = Bytes::from_static(prefix);
         loop {
-            let page = self.page(&scan).await?;
-            count += i64::try_from(page.entries.len()).unwrap_or(i64::MAX);
+            let page = self.whole_page(&scan).await?;
+            count += u64::try_from(page.entries.len()).unwrap_or(u64::MAX);
             scan.page_token = page.next_page_token;
             if scan.page_token.is_empty() {
-                return Ok(Reply::Number(count));
+                return Ok(count);
             }
         }
     }

@@ -1,7 +1,9 @@
 //! One connection: who speaks, to which keyspace, in which version of the protocol, and a transaction that is being gathered.
 
-use std::fmt::Write as _;
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
@@ -11,6 +13,7 @@ use super::batch::Batch;
 use super::commands::{self, Alone, Does, Keys, Run, Spec, Tells};
 use super::framing::Command;
 use super::gathering::Gathered;
+use super::messages::Subscribed;
 use super::outlet::Outlet;
 use super::reply::{Protocol, Reply};
 use super::steps::Step;
@@ -19,6 +22,7 @@ use super::waiting::Written;
 use super::{Redis, about, parts, refusals, simple};
 use crate::access::Bearer;
 use crate::connections::Remote;
+use crate::limits::REDIS_REPLIES_BYTES_MAX;
 
 /// Bytes of a name that a client gives itself.
 const NAME_BYTES_MAX: usize = 256;
@@ -36,6 +40,11 @@ pub(super) struct Session {
     pub(super) gathered: Option<Gathered>,
     pub(super) watched: Watched,
     pub(super) written: Option<Written>,
+    pub(super) out: Arc<Outlet>,
+    /// While it has any subscription.
+    pub(super) subscribed: Option<Subscribed>,
+    /// Of the last replies, on average: where values are large, fewer are asked for at once.
+    reply_bytes: usize,
     /// The client has said goodbye.
     pub(super) ends: bool,
 }
@@ -53,6 +62,9 @@ impl Session {
             gathered: None,
             watched: Watched::new(),
             written: None,
+            out: Arc::new(Outlet::new(&door.unread)),
+            subscribed: None,
+            reply_bytes: 0,
             ends: false,
         }
     }
@@ -68,64 +80,77 @@ impl Session {
         Asker::new(&self.door.service, keyspace, by)
     }
 
-    /// Answers commands in their order, each as soon as that can be.
-    pub(super) async fn answer(&mut self, commands: Vec<Command>, out: &Outlet) {
-        let mut batch = Batch::default();
-        let is_known = self.is_known();
-        for command in commands {
-            let is_single = is_known && self.gathered.is_none() && command.passed_over == 0;
-            let simple = is_single.then(|| {
-                let now_ms = self.door.now_ms();
-                simple::of(&command.words, now_ms, self.asker().level_at_mirror())
-            });
-            if let Some(simple) = simple.flatten() {
-                if batch.precedes(&simple.single) {
-                    self.ask(std::mem::take(&mut batch), out).await;
-                }
-                batch.singles.push(simple.single);
-                batch.says.push(simple.says);
-                continue;
-            }
-            self.ask(std::mem::take(&mut batch), out).await;
-            let reply = self.one(command).await;
-            out.push(&reply, self.protocol);
-            if self.ends {
-                return;
-            }
-        }
-        self.ask(batch, out).await;
+    pub(super) fn say(&self, reply: &Reply) {
+        self.out.push(reply, self.protocol);
     }
 
-    async fn ask(&mut self, batch: Batch, out: &Outlet) {
-        if batch.singles.is_empty() {
-            return;
+    /// Answers the first of the commands, and those after it that can be asked for with it. Breaks when the client has said goodbye.
+    pub(super) async fn answer(&mut self, commands: &mut VecDeque<Command>) -> ControlFlow<()> {
+        let batch = self.batch_of(commands);
+        self.door
+            .commands
+            .fetch_add(batch.singles.len().max(1), Ordering::Relaxed);
+        if !batch.singles.is_empty() {
+            self.ask(batch).await;
+        } else if let Some(command) = commands.pop_front() {
+            self.one(command).await;
         }
-        let (protocol, mut written) = (self.protocol, None);
+        if self.ends {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    }
+
+    fn batch_of(&self, commands: &mut VecDeque<Command>) -> Batch {
+        let mut batch = Batch::default();
+        if !self.is_known() || self.gathered.is_some() || self.only_listens() {
+            return batch;
+        }
+        let (now_ms, level) = (self.door.now_ms(), self.asker().level_at_mirror());
+        let most = (REDIS_REPLIES_BYTES_MAX / self.reply_bytes.max(1)).max(1);
+        while batch.singles.len() < most
+            && let Some(command) = commands.front().filter(|command| command.passed_over == 0)
+            && let Some(simple) = simple::of(&command.words, now_ms, level)
+            && !batch.precedes(&simple.single)
+        {
+            batch.singles.push(simple.single);
+            batch.says.push(simple.says);
+            commands.pop_front();
+        }
+        batch
+    }
+
+    async fn ask(&mut self, batch: Batch) {
+        let (mut written, mut bytes) = (None, 0);
         let mut asked = batch.singles.iter().zip(&batch.says);
         let tell = |answer: Answer| {
             let Some((single, says)) = asked.next() else {
                 return;
             };
             written = Written::by(single, &answer).or(written.take());
-            out.push(&says.reply(answer), protocol);
+            let reply = says.reply(answer);
+            if let Reply::Bulk(value) = &reply {
+                bytes += value.len();
+            }
+            self.say(&reply);
         };
         self.asker().ask_each(&batch.singles, tell).await;
-        if written.is_some() {
-            self.written = written;
-        }
+        self.reply_bytes = bytes / batch.singles.len();
+        self.written = written.or(self.written.take());
     }
 
-    async fn one(&mut self, command: Command) -> Reply {
-        let reply = match self.judge(&command) {
+    async fn one(&mut self, command: Command) {
+        let done = match self.judge(&command) {
             Ok(spec) => self.carry_out(spec, command.words).await,
             Err(refused) => Err(refused),
         };
-        reply.unwrap_or_else(|refused| {
-            if let Some(gathered) = &mut self.gathered {
-                gathered.is_broken = true;
-            }
-            refused
-        })
+        if let Some(gathered) = &mut self.gathered {
+            gathered.is_broken |= done.is_err();
+        }
+        if let Ok(Some(reply)) | Err(reply) = done {
+            self.say(&reply);
+        }
     }
 
     /// The command, if it is one that may be carried out.
@@ -134,14 +159,12 @@ impl Session {
         let name = words.first().cloned().unwrap_or_default();
         let open = [Alone::Auth, Alone::Hello, Alone::Quit, Alone::Reset];
         let spec = commands::named(&name);
-        let is_open = spec.is_some_and(|spec| match spec.does {
-            Does::Alone(alone) => open.contains(&alone),
-            Does::Data(..) | Does::Tells(_) | Does::Gathers(_) | Does::Scripts(_) => false,
-        });
+        let is_open = spec
+            .is_some_and(|spec| matches!(spec.does, Does::Alone(alone) if open.contains(&alone)));
         if !is_open && !self.is_known() {
             return Err(refusals::not_logged_in());
         }
-        let spec = spec.ok_or_else(|| unknown(words))?;
+        let spec = spec.ok_or_else(|| refusals::unknown(words))?;
         if !spec.takes(words.len()) {
             return Err(refusals::arity(spec.name));
         }
@@ -151,28 +174,41 @@ impl Session {
                 VALUE_SIZE_BYTES_MAX,
             ));
         }
-        Ok(spec)
+        self.check_mode(spec).map(|()| spec)
     }
 
-    async fn carry_out(&mut self, spec: &Spec, words: Vec<Bytes>) -> Result<Reply, Reply> {
+    /// The reply, unless all is said already.
+    async fn carry_out(&mut self, spec: &Spec, words: Vec<Bytes>) -> Result<Option<Reply>, Reply> {
+        let outside = || Reply::error("ERR Command not allowed inside a transaction");
         let step = match spec.does {
             Does::Data(keys, run) => {
                 if self.gathered.is_none()
                     && let Some(parts) = parts::of(spec.name, &words)
                 {
-                    return self.in_parts(spec.name, parts, (keys, run)).await;
+                    return self.in_parts(spec.name, parts, (keys, run)).await.map(Some);
                 }
                 Step::Data { words, keys, run }
             }
-            Does::Tells(tells) => Step::Said(self.tell(tells, &words)?),
+            Does::Tells(tells) => Step::Said(self.tell(tells, &words).await?),
             Does::Scripts(scripts) => self.script(scripts, &words).await?,
-            Does::Gathers(gathers) => return self.gather(gathers, &words).await,
-            Does::Alone(alone) if self.gathered.is_some() && !alone.ends_all() => {
-                let message = "ERR Command not allowed inside a transaction";
-                return Err(Reply::error(message));
+            Does::Gathers(gathers) => return self.gather(gathers, &words).await.map(Some),
+            Does::Listens(..) if self.gathered.is_some() => return Err(outside()),
+            Does::Listens(listens, topic) => {
+                return self.listen(listens, topic, &words).map(|()| None);
             }
-            Does::Alone(alone) => return self.alone(alone, &words).await,
+            Does::Alone(alone) if self.gathered.is_some() && !alone.ends_all() => {
+                return Err(outside());
+            }
+            Does::Alone(alone) => {
+                let reply = self.alone(alone, &words).await;
+                self.follow_login();
+                return reply.map(Some);
+            }
         };
+        self.take_step(step).await.map(Some)
+    }
+
+    async fn take_step(&mut self, step: Step) -> Result<Reply, Reply> {
         if let Some(gathered) = &mut self.gathered {
             return gathered.take(step);
         }
@@ -201,15 +237,20 @@ impl Session {
     }
 
     /// What is said; an error if the words are none of the command's, which ends a transaction too.
-    fn tell(&mut self, tells: Tells, words: &[Bytes]) -> Result<Reply, Reply> {
+    async fn tell(&mut self, tells: Tells, words: &[Bytes]) -> Result<Reply, Reply> {
         Ok(match (tells, words) {
+            (Tells::Ping, [_] | [_, _]) if self.only_listens() => Reply::List(vec![
+                Reply::text("pong"),
+                Reply::Bulk(words.get(1).cloned().unwrap_or_default()),
+            ]),
             (Tells::Ping, [_]) => Reply::Status("PONG"),
             (Tells::Ping | Tells::Echo, [_, text]) => Reply::Bulk(text.clone()),
             (Tells::Ping | Tells::Echo, _) => refusals::arity("ping"),
             (Tells::Time, _) => about::time(self.door.now_ms()),
             (Tells::Command, _) => about::command(words)?,
-            (Tells::Config, _) => about::config(words, self.door.facts())?,
-            (Tells::Info, _) => about::info(words, self.door.facts()),
+            (Tells::Config, _) => about::config(words, self.door.databases.len())?,
+            (Tells::Info, _) => self.info(words).await,
+            (Tells::Pubsub, _) => self.pubsub(words).await?,
             (Tells::Client, _) => self.client(words)?,
         })
     }
@@ -225,25 +266,4 @@ impl Session {
         self.name = Bytes::copy_from_slice(name);
         Ok(())
     }
-}
-
-/// As Redis refuses what it does not know.
-fn unknown(words: &[Bytes]) -> Reply {
-    const BYTES_MAX: usize = 128;
-    let cut = |word: &Bytes| {
-        let word = word.get(..BYTES_MAX).unwrap_or(word);
-        word.escape_ascii().to_string()
-    };
-    let name = words.first().map(cut).unwrap_or_default();
-    let mut arguments = String::new();
-    for word in words.iter().skip(1) {
-        if arguments.len() >= BYTES_MAX {
-            break;
-        }
-        // Into memory it cannot fail.
-        let _written = write!(arguments, "'{}' ", cut(word));
-    }
-    Reply::error(format!(
-        "ERR unknown command '{name}', with args beginning with: {arguments}"
-    ))
 }

@@ -4,25 +4,28 @@
 //!
 //! A web page can have its browser send any text here. So a connection ends at the first sign of HTTP, before and after a login.
 
+use std::collections::VecDeque;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::watch;
+use futures::future::OptionFuture;
+use meridian_core::catalog::users::Users;
+use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, split};
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use super::Redis;
 use super::framing::{Bounds, Broken, Command, Reader};
-use super::outlet::Outlet;
-use super::reply::{Protocol, Reply};
+use super::reply::Reply;
 use super::session::Session;
 use crate::connections::{Connection, told};
-use crate::limits::{REDIS_COMMANDS_MAX, REQUEST_BYTES_MAX};
-use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
-
-/// A client that takes no replies for this long is gone.
-const WRITE_TIMEOUT: Duration = Duration::from_mins(1);
+use crate::limits::{
+    REDIS_COMMANDS_MAX, REDIS_READ_AHEAD_BYTES_MAX, REDIS_REPLIES_BYTES_MAX, REQUEST_BYTES_MAX,
+};
 
 /// After the last reply: whoever is still sending reads it first. A connection with unread bytes would be reset, and replies lost.
 const PARTING: Duration = Duration::from_secs(1);
@@ -48,115 +51,150 @@ const UNKNOWN: Bounds = Bounds {
 };
 
 /// Answers until the client goes, or the node ends.
-pub(super) async fn talk(mut connection: Connection, door: Arc<Redis>, end: watch::Receiver<bool>) {
-    let remote = connection.remote().clone();
-    if !remote.within_limit {
-        let mut out = BytesMut::new();
-        Reply::error("ERR max number of clients reached").write(Protocol::Resp2, &mut out);
-        return part(connection, &out).await;
+pub(super) async fn talk(connection: Connection, door: Arc<Redis>, end: watch::Receiver<bool>) {
+    let session = Session::new(&door, connection.remote().clone());
+    let (out, may_be_silent) = (Arc::clone(&session.out), connection.may_be_silent());
+    let (mut from, mut to) = split(connection);
+    let has_left = Notify::new();
+    let hearing = Hearing {
+        users: session.bearer.watch(),
+        session,
+        from: Some(&mut from),
+        reader: Reader::default(),
+        room: READ_BYTES_MIN,
+        may_be_silent,
+        end,
+        has_left: &has_left,
+    };
+    let sending = async {
+        out.send_to(&mut to).await;
+        has_left.notify_one();
+    };
+    tokio::join!(biased; Box::pin(hearing.answer_all()), sending);
+    if !out.is_given_up() {
+        part(from.unsplit(to)).await;
     }
-    let mut session = Session::new(&door, remote);
-    let mut reader = Reader::default();
-    let mut room = READ_BYTES_MIN;
-    loop {
-        let bounds = if session.is_known() {
-            connection.may_be_silent();
-            KNOWN
+}
+
+/// The half of a connection that takes commands.
+struct Hearing<'a> {
+    session: Session,
+    /// Until the client has sent its last byte.
+    from: Option<&'a mut ReadHalf<Connection>>,
+    reader: Reader,
+    /// For the next read.
+    room: usize,
+    may_be_silent: Arc<AtomicBool>,
+    users: watch::Receiver<Arc<Users>>,
+    end: watch::Receiver<bool>,
+    /// The other half has ended.
+    has_left: &'a Notify,
+}
+
+impl Hearing<'_> {
+    async fn answer_all(mut self) {
+        if self.session.remote.within_limit {
+            while !self.session.out.is_given_up() && self.answer_some().await.is_continue() {}
         } else {
-            UNKNOWN
-        };
-        // What somebody may do is known anew after each command of a stranger.
-        let most = if session.is_known() {
-            REDIS_COMMANDS_MAX
-        } else {
-            1
-        };
-        let (mut commands, broken) = take(&mut reader, (&bounds, most));
-        let is_full = commands.len() == most;
+            self.session
+                .say(&Reply::error("ERR max number of clients reached"));
+        }
+        self.session.out.close();
+    }
+
+    /// Answers what has arrived, or waits for more.
+    async fn answer_some(&mut self) -> ControlFlow<()> {
+        let (mut commands, broken) = self.take();
+        if commands.is_empty() && broken.is_none() {
+            return if self.from.is_some() {
+                self.wait(None).await
+            } else {
+                Break(())
+            };
+        }
         let http = commands.iter().position(Command::is_http);
         commands.truncate(http.unwrap_or(commands.len()));
-        if !answer(&mut session, commands, &mut connection).await {
-            return;
+        while !commands.is_empty() {
+            self.wait_for_room().await?;
+            self.session.answer(&mut commands).await?;
         }
         if http.is_some() {
-            door.met_a_browser(connection.remote().address);
-            return part(connection, &[]).await;
+            self.session.door.met_a_browser(self.session.remote.address);
+            return Break(());
         }
         if let Some(Broken(why)) = broken {
-            let mut out = BytesMut::new();
-            Reply::error(format!("ERR Protocol error: {why}")).write(session.protocol, &mut out);
-            return part(connection, &out).await;
+            self.session
+                .say(&Reply::error(format!("ERR Protocol error: {why}")));
+            return Break(());
         }
-        if session.ends {
-            return part(connection, &[]).await;
-        }
-        if is_full {
-            continue;
-        }
-        reader.buffer.reserve(room);
-        let read = tokio::select! {
-            read = connection.read_buf(&mut reader.buffer) => read,
-            () = told(end.clone()) => return part(connection, &[]).await,
-        };
-        match read {
-            Ok(0) | Err(_) => return,
-            Ok(bytes) => room = (bytes * 2).clamp(READ_BYTES_MIN, READ_BYTES_MAX),
-        }
+        Continue(())
     }
-}
 
-/// Does what commands ask for, while replies leave as they come. Also where the client takes none, all are done: it may have left after
-/// sending them. Whether it still listens.
-async fn answer(
-    session: &mut Session,
-    commands: Vec<Command>,
-    connection: &mut Connection,
-) -> bool {
-    let out = Outlet::default();
-    let answering = async {
-        session.answer(commands, &out).await;
-        out.close();
-    };
-    let leaving = async {
-        while let Some(replies) = out.next().await {
-            if !write(connection, &replies).await {
-                return false;
+    /// The commands that have arrived, at most as many as are answered together. Those before what cannot be read count.
+    fn take(&mut self) -> (VecDeque<Command>, Option<Broken>) {
+        // What somebody may do is known anew after each command of a stranger.
+        let (bounds, most) = if self.session.is_known() {
+            self.may_be_silent.store(true, Ordering::Relaxed);
+            (KNOWN, REDIS_COMMANDS_MAX)
+        } else {
+            (UNKNOWN, 1)
+        };
+        let mut commands = VecDeque::new();
+        while commands.len() < most {
+            match self.reader.next(&bounds) {
+                Ok(Some(command)) => commands.push_back(command),
+                Ok(None) => break,
+                Err(broken) => return (commands, Some(broken)),
             }
         }
-        true
-    };
-    let ((), listens) = tokio::join!(answering, leaving);
-    listens
-}
+        (commands, None)
+    }
 
-/// The commands that have arrived, at most as many as are answered together. Those before what cannot be read count.
-fn take(reader: &mut Reader, (bounds, most): (&Bounds, usize)) -> (Vec<Command>, Option<Broken>) {
-    let mut commands = Vec::new();
-    while commands.len() < most {
-        match reader.next(bounds) {
-            Ok(Some(command)) => commands.push(command),
-            Ok(None) => break,
-            Err(broken) => return (commands, Some(broken)),
+    /// A stranger has no replies waiting, and nothing is read ahead of it.
+    async fn wait_for_room(&mut self) -> ControlFlow<()> {
+        if !self.session.is_known() {
+            self.session.out.down_to(0).await;
         }
+        while self.session.out.bytes() > REDIS_REPLIES_BYTES_MAX {
+            self.wait(Some(REDIS_REPLIES_BYTES_MAX)).await?;
+        }
+        Continue(())
     }
-    (commands, None)
+
+    /// Until something has arrived, or replies are down to so many bytes.
+    async fn wait(&mut self, down_to: Option<usize>) -> ControlFlow<()> {
+        let buffer = &mut self.reader.buffer;
+        if buffer.is_empty() && buffer.try_reclaim(2 * READ_BYTES_MAX + 1) {
+            // What a long pipeline took is given back.
+            *buffer = BytesMut::new();
+        }
+        let may_read = down_to.is_none() || buffer.len() < REDIS_READ_AHEAD_BYTES_MAX;
+        let read = self.from.as_mut().filter(|_| may_read).map(|from| {
+            buffer.reserve(self.room);
+            from.read_buf(buffer)
+        });
+        tokio::select! {
+            biased;
+            () = self.has_left.notified() => return Break(()),
+            () = told(self.end.clone()) => return Break(()),
+            () = self.session.out.down_to(down_to.unwrap_or(0)), if down_to.is_some() => {}
+            Ok(()) = self.users.changed(), if self.session.subscribed.is_some() => return self.session.judge_subscriptions(),
+            Some(read) = OptionFuture::from(read) => match read {
+                Ok(0) | Err(_) => self.from = None,
+                Ok(bytes) => self.room = (bytes * 2).clamp(READ_BYTES_MIN, READ_BYTES_MAX),
+            },
+        }
+        Continue(())
+    }
 }
 
-async fn write(connection: &mut Connection, out: &[u8]) -> bool {
-    let written = async {
-        connection.write_all(out).await?;
-        connection.flush().await
-    };
-    matches!(timeout(WRITE_TIMEOUT, written).await, Ok(Ok(())))
-}
-
-/// Says the last word, and hears the other end out for a moment.
-async fn part(mut connection: Connection, out: &[u8]) {
-    if !write(&mut connection, out).await || connection.shutdown().await.is_err() {
-        return;
-    }
+/// Hears the other end out for a moment.
+async fn part(mut connection: Connection) {
     let mut rest = [0; 1024];
-    let heard = async { while matches!(connection.read(&mut rest).await, Ok(1..)) {} };
+    let heard = async {
+        let is_shut = connection.shutdown().await.is_ok();
+        while is_shut && matches!(connection.read(&mut rest).await, Ok(1..)) {}
+    };
     // Whoever goes on sending is cut off.
     let _elapsed = timeout(PARTING, heard).await;
 }

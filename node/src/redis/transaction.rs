@@ -15,6 +15,7 @@ use meridian_proto::kv::v1 as kv;
 
 use super::Redis;
 use super::asking::Asker;
+use super::messages::Publisher;
 use super::refusals;
 use super::reply::Reply;
 use super::steps::{self, CarriedOut, Step};
@@ -187,6 +188,7 @@ impl<'a> Trial<'a> {
             let held = read.iter();
             let held = held.map(|(key, (held, _))| (key.clone(), held.clone()));
             let mut view = View::new(now_ms, held.collect());
+            view.publisher = Some(Publisher::new(self.asker));
             view.adds_unseen = self.adds_unseen && read.is_empty();
             let mut carried_out = self.carry_out(view).await?;
             wanted = self.lacking(&carried_out.view, &read)?;
@@ -201,13 +203,18 @@ impl<'a> Trial<'a> {
 
     async fn commit(
         &mut self,
-        carried_out: CarriedOut,
+        mut carried_out: CarriedOut,
         read: &Read,
     ) -> Result<Option<Done>, Reply> {
         let (view, compared) = (&carried_out.view, (read, self.watched));
         let changes = view.changes_anything();
         Ok(match self.asker.commit(view, compared).await? {
-            Ended::Done(before) => Some((Some(carried_out.told(&before)), changes)),
+            Ended::Done(before) => {
+                if let Some(publisher) = carried_out.view.publisher.take() {
+                    publisher.send(self.asker.left()).await;
+                }
+                Some((Some(carried_out.told(&before)), changes))
+            }
             Ended::Overtaken => None,
             Ended::Uncounted => {
                 self.adds_unseen = false;

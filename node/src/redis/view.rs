@@ -9,6 +9,7 @@ use bytes::Bytes;
 use meridian_causal::number_of;
 use meridian_proto::kv::v1 as kv;
 
+use super::messages::Publisher;
 use super::refusals;
 use super::reply::Reply;
 
@@ -92,6 +93,8 @@ pub(super) struct View {
     unseen: BTreeSet<Bytes>,
     /// The last command has told such a sum.
     unseen_sum: Option<Bytes>,
+    /// Keeps messages until all else is done.
+    pub(super) publisher: Option<Publisher>,
     /// Why nothing at all is to be done.
     pub(super) refusal: Option<Reply>,
 }
@@ -233,8 +236,17 @@ impl View {
         }
     }
 
-    pub(super) const fn written_bytes(&self) -> usize {
-        self.written_bytes
+    pub(super) fn publish(&mut self, channel: &Bytes, payload: &Bytes) -> Result<Reply, Reply> {
+        let nobody = || Reply::error("ERR nothing is published from here");
+        self.publisher
+            .as_mut()
+            .ok_or_else(nobody)?
+            .keep(channel, payload)
+    }
+
+    /// With what is to be published.
+    pub(super) fn written_bytes(&self) -> usize {
+        self.written_bytes + self.publisher.as_ref().map_or(0, Publisher::bytes)
     }
 
     pub(super) const fn unread(&self) -> usize {

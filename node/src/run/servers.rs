@@ -107,7 +107,9 @@ pub(super) async fn start(
         (&access, ports.peers),
         (telling.clone(), rest_end.clone()),
     );
-    let mut rest = vec![peers];
+    let shared = Arc::clone(&node.calls.shared);
+    let published = tokio::spawn(async move { shared.channels.deliver_inbox().await });
+    let mut rest = vec![peers, published];
     if let Some((port, sessions)) = ports.console.zip(sessions) {
         let console = Console::new(&node.calls, (&access, services), (telling, sessions));
         let end = told(rest_end.clone());

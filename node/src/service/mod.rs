@@ -10,6 +10,7 @@
 mod acquiring;
 mod admin;
 mod backups;
+mod counts;
 mod deadline;
 mod faults;
 mod inside;

@@ -378,6 +378,7 @@ impl KvService {
                 }
                 Answer::Key(_)
                 | Answer::Digest(_)
+                | Answer::Count(_)
                 | Answer::Examined { .. }
                 | Answer::Holds(_)
                 | Answer::Leases(_)
@@ -438,7 +439,7 @@ fn entries_of(
                 continue;
             }
             (Conflicts::Newest { .. }, Filter::Conflicts) => Cow::Borrowed(&set),
-            (Conflicts::Newest { .. }, Filter::Live) => {
+            (Conflicts::Newest { .. }, Filter::Live | Filter::Folders { .. }) => {
                 Cow::Owned(shows.read_by(&set, plan.alike()).into_owned())
             }
         };

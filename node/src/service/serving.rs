@@ -77,7 +77,7 @@ pub(super) struct Slot<'a> {
 
 impl KvService {
     /// Refuses while the node is stopping, or does not serve from its store.
-    pub(super) fn admit(&self) -> Result<(), Failure> {
+    pub(crate) fn admit(&self) -> Result<(), Failure> {
         let shared = &self.calls.shared;
         if shared.is_draining() {
             return Err(Failure::draining());
@@ -228,6 +228,7 @@ impl KvService {
             Response::Read(
                 Answer::Page { .. }
                 | Answer::Digest(_)
+                | Answer::Count(_)
                 | Answer::Range { .. }
                 | Answer::Leases(_)
                 | Answer::Returned { .. }

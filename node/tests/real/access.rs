@@ -58,7 +58,7 @@ const ROWS: &[(&str, &str, &str)] = &[
         "Check List RoleCreate RoleDelete RoleGrant RoleRevoke UserCreate UserRoles UserPassword UserRevoke UserDelete Export Import",
         OPERATORS,
     ),
-    ("peer.v1.Peer", "Link Join Users Look", NODES),
+    ("peer.v1.Peer", "Link Join Users Look Subscribed", NODES),
     ("grpc.health.v1.Health", "Check List Watch", ALL),
     (
         "grpc.reflection.v1.ServerReflection",

@@ -36,6 +36,8 @@ mod manual;
 #[cfg(test)]
 mod measures;
 #[cfg(test)]
+mod messages;
+#[cfg(test)]
 mod old_disk;
 #[cfg(test)]
 mod one_zone;

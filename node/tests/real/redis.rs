@@ -18,12 +18,12 @@ impl Client {
         Self(BufReader::new(stream))
     }
 
-    fn send(&mut self, line: &str) -> std::io::Result<()> {
+    pub(crate) fn send(&mut self, line: &str) -> std::io::Result<()> {
         self.0.get_mut().write_all(format!("{line}\r\n").as_bytes())
     }
 
     /// The next reply: a text as it is, all else with the mark in front; nothing once the connection has ended.
-    fn reply(&mut self) -> Option<String> {
+    pub(crate) fn reply(&mut self) -> Option<String> {
         let mut line = String::new();
         let bytes = self.0.read_line(&mut line).unwrap_or(0);
         let line = line.strip_suffix("\r\n").filter(|_| bytes > 0)?;
@@ -38,9 +38,11 @@ impl Client {
                     String::from_utf8(text).unwrap()
                 },
             )),
-            ("*", count) => {
-                let parts = (0..length(count).unwrap_or(0)).map(|_| self.reply().unwrap());
-                Some(format!("[{}]", parts.collect::<Vec<_>>().join(" ")))
+            (mark @ ("*" | ">" | "%"), count) => {
+                let count = length(count).unwrap_or(0) * if mark == "%" { 2 } else { 1 };
+                let parts = (0..count).map(|_| self.reply().unwrap());
+                let mark = mark.trim_matches('*');
+                Some(format!("{mark}[{}]", parts.collect::<Vec<_>>().join(" ")))
             }
             _ => Some(line.to_owned()),
         }
@@ -216,4 +218,52 @@ async fn whoever_is_not_known_is_refused_and_may_say_little() {
     let long = client.ask("*2\r\n$4\r\nauth\r\n$20000");
     assert_eq!(long, "-ERR Protocol error: invalid bulk length");
     assert_eq!(client.reply(), None);
+}
+
+#[tokio::test]
+async fn every_node_counts_the_keys_of_its_zone() {
+    let cluster = Cluster::start(&[3], &[]);
+    let mut client = Client::of(&cluster, 0);
+    client.expect("incr a", ":1").await;
+    for line in [
+        "mset b 1 c 2 d 3",
+        "setex e 3600 x",
+        "del c",
+        "eval return(1) 0",
+    ] {
+        assert!(!client.ask(line).starts_with('-'), "{line}");
+    }
+    for node in 0..3 {
+        let mut client = Client::of(&cluster, node);
+        assert_eq!(client.ask("dbsize"), ":4");
+        client
+            .expect(
+                "info keyspace",
+                "# Keyspace\r\ndb0:keys=4,expires=1,avg_ttl=0\r\n",
+            )
+            .await;
+    }
+    assert_eq!(client.ask("flushdb"), "+OK");
+    assert_eq!(client.ask("dbsize"), ":0");
+}
+
+#[tokio::test]
+async fn a_pipeline_waits_while_its_replies_do_and_is_read_all_the_same() {
+    let cluster = Cluster::start(&[1], &[]);
+    let (mut late, mut other) = (Client::of(&cluster, 0), Client::of(&cluster, 0));
+    late.expect("setrange large 999999 x", ":1000000").await;
+    let echo = format!("echo {}", "x".repeat(50_000));
+    let lines = [
+        vec!["mget large large"; 40],
+        vec!["set last 1"],
+        vec![&*echo; 150],
+    ]
+    .concat();
+    late.0.get_ref().set_write_timeout(Some(TIMEOUT)).unwrap();
+    late.send(&lines.join("\r\n")).unwrap();
+    assert_eq!(other.ask("get last"), "nothing");
+    for _ in &lines {
+        assert!(!late.reply().unwrap().starts_with('-'));
+    }
+    assert_eq!(other.ask("get last"), "1");
 }

@@ -370,6 +370,7 @@ impl Attempt {
                 self.found_all(keys);
             }
             Answer::Digest(_)
+            | Answer::Count(_)
             | Answer::Holds(_)
             | Answer::Leases(_)
             | Answer::Changed(_)

@@ -3,7 +3,9 @@
 //! What it is not: a judge (`checkers`), nor who says that the world is settled (`settle`).
 
 use bytes::Bytes;
+use meridian_core::api::count::{Count, Counted};
 use meridian_core::api::request::{Answer, Filter, Query};
+use meridian_core::catalog::conflicts::Conflicts;
 use meridian_core::ids::ShardId;
 use meridian_core::reads;
 
@@ -72,12 +74,27 @@ impl World {
         }
         for shard in (0..self.scenario.shards).map(ShardId) {
             if let Answer::Digest(digest) = self.read(node, &Query::Digest { shard })? {
+                self.check_count(node, shard, digest.keys)?;
                 state.digests.push(digest);
             }
             self.scan(node, shard, &mut state)?;
         }
         state.scanned.sort();
         Ok(state)
+    }
+
+    /// What a shard has counted through all faults is what one finds who reads all of it.
+    fn check_count(&self, node: usize, shard: ShardId, found: u64) -> Checked {
+        let of = Counted::Keys(Conflicts::Siblings);
+        let counted = self.read(node, &Query::Count { shard, of })?;
+        if counted == Answer::Count(Count::All(found)) {
+            return Ok(());
+        }
+        let what = format!(
+            "n{}: {shard:?} has {found} keys, and says {counted:?}",
+            node + 1
+        );
+        Err(Violation::new("read", self.queue.now(), what))
     }
 
     fn scan(&self, node: usize, shard: ShardId, state: &mut ReplicaState) -> Checked {

@@ -4,6 +4,7 @@ pub mod address;
 pub mod backup;
 pub mod clearance;
 pub mod copies;
+pub mod count;
 pub mod detour;
 pub mod fitness;
 pub mod inner;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::backup::{BackupAsk, Changed, ChangedPage, Received};
 use crate::api::copies::Copies;
+use crate::api::count::{Count, Counted};
 use crate::api::inner::{InnerRequest, InnerResponse};
 use crate::api::lease::{Holding, LeaseAcquire, LeaseRecord, LeaseRef};
 use crate::api::levels::{Session, Shown};
@@ -153,8 +154,10 @@ impl Request {
         if self.counts() {
             return Level::COUNTS;
         }
-        let reads = matches!(self, Self::Read(read) if matches!(read.query, Query::Changed(_)));
-        if reads || matches!(self, Self::Backup(_)) {
+        if let Self::Read(read) = self {
+            return read.query.level();
+        }
+        if matches!(self, Self::Backup(_)) {
             Level::BACKUPS
         } else {
             Level::FIRST
@@ -470,15 +473,43 @@ pub enum Query {
     },
     /// What has changed in one shard since an earlier view: answered with [`Answer::Changed`]. Of views alone.
     Changed(Changed),
+    /// How many there are in one shard: answered with [`Answer::Count`]. Not of mirrors, which keep no counts.
+    Count {
+        /// The shard.
+        shard: ShardId,
+        /// Of what.
+        of: Counted,
+    },
 }
 
 impl Query {
+    /// From which feature level on all nodes understand it.
+    const fn level(&self) -> Level {
+        match self {
+            Self::Count { .. }
+            | Self::Scan {
+                filter: Filter::Folders { .. },
+                ..
+            } => Level::SURVEYS,
+            Self::Changed(_) => Level::BACKUPS,
+            Self::Get { .. }
+            | Self::Scan { .. }
+            | Self::Digest { .. }
+            | Self::Examine { .. }
+            | Self::Range { .. }
+            | Self::Validate { .. }
+            | Self::Leases { .. }
+            | Self::Returned { .. } => Level::FIRST,
+        }
+    }
+
     /// The shard that it reads.
     pub fn shard(&self, of: impl FnOnce(&[u8]) -> ShardId) -> ShardId {
         match self {
             Self::Get { key } | Self::Examine { key } => of(key),
             Self::Scan { shard, .. }
             | Self::Digest { shard }
+            | Self::Count { shard, .. }
             | Self::Range { shard, .. }
             | Self::Validate { shard, .. }
             | Self::Leases { shard, .. }
@@ -495,6 +526,11 @@ pub enum Filter {
     Live,
     /// Keys in conflict.
     Conflicts,
+    /// Keys with a live version; all of a folder stand as one, under its name ([`folder_of`](crate::reads::folder_of)).
+    Folders {
+        /// Bytes of the folder that is looked into.
+        within: usize,
+    },
 }
 
 /// What a read found.
@@ -551,6 +587,8 @@ pub enum Answer {
     Mirrored(Box<Answer>, MirrorStamp),
     /// What has changed.
     Changed(Box<ChangedPage>),
+    /// How many there are.
+    Count(Count),
 }
 
 /// A key to which writes of a deposed home zone came back.
@@ -570,6 +608,7 @@ impl Answer {
             Self::Key(_)
             | Self::Page { .. }
             | Self::Digest(_)
+            | Self::Count(_)
             | Self::Examined { .. }
             | Self::Range { .. }
             | Self::Holds(_)

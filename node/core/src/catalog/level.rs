@@ -57,6 +57,12 @@ impl Level {
     /// Nodes keep large values in files of their own. Of the same release.
     pub const VALUES_APART: Self = Self::AGREED_TIME;
 
+    /// Shards are asked for their counts, and for their folders. Of the same release.
+    pub const SURVEYS: Self = Self::AGREED_TIME;
+
+    /// Nodes pass on what clients publish. Of the same release.
+    pub const CHANNELS: Self = Self::AGREED_TIME;
+
     /// The newest that this release knows.
     pub const NEWEST: Self = Self::AGREED_TIME;
 

@@ -131,8 +131,9 @@ pub(crate) fn serve(
 pub(crate) const fn shown_by(query: &Query) -> bool {
     match query {
         Query::Get { .. } | Query::Digest { .. } => true,
-        Query::Scan { filter, .. } => matches!(filter, Filter::Live),
+        Query::Scan { filter, .. } => !matches!(filter, Filter::Conflicts),
         Query::Examine { .. }
+        | Query::Count { .. }
         | Query::Range { .. }
         | Query::Validate { .. }
         | Query::Leases { .. }

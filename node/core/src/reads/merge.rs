@@ -25,6 +25,8 @@ pub fn merge_pages(
     let horizon = open_ends.map(|(key, _)| key.clone()).min();
     let mut keys: Vec<_> = pages.into_iter().flat_map(|(keys, _)| keys).collect();
     keys.sort_by(|(a, _), (b, _)| a.cmp(b));
+    // A folder has keys in many shards.
+    keys.dedup_by(|(a, _), (b, _)| a == b);
     let known =
         keys.partition_point(|(key, _)| horizon.as_ref().is_none_or(|horizon| key <= horizon));
     let shown = known.min(limit.max(1));

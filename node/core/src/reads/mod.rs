@@ -8,12 +8,14 @@
 
 mod changed;
 pub mod changes;
+mod count;
 pub(crate) mod levels;
 pub mod merge;
 
 mod scan;
 
 pub use merge::merge_pages;
+pub use scan::folder_of;
 
 use std::ops::ControlFlow;
 
@@ -93,6 +95,9 @@ pub(crate) fn serve_at(
             .collect::<Result<_, _>>()
             .map(Answer::Leases),
         Query::Returned { shard, from } => returned::page(read, place(*shard), from),
+        Query::Count { shard, of } => {
+            count::of(read, place(*shard), of, ended_by_ms).map(Answer::Count)
+        }
         Query::Changed(asked) => changed::page(read, place(asked.shard), asked),
     }
 }

@@ -4,13 +4,20 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Sibling, SiblingSet, VersionVector};
-use meridian_storage::Read;
+use meridian_storage::{Read, prefix_end};
 
 use crate::api::request::{Answer, Filter};
 use crate::error::Error;
 use crate::limits::{SCAN_BYTES_MAX, SCAN_KEYS_MAX};
 use crate::shard::{expiry, versions};
 use crate::store::keys::{ConflictKey, Place, VersionKey, successor};
+
+/// The folder in which a key stands, seen from one of so many bytes: the key up to its next `/` or `:`, and with it.
+pub fn folder_of(key: &[u8], within: usize) -> Option<&[u8]> {
+    let mut rest = key.get(within..)?.iter();
+    let separator = rest.position(|byte| matches!(byte, b'/' | b':'))?;
+    key.get(..=within + separator)
+}
 
 /// What is asked for.
 pub(super) struct Scan<'q> {
@@ -61,6 +68,7 @@ impl Scan<'_> {
         match self.filter {
             Filter::Live => self.live(read, place),
             Filter::Conflicts => self.conflicts(read, place),
+            Filter::Folders { within } => self.folders(read, place, within),
         }
     }
 
@@ -87,6 +95,32 @@ impl Scan<'_> {
             }
             Ok(page.take(VersionKey::user_key(stored)?, self.shown(set), self.limit()))
         })?;
+        Ok(page.answer())
+    }
+
+    /// Skips from folder to folder: one seek for each, however much it holds. A page that begins inside of one goes on behind it.
+    fn folders(&self, read: &dyn Read, place: Place, within: usize) -> Result<Answer, Error> {
+        let mut page = Page::default();
+        let inside = folder_of(self.from, within).filter(|folder| *folder != self.from);
+        let mut next = Some(inside.map_or_else(|| self.from.to_vec(), prefix_end));
+        while let Some(from) = next.take() {
+            versions::scan(read, place, (&from, self.to), &mut |stored, record| {
+                let (_, set) = VersionKey::decode_visited(stored, record)?;
+                let set = expiry::in_time(set, self.ended_by_ms);
+                if !set.has_live() {
+                    return Ok(ControlFlow::Continue(()));
+                }
+                // What is read counts, whether or not it is shown.
+                page.bytes += record.len();
+                let key = VersionKey::user_key(stored)?;
+                let Some(folder) = folder_of(key, within) else {
+                    return Ok(page.take(key, self.shown(set), self.limit()));
+                };
+                let taken = page.take(folder, SiblingSet::new(), self.limit());
+                next = taken.is_continue().then(|| prefix_end(folder));
+                Ok(ControlFlow::Break(()))
+            })?;
+        }
         Ok(page.answer())
     }
 

@@ -7,11 +7,13 @@ use meridian_causal::{
 use meridian_storage::{Durability, Engine, MemoryEngine};
 
 use super::*;
+use crate::api::count::{Count, Counted};
 use crate::api::request::Filter;
 use crate::api::write::{Waiter, WriteIntent};
+use crate::catalog::conflicts::Conflicts;
 use crate::config::PlantedBugs;
 use crate::ids::GroupId;
-use crate::limits::{SCAN_BYTES_MAX, SCAN_KEYS_MAX};
+use crate::limits::{COUNT_ENTRIES_MAX, SCAN_BYTES_MAX, SCAN_KEYS_MAX};
 use crate::log::command::{Command, Op, WriteOp};
 use crate::shard::Shard;
 use crate::store::workspace::Workspace;
@@ -21,6 +23,11 @@ const SHARD: ShardId = ShardId(0);
 
 /// A shard with these writes: key, value (`None` deletes), and whether it replaces what is there.
 fn engine(writes: &[(String, Option<Bytes>, bool)]) -> MemoryEngine {
+    ending(writes, None)
+}
+
+/// The same, all values with one end.
+fn ending(writes: &[(String, Option<Bytes>, bool)], end_ms: Option<u64>) -> MemoryEngine {
     let group = GroupId {
         keyspace: KEYSPACE,
         shard: SHARD,
@@ -46,7 +53,7 @@ fn engine(writes: &[(String, Option<Bytes>, bool)]) -> MemoryEngine {
                     WriteIntent::Context(CausalContext::new())
                 },
                 op_id: OpId { stamp_ms: 1, id },
-                expires_at_ms: None,
+                expires_at_ms: end_ms.filter(|_| content.is_some()),
                 waiter: Waiter::default(),
             })
         });
@@ -333,4 +340,62 @@ fn a_damaged_record_is_an_error_of_the_read() {
             Err(Error::Corruption { detail })
         );
     }
+}
+
+fn count(engine: &MemoryEngine, of: Counted, now_ms: u64) -> Count {
+    let place = Place {
+        keyspace: KEYSPACE,
+        shard: SHARD,
+    };
+    count::of(engine, place, &of, Some(now_ms)).unwrap()
+}
+
+#[test]
+fn keys_are_counted_as_a_reader_finds_them() {
+    let beside = ("c".to_owned(), None, false);
+    let engine = ending(
+        &[put("a"), put("b"), delete("b"), put("c"), beside],
+        Some(50),
+    );
+    let keys = |shows, now_ms| count(&engine, Counted::Keys(shows), now_ms);
+    assert_eq!(keys(Conflicts::Siblings, 49), Count::All(2));
+    assert_eq!(keys(Conflicts::Newest { keep_ms: 9 }, 49), Count::All(1));
+    assert_eq!(keys(Conflicts::Siblings, 50), Count::All(0));
+    assert_eq!(keys(Conflicts::Newest { keep_ms: 9 }, 50), Count::All(0));
+}
+
+#[test]
+fn a_count_goes_through_a_bounded_part_of_an_index() {
+    let many: Vec<_> = (0..COUNT_ENTRIES_MAX + 3)
+        .map(|key| put(&key.to_string()))
+        .collect();
+    let engine = ending(&many, Some(50));
+    let ends = |from, now_ms| count(&engine, Counted::Ends { from }, now_ms);
+    let Count::Page(first, next) = ends(Bytes::new(), 49) else {
+        panic!("one page")
+    };
+    assert_eq!(usize::try_from(first), Ok(COUNT_ENTRIES_MAX));
+    assert_eq!(ends(next, 49), Count::All(3));
+    assert_eq!(ends(Bytes::new(), 50), Count::All(0));
+    assert_eq!(
+        count(&engine, Counted::Keys(Conflicts::Siblings), 50),
+        Count::Doubtful
+    );
+}
+
+#[test]
+fn each_folder_that_holds_something_is_shown_once_among_the_keys() {
+    let keys = ["a", "a/", "a/1", "a/b/1", "a/b/2", "a0", "b:1", "c/1", "d"];
+    let engine = engine(&[&keys.map(put)[..], &[delete("c/1")]].concat());
+    let page = |from, to, limit, within| {
+        let (names, more) = scan(&engine, from, to, limit, Filter::Folders { within });
+        (names.join(" "), more)
+    };
+    assert_eq!(page("", None, 9, 0), ("a a/ a0 b: d".to_owned(), false));
+    assert_eq!(page("", None, 2, 0), ("a a/".to_owned(), true));
+    assert_eq!(page("a/\0", None, 2, 0), ("a0 b:".to_owned(), true));
+    assert_eq!(
+        page("a/", Some("a0"), 9, 2),
+        ("a/ a/1 a/b/".to_owned(), false)
+    );
 }

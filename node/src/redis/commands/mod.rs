@@ -14,6 +14,7 @@ mod words;
 
 use super::reply::Reply;
 use super::view::View;
+use crate::channels::Topic;
 
 pub(super) use set::{Condition, Setting};
 pub(super) use words::{Keys, Words};
@@ -29,7 +30,15 @@ pub(super) enum Does {
     Tells(Tells),
     Gathers(Gathers),
     Scripts(Scripts),
+    Listens(Listens, Topic),
     Alone(Alone),
+}
+
+/// What becomes of subscriptions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Listens {
+    Begin,
+    End,
 }
 
 /// Those that run scripts, or keep them.
@@ -71,6 +80,7 @@ pub(super) enum Tells {
     Echo,
     Info,
     Ping,
+    Pubsub,
     Time,
 }
 
@@ -174,7 +184,21 @@ pub(super) static ALL: &[Spec] = &[
     data("pexpiretime", 2, Keys::First, expiry::pexpiretime),
     other("ping", -1, Does::Tells(Tells::Ping)),
     data("psetex", 4, Keys::First, set::set),
+    other(
+        "psubscribe",
+        -2,
+        Does::Listens(Listens::Begin, Topic::Pattern),
+    ),
     data("pttl", 2, Keys::First, expiry::pttl),
+    data("publish", 3, Keys::None, |view, words| {
+        view.publish(words.at(1), words.at(2))
+    }),
+    other("pubsub", -2, Does::Tells(Tells::Pubsub)),
+    other(
+        "punsubscribe",
+        -1,
+        Does::Listens(Listens::End, Topic::Pattern),
+    ),
     other("quit", -1, Does::Alone(Alone::Quit)),
     data("rename", 3, Keys::FirstTwo, keys::rename),
     data("renamenx", 3, Keys::FirstTwo, keys::renamenx),
@@ -187,12 +211,22 @@ pub(super) static ALL: &[Spec] = &[
     data("setnx", 3, Keys::First, set::setnx),
     data("setrange", 4, Keys::First, strings::setrange),
     data("strlen", 2, Keys::First, strings::strlen),
+    other(
+        "subscribe",
+        -2,
+        Does::Listens(Listens::Begin, Topic::Channel),
+    ),
     data("substr", 4, Keys::First, strings::getrange),
     other("time", 1, Does::Tells(Tells::Time)),
     data("touch", -2, Keys::All, keys::exists),
     data("ttl", 2, Keys::First, expiry::ttl),
     data("type", 2, Keys::First, keys::kind),
     data("unlink", -2, Keys::All, keys::del),
+    other(
+        "unsubscribe",
+        -1,
+        Does::Listens(Listens::End, Topic::Channel),
+    ),
     other("unwatch", 1, Does::Gathers(Gathers::Unwatch)),
     other("wait", 3, Does::Alone(Alone::Wait)),
     other("watch", -2, Does::Gathers(Gathers::Watch)),

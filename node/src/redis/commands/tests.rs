@@ -40,7 +40,11 @@ impl Played {
         assert!(spec.takes(words.len()), "{line}");
         match spec.does {
             Does::Data(_, run) => run(&mut self.view, Words(&words)).unwrap_or_else(|error| error),
-            Does::Tells(_) | Does::Gathers(_) | Does::Scripts(_) | Does::Alone(_) => {
+            Does::Listens(..)
+            | Does::Tells(_)
+            | Does::Gathers(_)
+            | Does::Scripts(_)
+            | Does::Alone(_) => {
                 panic!("{line} is not about data")
             }
         }

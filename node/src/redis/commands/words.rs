@@ -26,6 +26,7 @@ impl<'a> Words<'a> {
 /// Where the keys stand among the words, of which the name is the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::redis) enum Keys {
+    None,
     First,
     FirstTwo,
     All,
@@ -36,6 +37,7 @@ pub(in crate::redis) enum Keys {
 impl Keys {
     pub(in crate::redis) fn of(self, words: &[Bytes]) -> impl Iterator<Item = &Bytes> {
         let (count, step) = match self {
+            Self::None => (0, 1),
             Self::First => (1, 1),
             Self::FirstTwo => (2, 1),
             Self::All => (usize::MAX, 1),

@@ -134,9 +134,11 @@ impl Run {
                 Some(text) => Reply::Bulk(text.clone()),
                 None => Reply::Status("PONG"),
             },
-            Does::Tells(_) | Does::Gathers(_) | Does::Scripts(_) | Does::Alone(_) => {
-                refused("This Redis command is not allowed from script")
-            }
+            Does::Listens(..)
+            | Does::Tells(_)
+            | Does::Gathers(_)
+            | Does::Scripts(_)
+            | Does::Alone(_) => refused("This Redis command is not allowed from script"),
         }
     }
 }

@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub(super) use zone::is_reserved;
+pub(super) use zone::{PREFIX as RESERVED, is_reserved};
 
 use known::Known;
 use pool::Pool;

@@ -34,7 +34,7 @@ pub(super) fn value(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Val
         Reply::Text(text) => lua.create_string(text).map(Value::String),
         Reply::Nothing | Reply::NotDone if is_resp3 => Ok(Value::Nil),
         Reply::Nothing | Reply::NotDone => Ok(Value::Boolean(false)),
-        Reply::List(replies) => {
+        Reply::List(replies) | Reply::Push(replies) => {
             let values = replies.into_iter().map(|reply| value(lua, reply, is_resp3));
             let values = values.collect::<mlua::Result<Vec<Value>>>()?;
             lua.create_sequence_from(values).map(Value::Table)

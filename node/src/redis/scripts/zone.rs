@@ -18,7 +18,7 @@ use crate::redis::reply::Reply;
 use crate::service::{Single, Worded};
 
 /// What keys of scripts begin with.
-const PREFIX: &[u8] = b"\0redis script ";
+pub(in crate::redis) const PREFIX: &[u8] = b"\0redis script ";
 
 /// How long a script is kept that nobody uses.
 const KEPT_FOR: Duration = Duration::from_hours(30 * 24);

@@ -44,7 +44,7 @@ pub(super) fn touches(query: &Query, key: &Bytes) -> bool {
     match query {
         Query::Get { key: read } | Query::Examine { key: read } => read == key,
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => within(from, to.as_deref()),
-        Query::Digest { .. } => true,
+        Query::Digest { .. } | Query::Count { .. } => true,
         Query::Changed(asked) => asked.want != Want::Nothing,
         Query::Leases { .. } | Query::Returned { .. } => false,
         Query::Validate { compare, .. } => compare.iter().any(|compare| match compare {
@@ -70,7 +70,9 @@ fn blockers(locks: &Locks, query: &Query) -> BTreeSet<TransactionId> {
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => {
             locks.writers_in(from, to.as_deref())
         }
-        Query::Digest { .. } | Query::Changed(_) => locks.writers_in(&[], None),
+        Query::Digest { .. } | Query::Count { .. } | Query::Changed(_) => {
+            locks.writers_in(&[], None)
+        }
         Query::Leases { .. } | Query::Returned { .. } => BTreeSet::new(),
         Query::Validate { .. } => locks
             .prepared()
@@ -84,7 +86,11 @@ fn blockers(locks: &Locks, query: &Query) -> BTreeSet<TransactionId> {
 /// Whether a query reads more than one key at a time: it must see one state of its shard.
 fn is_wide(query: &Query) -> bool {
     match query {
-        Query::Scan { .. } | Query::Range { .. } | Query::Digest { .. } | Query::Changed(_) => true,
+        Query::Scan { .. }
+        | Query::Range { .. }
+        | Query::Digest { .. }
+        | Query::Count { .. }
+        | Query::Changed(_) => true,
         // Keys that are unchanged at some later time were so, together, when the read was released.
         Query::Validate { compare, .. } => !compare
             .iter()

@@ -2,7 +2,7 @@
 
 /// Whether a text is one of those that a pattern means. Where a star has taken too little it takes one more, and the stars before it are
 /// not looked at again: no pattern takes longer than its length times that of the text.
-pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
+pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut pattern, mut text) = (pattern, text);
     let mut after_star = None;
     loop {
@@ -28,7 +28,7 @@ pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
 }
 
 /// What all texts of a pattern begin with.
-pub(super) fn prefix(pattern: &[u8]) -> Vec<u8> {
+pub(crate) fn prefix(pattern: &[u8]) -> Vec<u8> {
     let mut prefix = Vec::new();
     let mut rest = pattern;
     while let Some((byte, after)) = rest.split_first() {

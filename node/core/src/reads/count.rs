@@ -1,0 +1,98 @@
+//! Counts of one shard.
+//!
+//! A shard counts its keys with a live version as it applies entries. Readers find fewer in two cases, each with an index: a key has ended
+//! and that is not logged yet, or a delete is the newest of its versions. Only those keys are read.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use meridian_storage::Read;
+
+use crate::api::count::{Count, Counted};
+use crate::catalog::conflicts::Conflicts;
+use crate::error::Error;
+use crate::limits::COUNT_ENTRIES_MAX;
+use crate::shard::{expiry, versions};
+use crate::store::keys::{ConflictKey, ExpiryKey, Place, ShardMetaKey};
+
+pub(super) fn of(
+    read: &dyn Read,
+    place: Place,
+    counted: &Counted,
+    ended_by_ms: Option<u64>,
+) -> Result<Count, Error> {
+    match counted {
+        Counted::Keys(shows) => keys(read, place, *shows, ended_by_ms),
+        Counted::Ends { from } => ends(read, place, from, ended_by_ms),
+    }
+}
+
+fn keys(
+    read: &dyn Read,
+    place: Place,
+    shows: Conflicts,
+    ended_by_ms: Option<u64>,
+) -> Result<Count, Error> {
+    let Some(doubtful) = doubtful(read, place, shows, ended_by_ms)? else {
+        return Ok(Count::Doubtful);
+    };
+    let mut keys = ShardMetaKey::newest(read, place)?.map_or(0, |meta| meta.keys);
+    for key in doubtful {
+        let set = versions::load(read, place, &key)?;
+        let is_hidden =
+            set.has_live() && !shows.read(&expiry::in_time(set, ended_by_ms)).has_live();
+        keys = keys.saturating_sub(is_hidden.into());
+    }
+    Ok(Count::All(keys))
+}
+
+/// Keys that the shard counts and a reader may not find, unless they are too many.
+fn doubtful(
+    read: &dyn Read,
+    place: Place,
+    shows: Conflicts,
+    ended_by_ms: Option<u64>,
+) -> Result<Option<BTreeSet<Vec<u8>>>, Error> {
+    let (mut due, mut conflicts) = (Vec::new(), Vec::new());
+    if let Some(now_ms) = ended_by_ms {
+        due = entries(read, ExpiryKey::due(place, now_ms))?;
+    }
+    if shows.shows_newest() {
+        conflicts = entries(read, ConflictKey::range(place, &[], None))?;
+    }
+    if due.len() + conflicts.len() > COUNT_ENTRIES_MAX {
+        return Ok(None);
+    }
+    let due = due.iter().map(|stored| Ok(ExpiryKey::parts(stored)?.1));
+    let keys = due.chain(conflicts.iter().map(|stored| ConflictKey::user_key(stored)));
+    keys.map(|key| Ok(Some(key?.to_vec()))).collect()
+}
+
+fn ends(
+    read: &dyn Read,
+    place: Place,
+    from: &[u8],
+    ended_by_ms: Option<u64>,
+) -> Result<Count, Error> {
+    let (_, first) = ExpiryKey::due(place, ended_by_ms.unwrap_or(0));
+    let (_, end) = ExpiryKey::due(place, u64::MAX);
+    let mut found = entries(read, (first.max(from.to_vec()), end))?;
+    let next = found.split_off(found.len().min(COUNT_ENTRIES_MAX)).pop();
+    let count = u64::try_from(found.len()).unwrap_or(u64::MAX);
+    Ok(next.map_or(Count::All(count), |next| Count::Page(count, next)))
+}
+
+/// The first stored keys of a range: one more than a count goes through.
+fn entries(read: &dyn Read, (from, to): (Vec<u8>, Vec<u8>)) -> Result<Vec<Bytes>, Error> {
+    let mut found = Vec::new();
+    read.scan(&from, &to, &mut |stored, _| {
+        found.push(Bytes::copy_from_slice(stored));
+        if found.len() > COUNT_ENTRIES_MAX {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    })?;
+    Ok(found)
+}

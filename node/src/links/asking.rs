@@ -1,0 +1,79 @@
+//! Questions to other nodes, over connections that are kept. Faults that were set hold for them as they do for messages.
+
+use std::collections::BTreeMap;
+use std::sync::{MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_core::ids::NodeId;
+use meridian_proto::peer::v1::peer_client::PeerClient;
+use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+
+use super::Links;
+use super::connect::connect;
+use super::place::PeerPlace;
+use crate::limits::LINK_MESSAGE_BYTES_MAX;
+
+pub(crate) type Peer = PeerClient<Channel>;
+
+impl Links {
+    /// The answers of all other nodes that give one in time.
+    pub(crate) async fn ask_all<T, F>(
+        &self,
+        within: Duration,
+        question: impl Fn(Peer) -> F,
+    ) -> BTreeMap<NodeId, T>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let question = &question;
+        let linked = self.peers().into_iter().filter(|(.., stands)| *stands);
+        let answers = linked.map(|(node, ..)| async move {
+            let answer = timeout(within, self.ask(node, question)).await;
+            Some((node, answer.ok()??))
+        });
+        join_all(answers).await.into_iter().flatten().collect()
+    }
+
+    /// Nothing: it is not reached, or of a release that does not know the question. The deadline is the caller's.
+    pub(super) async fn ask<T, F>(
+        &self,
+        node: NodeId,
+        question: impl FnOnce(Peer) -> F,
+    ) -> Option<T>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let place = self.place_of(node)?;
+        let there = self.conditioner.rule(self.shared.zone, place.zone);
+        let back = self.conditioner.rule(place.zone, self.shared.zone);
+        if there.blocked || back.blocked {
+            return None;
+        }
+        sleep(there.delay).await;
+        let peer = PeerClient::new(self.channel_to(node, &place).await?);
+        let answer = question(peer.max_decoding_message_size(LINK_MESSAGE_BYTES_MAX)).await;
+        sleep(back.delay).await;
+        if answer.is_err() {
+            self.kept().remove(&node);
+        }
+        answer.ok().map(Response::into_inner)
+    }
+
+    async fn channel_to(&self, node: NodeId, place: &PeerPlace) -> Option<Channel> {
+        let known = self.kept().get(&node).cloned();
+        if let Some((_, channel)) = known.filter(|(addr, _)| *addr == place.peer_addr) {
+            return Some(channel);
+        }
+        let channel = connect(place, &self.shared.tls).await.ok()?;
+        self.kept()
+            .insert(node, (place.peer_addr.clone(), channel.clone()));
+        Some(channel)
+    }
+
+    fn kept(&self) -> MutexGuard<'_, BTreeMap<NodeId, (String, Channel)>> {
+        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,82 @@
+//! Messages of one attempt at a transaction. They leave when it is done, so once, and after what it has written can be read in its zone.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_core::catalog::users::Right;
+use meridian_proto::peer::v1::Published;
+use tokio::time::{Instant, sleep};
+
+use super::rights;
+use crate::access::Rights;
+use crate::channels::{Topic, size_bytes};
+use crate::redis::asking::Asker;
+use crate::redis::reply::Reply;
+use crate::service::KvService;
+
+/// How often a publisher that is held back looks again.
+const PAUSE: Duration = Duration::from_millis(2);
+
+/// See the module.
+#[derive(Debug)]
+pub(in crate::redis) struct Publisher {
+    service: KvService,
+    keyspace: String,
+    rights: Arc<Rights>,
+    kept: Vec<Published>,
+    bytes: usize,
+}
+
+impl Publisher {
+    pub(in crate::redis) fn new(asker: &Asker<'_>) -> Self {
+        Self {
+            service: asker.service.clone(),
+            keyspace: asker.keyspace.to_owned(),
+            rights: Arc::clone(&asker.rights),
+            kept: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    /// Answers with the subscriptions of this node, as one of a cluster of Redis does: nobody waits for other zones.
+    pub(in crate::redis) fn keep(
+        &mut self,
+        channel: &Bytes,
+        payload: &Bytes,
+    ) -> Result<Reply, Reply> {
+        rights::check_offered(&self.service)?;
+        rights::judge(
+            (&self.service, &self.keyspace),
+            (&self.rights, Right::Write),
+            (Topic::Channel, channel),
+        )?;
+        // Copies: a few bytes that wait would keep all that was read with them.
+        let message = Published {
+            keyspace: self.keyspace.clone(),
+            channel: Bytes::copy_from_slice(channel),
+            payload: Bytes::copy_from_slice(payload),
+        };
+        self.bytes += size_bytes(&message);
+        self.kept.push(message);
+        let channels = &self.service.calls.shared.channels;
+        Ok(Reply::count(channels.subscriptions().audience(channel)))
+    }
+
+    pub(in crate::redis) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Waits for slow links, at most for so long.
+    pub(in crate::redis) async fn send(self, timeout: Duration) {
+        let (calls, until) = (&self.service.calls, Instant::now() + timeout);
+        for message in &self.kept {
+            while calls.links.is_crowded() && Instant::now() < until {
+                sleep(PAUSE).await;
+            }
+            calls.links.publish(message);
+            calls.shared.channels.subscriptions().deliver(message);
+            tokio::task::consume_budget().await;
+        }
+    }
+}

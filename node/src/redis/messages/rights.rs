@@ -1,0 +1,54 @@
+//! Who may publish and listen. Channels are the same in all databases, as in Redis; rights are those on keys of the chosen one.
+
+use meridian_core::catalog::level::Level;
+use meridian_core::catalog::users::Right;
+use meridian_storage::prefix_end;
+
+use crate::access::{Rights, What};
+use crate::channels::Topic;
+use crate::convert::Failure;
+use crate::limits::CHANNEL_BYTES_MAX;
+use crate::pattern;
+use crate::redis::refusals;
+use crate::redis::reply::Reply;
+use crate::service::KvService;
+
+/// Whether this node passes on messages at all.
+pub(super) fn check_offered(service: &KvService) -> Result<(), Reply> {
+    service.admit().map_err(refused)?;
+    if service.calls.shared.catalog().level < Level::CHANNELS {
+        return Err(Reply::error(
+            "UNAVAILABLE messages are passed on once all nodes are there, and their upgrade is finished: kv upgrade finish",
+        ));
+    }
+    Ok(())
+}
+
+/// A pattern is judged by all names that begin as it does.
+pub(super) fn judge(
+    (service, keyspace): (&KvService, &str),
+    (rights, right): (&Rights, Right),
+    (topic, name): (Topic, &[u8]),
+) -> Result<(), Reply> {
+    if name.len() > CHANNEL_BYTES_MAX {
+        return Err(Reply::error(format!(
+            "ERR a channel or a pattern has at most {CHANNEL_BYTES_MAX} bytes"
+        )));
+    }
+    let catalog = service.calls.shared.catalog();
+    let verdict = match (catalog.keyspace_named(keyspace), topic) {
+        (None, _) => rights.judge_named(&catalog, (right, keyspace)),
+        (Some(keyspace), Topic::Channel) => rights.judge(right, What::Key(keyspace, name)),
+        (Some(keyspace), Topic::Pattern) => {
+            let from = pattern::prefix(name);
+            let has_end = from.iter().any(|byte| *byte < u8::MAX);
+            let to = has_end.then(|| prefix_end(&from));
+            rights.judge(right, What::Range(keyspace, (&from, to.as_deref())))
+        }
+    };
+    verdict.map(drop).map_err(refused)
+}
+
+fn refused(failure: Failure) -> Reply {
+    refusals::of(&failure.into_wire())
+}
