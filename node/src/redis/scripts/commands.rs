@@ -72,6 +72,7 @@ impl Session {
             keys: keys.to_vec(),
             arguments: arguments.to_vec(),
             may_write,
+            seed: getrandom::u32().unwrap_or_default().cast_signed(),
         })))
     }
 

@@ -68,5 +68,11 @@ fn scope(lua: &Lua, (call, run): (&Call, &Rc<Run>)) -> mlua::Result<Table> {
     };
     let prelude = lua.load(&PRELUDE[..]).set_mode(ChunkMode::Binary);
     let own = (functions::redis(lua, run)?, functions::libraries(lua, run)?);
-    prelude.call((own.0, own.1, texts(&call.keys)?, texts(&call.arguments)?))
+    prelude.call((
+        own.0,
+        own.1,
+        texts(&call.keys)?,
+        texts(&call.arguments)?,
+        call.seed,
+    ))
 }

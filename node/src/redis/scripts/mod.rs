@@ -52,6 +52,8 @@ pub(super) struct Call {
     pub(super) keys: Vec<Bytes>,
     arguments: Vec<Bytes>,
     may_write: bool,
+    /// Of `math.random`: another for each call, and the same in each of its runs, which else might ask for other keys for ever.
+    seed: i32,
 }
 
 impl Call {

@@ -1,5 +1,5 @@
 -- Makes the names that scripts know, of Lua's own and of what the door gives: as in Redis, and no others.
-local redis, names, keys, arguments = ...
+local redis, names, keys, arguments, seed = ...
 
 local ask, error, type, tostring = redis.ask, error, type, tostring
 redis.ask = nil
@@ -49,7 +49,7 @@ end
 function names.pcall(...) return told(pcall(...)) end
 
 names.redis, names.KEYS, names.ARGV, names._G = redis, keys, arguments, names
-math.randomseed(0)
+math.randomseed(seed)
 
 return setmetatable(names, {
     __index = function(_, name)

@@ -33,6 +33,7 @@ fn call(text: &str, words: &[&'static str]) -> Call {
         keys: words.clone(),
         arguments: words,
         may_write: true,
+        seed: 0,
     }
 }
 
@@ -327,4 +328,23 @@ fn whoever_takes_all_memory_is_told_so() {
     let greedy = "local t = {} while true do t[#t + 1] = string.rep('x', 1000000) .. #t end";
     let (view, _) = play_for(&call(greedy, &[]), Duration::from_mins(1));
     assert!(matches!(view.refusal, Some(Reply::Error(why)) if why.contains("bytes of memory")));
+}
+
+#[test]
+fn chance_differs_from_call_to_call_and_not_from_run_to_run() {
+    let drawn = |seed| {
+        play(&Call {
+            seed,
+            ..call("return math.random(1e9)", &[])
+        })
+        .1
+    };
+    assert_eq!(drawn(1), drawn(1));
+    assert_ne!(drawn(1), drawn(2));
+}
+
+#[test]
+fn a_flag_that_is_not_known_is_refused() {
+    assert!(Script::new("#!lua flags=no-writes,allow-oom\nreturn 1".into()).is_ok());
+    assert!(Script::new("#!lua flags=no-write\nreturn 1".into()).is_err());
 }

@@ -9,6 +9,15 @@ use sha1::{Digest as _, Sha1};
 
 use crate::redis::reply::Reply;
 
+/// What a script may say of itself. A mistyped `no-writes` must not let it write.
+const FLAGS: [&str; 5] = [
+    "no-writes",
+    "allow-oom",
+    "allow-stale",
+    "no-cluster",
+    "allow-cross-slot-keys",
+];
+
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Script {
@@ -75,6 +84,14 @@ fn without_first_line(text: &Bytes) -> Result<(bool, &[u8]), Reply> {
                 "ERR Unknown lua shebang option: {word}"
             )));
         };
+        if let Some(flag) = flags
+            .split_terminator(',')
+            .find(|flag| !FLAGS.contains(flag))
+        {
+            return Err(Reply::error(format!(
+                "ERR Unexpected flag in script shebang: {flag}"
+            )));
+        }
         reads_only |= flags.split(',').any(|flag| flag == "no-writes");
     }
     Ok((reads_only, lua))
