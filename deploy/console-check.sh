@@ -6,9 +6,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 export PATH="${1:?usage: console-check.sh BIN_DIR [FOLDER]}:$PATH"
 deploy/prerequisites.sh chromium chromedriver
-tools=$(python/venv.sh console 'selenium>=4,<5')
+tools=$(python/venv.sh console 'selenium>=4,<5' 'selenium-axe-python>=2,<3')
 
 source deploy/own-demo.sh
 
 start_demo --nodes 3
-"$tools/bin/python" deploy/console/check.py "${@:2}"
+"$tools/bin/python" -B deploy/console/check.py "${@:2}"

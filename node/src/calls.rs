@@ -218,9 +218,24 @@ impl Calls {
     /// Counts an answer.
     pub(crate) fn count(&self, done: &Done) {
         let outcome = done.result.as_ref().map_or_else(Error::reason, |_| "ok");
+        self.answered(
+            (done.ticket.keyspace, done.ticket.kind),
+            outcome,
+            done.ticket.started.elapsed(),
+        );
+    }
+
+    /// The same by its parts: `ok`, or a reason.
+    pub(crate) fn answered(
+        &self,
+        (keyspace, kind): (KeyspaceId, Kind),
+        outcome: &'static str,
+        took: Duration,
+    ) {
+        self.shared.metrics.answered(kind, outcome, took);
         self.shared
-            .metrics
-            .answered(done.ticket.kind, outcome, done.ticket.started.elapsed());
+            .history
+            .answered((keyspace, kind), outcome, took);
     }
 
     /// Tells the cores how this node is.

@@ -15,6 +15,9 @@ use meridian_core::ids::NodeId;
 /// A node of which nothing was heard for so long is cut off or down: several messages of it are missing.
 const SILENT: Duration = Duration::from_secs(5);
 
+/// After so long one of its messages is missing.
+const OVERDUE: Duration = Duration::from_millis(1_700);
+
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Hearing(Mutex<BTreeMap<NodeId, Contact>>);
@@ -56,6 +59,14 @@ impl Hearing {
     pub(crate) fn silence(&self, node: NodeId, level: Option<Level>) -> Option<Duration> {
         let contact = self.contacts().get(&node).copied()?;
         contact.silence(Instant::now(), level)
+    }
+
+    /// Whether a node that was heard has missed its turn, and is not silent yet.
+    pub(crate) fn is_overdue(&self, node: NodeId) -> bool {
+        let contact = self.contacts().get(&node).copied();
+        contact.is_some_and(|contact| {
+            contact.is_heard && (OVERDUE..SILENT).contains(&contact.at.elapsed())
+        })
     }
 
     /// How long ago each node was heard that ever was.

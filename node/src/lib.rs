@@ -26,6 +26,7 @@ mod cores;
 pub mod datadir;
 mod health;
 mod hearing;
+mod history;
 mod join;
 mod limits;
 mod links;

@@ -159,6 +159,12 @@ pub(crate) const VISITORS_MAX: usize = 64;
 /// Sessions of the console, and links that open one: the oldest go.
 pub(crate) const SESSIONS_MAX: usize = 256;
 
+/// Bytes of the last hour that a node keeps: enough for 256 busy keyspaces. Past it the oldest goes.
+pub(crate) const HISTORY_BYTES_MAX: usize = 16 << 20;
+
+/// Faults and changes in it: more are not to be told apart in a chart.
+pub(crate) const HISTORY_EVENTS_MAX: usize = 128;
+
 /// Watchers of one node: each holds a few messages, and costs a look at the store when what it watches changes.
 pub(crate) const WATCHERS_MAX: usize = 1024;
 

@@ -20,6 +20,7 @@ use crate::clock::Clock;
 use crate::config::{NodeConfig, OnlyHere};
 use crate::health::Health;
 use crate::hearing::Hearing;
+use crate::history::History;
 use crate::metrics::Metrics;
 use crate::tls::Tls;
 use crate::watched::Watched;
@@ -76,6 +77,7 @@ pub(crate) struct Shared {
     /// Whom core threads wake.
     pub(crate) watched: Arc<Watched>,
     pub(crate) channels: Channels,
+    pub(crate) history: History,
 }
 
 impl Shared {
@@ -116,6 +118,7 @@ impl Shared {
             poisoned: watch::Sender::new(None),
             watched: Arc::default(),
             channels: Channels::default(),
+            history: History::default(),
         })
     }
 
@@ -334,6 +337,10 @@ impl Shared {
     /// For whoever waits for the store to fail.
     pub(crate) fn watch_poison(&self) -> watch::Receiver<Option<String>> {
         self.poisoned.subscribe()
+    }
+
+    pub(crate) fn uptime_ms(&self) -> u64 {
+        self.clock.mono_ns() / meridian_core::time::MS
     }
 
     pub(crate) fn began(&self, requests: usize) {

@@ -15,6 +15,7 @@ const LARGEST: &[(&str, usize)] = &[
     ("chaos", 4),
     ("cli", 3),
     ("client", 5),
+    ("headline", 1),
     ("node", 5),
     ("tls", 1),
 ];

@@ -12,10 +12,12 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("tls", &[]),
     ("node/core", &["meridian-causal", "meridian-storage"]),
     ("client", &["meridian-proto", "meridian-tls"]),
+    ("headline", &["meridian-proto"]),
     ("backup", &["meridian-causal", "meridian-proto"]),
     (
         "node",
         &[
+            "meridian-headline",
             "meridian-causal",
             "meridian-storage",
             "meridian-core",
@@ -26,7 +28,12 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ),
     (
         "cli",
-        &["meridian-backup", "meridian-client", "meridian-tls"],
+        &[
+            "meridian-backup",
+            "meridian-client",
+            "meridian-headline",
+            "meridian-tls",
+        ],
     ),
     ("python", &["meridian-client"]),
 ];

@@ -1,9 +1,10 @@
 //! `status` and `health`: every node is asked.
 
-use std::time::SystemTime;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Error, Health, NodeAdmin};
+use meridian_headline::Headline;
 use serde_json::{Value, json};
 
 use super::amiss::{
@@ -12,7 +13,7 @@ use super::amiss::{
 };
 use super::copies::{self, Copies};
 use super::cut_off::{self, Seen};
-use super::{only_here, retire, tls, upgrade};
+use super::{headline, only_here, retire, tls, upgrade};
 use crate::app::App;
 use crate::exit::{Done, Failure, Outcome};
 use crate::{human, json as shapes};
@@ -52,10 +53,17 @@ fn as_json(topology: &wire::TopologyResponse, nodes: &[Answered]) -> Value {
     json!({
         "cluster": topology.cluster,
         "cluster_id": topology.cluster_id,
+        "headline": headline_of(topology, nodes),
         "level": level(nodes),
         "zones": zones,
         "keyspaces": keyspaces,
     })
+}
+
+fn headline_of(topology: &wire::TopologyResponse, nodes: &[Answered]) -> Headline {
+    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+    let answers = nodes.iter().flat_map(|(_, answer)| answer);
+    Headline::of(topology, answers, u64::try_from(now_ms).unwrap_or_default())
 }
 
 fn copies_of(nodes: &[Answered]) -> Copies {
@@ -142,7 +150,8 @@ fn as_text(topology: &wire::TopologyResponse, nodes: &[Answered]) -> String {
         .collect();
     let level = level(nodes).map_or_else(String::new, |level| format!(", feature level {level}"));
     let mut text = format!(
-        "cluster {}{level}\n{}\nkeyspaces\n{}",
+        "{}\n\ncluster {}{level}\n{}\nkeyspaces\n{}",
+        headline::text(&headline_of(topology, nodes)),
         topology.cluster,
         human::table(head, &rows),
         keyspaces.join("\n"),
@@ -219,7 +228,7 @@ fn row((node, answer): &Answered, seen: &[Seen<'_>]) -> [String; 7] {
             let heard_by = cut_off::heard_by(seen, &node.node);
             let state = heard_by.map_or_else(
                 || "does not answer: down, or cut off from here".to_owned(),
-                |other| format!("not reached from here, {other} hears it"),
+                |other| format!("not reached from here, {other} is in contact"),
             );
             [state, String::new(), String::new(), String::new()]
         }

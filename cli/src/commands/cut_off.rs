@@ -255,6 +255,7 @@ mod tests {
     /// A node of a zone that does not hear these, all others of the cluster being there.
     fn status(zone: &str, silent: &[&str], waits: &[(&str, u64)]) -> wire::StatusResponse {
         let peer = |(zone, node): &(&str, &str)| wire::PeerStatus {
+            overdue: false,
             zone: (*zone).to_owned(),
             node: (*node).to_owned(),
             connected: true,

@@ -17,6 +17,7 @@ mod elsewhere;
 mod explain;
 mod fault;
 mod get;
+mod headline;
 mod job;
 mod keys;
 pub(crate) mod keyspace;

@@ -65,6 +65,8 @@ pub struct ConfigFile {
     pub redis_addr: Option<String>,
     /// Address of the console; `off`: there is none. Without it, port 7404 of this machine alone.
     pub console_addr: Option<String>,
+    /// The program, with its arguments, by which the console rehearses the newest backup; without one it has no such button.
+    pub rehearse_command: Vec<String>,
     /// The keyspaces that clients of Redis select by number, from 0 on.
     pub redis_databases: Vec<String>,
     /// How long the node tries a command of theirs before it says why not, in milliseconds.
@@ -106,6 +108,7 @@ impl Default for ConfigFile {
             listen_metrics: None,
             redis_addr: None,
             console_addr: None,
+            rehearse_command: Vec::new(),
             redis_databases: vec!["default".to_owned()],
             redis_answer_ms: 1_800,
             default_shards: None,

@@ -82,6 +82,8 @@ pub struct NodeConfig {
     pub redis_databases: Vec<String>,
     /// How long a command of theirs is tried.
     pub redis_patience: Duration,
+    /// What the console runs to rehearse a backup.
+    pub rehearse_command: Vec<String>,
     /// The data directory.
     pub data: PathBuf,
     /// Number of core threads.
@@ -166,6 +168,7 @@ impl NodeConfig {
                 listening.console,
                 args.console_addr.is_some() || file.console_addr.is_some(),
             ),
+            rehearse_command: file.rehearse_command.clone(),
             redis_databases: redis_databases(&file.redis_databases)?,
             redis_patience: Duration::from_millis(in_range(
                 "redis_answer_ms",

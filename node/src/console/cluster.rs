@@ -1,6 +1,9 @@
 //! Zones, links, nodes and keyspaces, as all nodes together tell them.
 
+use std::collections::BTreeMap;
+
 use meridian_core::ids::NodeId;
+use meridian_headline::Headline;
 use meridian_proto::admin::v1 as pb;
 use serde_json::{Value, json};
 use tonic::Status;
@@ -27,7 +30,11 @@ pub(super) async fn cluster(visitor: &Visitor<'_>) -> Result<Value, Status> {
     let keyspaces: Vec<Value> = keyspaces
         .map(|one| keyspace(one, visitor.console.counts.of(one, &topology, &told)))
         .collect();
+    let now_ms = visitor.console.calls.shared.clock.times().wall_ms;
     Ok(json!({
+        "headline": Headline::of(&topology, told.values().map(|told| &told.status), now_ms),
+        "now_ms": now_ms,
+        "backups": backups(&topology, &told),
         "cluster": topology.cluster,
         "zone": topology.zone,
         "node": topology.node,
@@ -37,6 +44,21 @@ pub(super) async fn cluster(visitor: &Visitor<'_>) -> Result<Value, Status> {
         "nodes": nodes,
         "keyspaces": keyspaces,
     }))
+}
+
+/// When the cut of each keyspace's last whole backup was taken, as far as a leader of its shards knows of one.
+fn backups<'a>(topology: &'a pb::TopologyResponse, told: &ByNode<'_>) -> BTreeMap<&'a str, u64> {
+    let mut newest = BTreeMap::new();
+    for status in told.values().flat_map(|told| &told.status.keyspaces) {
+        let known = newest
+            .entry(status.keyspace.as_ref().map(|of| of.id))
+            .or_default();
+        *known = status.backup_ms.max(*known);
+    }
+    let shown = topology.keyspaces.iter();
+    shown
+        .filter_map(|one| Some((&*one.name, *newest.get(&Some(one.id))?)))
+        .collect()
 }
 
 fn node(node: &pb::Node, told: &ByNode<'_>) -> Value {

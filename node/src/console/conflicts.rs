@@ -10,6 +10,9 @@ use super::visitor::Visitor;
 /// Keys of a page.
 pub(super) const PAGE_KEYS: u32 = 50;
 
+/// Bytes of the values of one key that a page of many shows: what is longer is settled whole all the same.
+const SHOWN_BYTES_MAX: usize = 32 << 10;
+
 pub(super) async fn page(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
     let scan = kv::Scan {
         limit: PAGE_KEYS,
@@ -24,10 +27,10 @@ pub(super) async fn page(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
     let page = visitor.kv().scan(request).await?.into_inner();
     let entries = page.entries.iter().map(|entry| {
         json!({
-            "key": text::shown(&entry.key),
+            "key": text::shown(&entry.key, usize::MAX),
             "id": text::whole(&entry.key),
             "context": text::whole(&entry.context),
-            "versions": versions(&entry.siblings),
+            "versions": versions(&entry.siblings, SHOWN_BYTES_MAX),
         })
     });
     Ok(json!({
@@ -36,7 +39,7 @@ pub(super) async fn page(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
     }))
 }
 
-pub(super) fn versions(siblings: &[kv::Sibling]) -> Vec<Value> {
+pub(super) fn versions(siblings: &[kv::Sibling], bytes_max: usize) -> Vec<Value> {
     let shown = siblings.iter().map(|sibling| {
         json!({
             "dot": sibling.dot.as_ref().map(|dot| &dot.text),
@@ -45,7 +48,8 @@ pub(super) fn versions(siblings: &[kv::Sibling]) -> Vec<Value> {
             "written_at_ms": sibling.written_at_ms,
             "deleted": sibling.deleted,
             "expires_in_ms": (sibling.expires_at_ms > 0).then_some(sibling.expires_in_ms),
-            "value": text::shown(&sibling.value),
+            "value": text::shown(&sibling.value, bytes_max / siblings.len()),
+            "count": sibling.count,
             "held_by": sibling.held_by,
         })
     });

@@ -16,7 +16,7 @@ use super::refused::Refused;
 use super::sessions::host_of;
 
 /// Only the console's own files, and nothing from or to elsewhere.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// Refuses what must not be looked at, and marks all answers.
 pub(super) async fn look(

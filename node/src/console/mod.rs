@@ -3,25 +3,31 @@
 //! ```text
 //! page       what a browser is given, as it stands     serve     the way in          guard     which requests are looked at at all
 //! sessions   who has come in, and by what              visitor   one of them         others    how all nodes are, asked once a second
-//! questions  what a page may ask for: cluster, conflicts, settling, versions, acts   wish      what is to remain of a conflict
-//! link, counts               parts of what cluster answers
+//! questions  what a page may ask for: cluster (link, counts), hour (series, marks), browse, versions, editing, conflicts,
+//!            settling (wish), acts, rehearsal
 //! ```
 //!
-//! What it is not: nothing is judged here. Each question goes to the node's own services as the one who has come in, so that the rights,
+//! What it is not: nothing is judged here but who may rehearse. Each question goes to the node's own services as the one who has come in, so that the rights,
 //! limits and lines of log are those of a call by gRPC.
 //!
 //! Invariants: nothing is told or done without a session; and a page of another site can ask for nothing, though the browser that shows it
 //! has one.
 
 mod acts;
+mod browse;
 mod cluster;
 mod conflicts;
 mod counts;
+mod editing;
 mod guard;
+mod hour;
 mod link;
+mod marks;
 mod others;
 mod questions;
 mod refused;
+mod rehearsal;
+mod series;
 mod serve;
 mod sessions;
 mod settling;
@@ -37,9 +43,12 @@ use tonic::service::Routes;
 
 use crate::access::Access;
 use crate::calls::Calls;
+use crate::config::NodeConfig;
 use crate::links::Telling;
+use crate::service::KvService;
 use counts::Counts;
 use others::Others;
+use rehearsal::Rehearsal;
 
 pub(crate) use serve::serve;
 pub(crate) use sessions::Sessions;
@@ -52,11 +61,14 @@ pub(crate) struct Console {
     others: Others,
     counts: Counts,
     calls: Arc<Calls>,
+    /// For folders, which gRPC does not offer.
+    service: KvService,
+    rehearsal: Arc<Rehearsal>,
 }
 
 impl Console {
     pub(crate) fn new(
-        calls: &Arc<Calls>,
+        (config, service): (&NodeConfig, KvService),
         (access, services): (&Access, Routes),
         (telling, sessions): (Telling, Arc<Sessions>),
     ) -> Arc<Self> {
@@ -64,9 +76,11 @@ impl Console {
             access: access.clone(),
             services,
             sessions,
-            others: Others::new(calls, telling),
+            others: Others::new(&service.calls, telling),
             counts: Counts::default(),
-            calls: Arc::clone(calls),
+            calls: Arc::clone(&service.calls),
+            service,
+            rehearsal: Rehearsal::of(config),
         })
     }
 

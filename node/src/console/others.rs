@@ -17,7 +17,7 @@ use crate::links::{Look, Telling};
 /// How long an answer serves everybody.
 const KEPT: Duration = Duration::from_secs(1);
 
-/// A node that takes longer is shown as not told.
+/// A node that takes longer is shown as not known.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(500);
 
 /// What each node has said, this one included; nothing of those that did not.

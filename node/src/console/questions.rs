@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::refused::Refused;
 use super::visitor::Visitor;
-use super::{acts, cluster, conflicts, settling, versions};
+use super::{acts, browse, cluster, conflicts, editing, hour, settling, versions};
 use crate::access::What;
 
 impl Visitor<'_> {
@@ -18,6 +18,10 @@ impl Visitor<'_> {
                 Ok(json!({}))
             }
             "cluster" => cluster::cluster(self).await,
+            "hour" => hour::hour(self, asked).await,
+            "keys" => browse::keys(self, asked).await,
+            "edit" => editing::edit(self, asked).await,
+            "rehearsal" => self.console.rehearsal.answer(&self.session.bearer, asked),
             "conflicts" => conflicts::page(self, asked).await,
             "settle" => settling::settle(self, asked).await,
             "versions" => versions::versions(self, asked).await,

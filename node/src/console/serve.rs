@@ -17,6 +17,29 @@ use super::{Console, guard};
 use crate::access::{Caller, by_password};
 use crate::connections::{Port, Remote};
 
+const SCRIPT: &str = concat!(
+    include_str!("page/dom.js"),
+    include_str!("page/words.js"),
+    include_str!("page/chart.js"),
+    include_str!("page/session.js"),
+    include_str!("page/headline.js"),
+    include_str!("page/zones.js"),
+    include_str!("page/hour.js"),
+    include_str!("page/json.js"),
+    include_str!("page/values.js"),
+    include_str!("page/conflicts.js"),
+    include_str!("page/key.js"),
+    include_str!("page/browse.js"),
+    include_str!("page/keyspaces.js"),
+    include_str!("page/backups.js"),
+    include_str!("page/console.js"),
+);
+
+const STYLE: &str = concat!(
+    include_str!("page/chart.css"),
+    include_str!("page/console.css")
+);
+
 /// Serves until `stop` is done.
 pub(crate) async fn serve(
     port: Port,
@@ -28,18 +51,12 @@ pub(crate) async fn serve(
             "/",
             get(|| file("text/html", include_str!("page/console.html"))),
         )
-        .route(
-            "/console.js",
-            get(|| file("text/javascript", include_str!("page/console.js"))),
-        )
+        .route("/console.js", get(|| file("text/javascript", SCRIPT)))
         .route(
             "/icon.svg",
             get(|| file("image/svg+xml", include_str!("page/icon.svg"))),
         )
-        .route(
-            "/console.css",
-            get(|| file("text/css", include_str!("page/console.css"))),
-        )
+        .route("/console.css", get(|| file("text/css", STYLE)))
         .route("/api/{what}", post(answer))
         .layer(axum::middleware::from_fn_with_state(
             Arc::clone(&console),

@@ -45,16 +45,32 @@ async fn settle_one(
     let (key, context) = (text::bytes(item, "id")?, text::bytes(item, "context")?);
     let wish = Wish::of(item)?;
     let shown = visitor.context(keyspace, (&key, &context))?;
+    let found = read(visitor, (keyspace, until), &key).await?;
+    let left = wish.left_of(&found.siblings, &shown)?;
+    write(
+        visitor,
+        (keyspace, until),
+        (key, context, kv::Intent::Context),
+        left,
+    )
+    .await
+    .map(drop)
+}
+
+pub(super) async fn read(
+    visitor: &Visitor<'_>,
+    (keyspace, until): (&str, Instant),
+    key: &Bytes,
+) -> Result<kv::GetResponse, Status> {
     let get = kv::GetRequest {
         keyspace: keyspace.to_owned(),
-        get: Some(every_version(&key)),
+        get: Some(every_version(key)),
     };
-    let found = until_done(until, || {
+    until_done(until, || {
         let (mut kv, get) = (visitor.kv(), get.clone());
         async move { kv.get(get).await }
-    });
-    let left = wish.left_of(&found.await?.siblings, &shown)?;
-    write(visitor, (keyspace, until), (key, context, left)).await
+    })
+    .await
 }
 
 /// As it is now: an older state may lack what was shown.
@@ -86,12 +102,13 @@ impl Visitor<'_> {
 }
 
 /// Writes once, however often it has to ask.
-async fn write(
+pub(super) async fn write(
     visitor: &Visitor<'_>,
     (keyspace, until): (&str, Instant),
-    (key, context, left): (Bytes, Bytes, Left),
-) -> Result<(), Status> {
-    let (keyspace, intent) = (keyspace.to_owned(), kv::Intent::Context.into());
+    (key, context, intent): (Bytes, Bytes, kv::Intent),
+    left: Left,
+) -> Result<kv::WriteResponse, Status> {
+    let (keyspace, intent) = (keyspace.to_owned(), intent.into());
     let op_id = Some(op_id_to_wire(OpId {
         stamp_ms: visitor.console.calls.shared.clock.stamp_ms(),
         id: fresh_id(),
@@ -110,7 +127,7 @@ async fn write(
             let (mut kv, request) = (visitor.kv(), request.clone());
             async move { kv.delete(request).await }
         });
-        return deleted.await.map(drop);
+        return deleted.await;
     };
     let put = kv::Put {
         key,
@@ -127,5 +144,5 @@ async fn write(
         let (mut kv, request) = (visitor.kv(), request.clone());
         async move { kv.put(request).await }
     });
-    written.await.map(drop)
+    written.await
 }

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use tonic::Status;
 
-/// Of a value, so much is shown: what is longer is settled or read whole all the same.
-const SHOWN_BYTES_MAX: usize = 4 << 10;
-
 /// The beginning as text where it is that, its length, and whether there is more.
-pub(super) fn shown(bytes: &[u8]) -> Value {
-    let mut end = bytes.len().min(SHOWN_BYTES_MAX);
-    while end < bytes.len() && end > 0 && bytes.get(end).is_some_and(|byte| byte & 0xc0 == 0x80) {
+pub(super) fn shown(bytes: &[u8], bytes_max: usize) -> Value {
+    let mut end = bytes.len().min(bytes_max);
+    while end < bytes.len()
+        && end + 3 > bytes_max.max(3)
+        && bytes.get(end).is_some_and(|byte| byte & 0xc0 == 0x80)
+    {
         end -= 1;
     }
     let head = bytes.get(..end).unwrap_or_default();
@@ -47,14 +47,14 @@ mod tests {
 
     #[test]
     fn a_long_text_is_cut_between_letters_and_other_bytes_are_no_text() {
-        let long = format!("x{}", "ä".repeat(SHOWN_BYTES_MAX));
-        let value = shown(long.as_bytes());
+        let long = format!("x{}", "ä".repeat(64));
+        let value = shown(long.as_bytes(), 64);
         assert_eq!(
             (&value["cut"], &value["bytes"]),
             (&true.into(), &long.len().into())
         );
         assert!(value["text"].as_str().unwrap().ends_with('ä'));
-        let value = shown(&[0xff, 0]);
+        let value = shown(&[0xff, 0], 64);
         assert_eq!(
             (&value["text"], &value["base64"]),
             (&Value::Null, &"/wA=".into())

@@ -1,58 +1,64 @@
 //! One key: its versions, who wrote each, and which zones have it.
 
+use std::time::Duration;
+
 use meridian_proto::kv::v1 as kv;
+use meridian_proto::kv::v1::read_level::Kind;
 use serde_json::{Value, json};
-use tonic::Status;
+use tonic::{Request, Status};
 
 use super::conflicts::versions as shown;
-use super::text;
 use super::visitor::Visitor;
+use super::{editing, text};
 
+/// Bytes of the values that are shown: four of the largest size.
+const SHOWN_BYTES_MAX: usize = 4 << 20;
+
+/// Of one level; then a weaker one is tried.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// As this zone has it, which is quick; with `everywhere`, as many zones as answer.
 pub(super) async fn versions(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
-    let (keyspace, key) = (text::word(asked, "keyspace"), text::word(asked, "key"));
-    let zones = visitor.console.zones_of(&keyspace);
-    // Where a zone is away, those that are there tell what they have.
+    let (keyspace, key) = (text::word(asked, "keyspace"), text::bytes(asked, "id")?);
+    let zones = if asked["everywhere"] == true {
+        visitor.console.zones_of(&keyspace)
+    } else {
+        0
+    };
+    let levels = (1..=zones).rev().map(|count| (Kind::Zones, count));
     let mut last = Status::not_found("no zone has this keyspace");
-    for count in (1..=zones).rev() {
-        let level = kv::ReadLevel {
-            kind: kv::read_level::Kind::Zones.into(),
-            zones: count,
+    for (kind, zones) in levels.chain([(Kind::Linearizable, 0), (Kind::Eventual, 0)]) {
+        let level = Some(kv::ReadLevel {
+            kind: kind.into(),
+            zones,
             ..kv::ReadLevel::default()
-        };
-        match get(visitor, (&keyspace, &key), Some(level)).await {
-            Ok(found) => return Ok(told(&found)),
+        });
+        let get = Some(kv::Get {
+            key: key.clone(),
+            level,
+            every_version: true,
+            ..kv::Get::default()
+        });
+        let mut request = Request::new(kv::GetRequest {
+            keyspace: keyspace.clone(),
+            get,
+        });
+        request.set_timeout(TIMEOUT);
+        match visitor.kv().get(request).await {
+            Ok(found) => return Ok(told(found.get_ref(), kind)),
             Err(status) => last = status,
         }
     }
-    // Of a mode without that level, this zone tells.
-    match get(visitor, (&keyspace, &key), None).await {
-        Ok(found) => Ok(told(&found)),
-        Err(_) => Err(last),
-    }
+    Err(last)
 }
 
-async fn get(
-    visitor: &Visitor<'_>,
-    (keyspace, key): (&str, &str),
-    level: Option<kv::ReadLevel>,
-) -> Result<kv::GetResponse, Status> {
-    let get = kv::Get {
-        key: key.to_owned().into(),
-        level,
-        every_version: true,
-        ..kv::Get::default()
-    };
-    let request = kv::GetRequest {
-        keyspace: keyspace.to_owned(),
-        get: Some(get),
-    };
-    Ok(visitor.kv().get(request).await?.into_inner())
-}
-
-fn told(found: &kv::GetResponse) -> Value {
+fn told(found: &kv::GetResponse, level: Kind) -> Value {
     json!({
         "found": found.found,
-        "versions": shown(&found.siblings),
+        "versions": shown(&found.siblings, SHOWN_BYTES_MAX),
+        "context": text::whole(&found.context),
+        "dots": editing::live_dots(found),
         "asked": found.zones,
+        "may_be_old": level == Kind::Eventual,
     })
 }

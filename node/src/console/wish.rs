@@ -84,7 +84,7 @@ fn ttl_ms(version: &kv::Sibling) -> u64 {
     version.expires_in_ms.max(1)
 }
 
-fn dots(version: &kv::Sibling) -> impl Iterator<Item = &kv::Dot> {
+pub(super) fn dots(version: &kv::Sibling) -> impl Iterator<Item = &kv::Dot> {
     let only = version.dot.iter().filter(|_| version.dots.is_empty());
     version.dots.iter().chain(only)
 }

@@ -29,7 +29,11 @@ impl Links {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let question = &question;
-        let linked = self.peers().into_iter().filter(|(.., stands)| *stands);
+        let is_heard = |node| self.shared.hearing.silence(node, None).is_none();
+        let linked = self
+            .peers()
+            .into_iter()
+            .filter(|(node, _, stands)| *stands && is_heard(*node));
         let answers = linked.map(|(node, ..)| async move {
             let answer = timeout(within, self.ask(node, question)).await;
             Some((node, answer.ok()??))

@@ -8,8 +8,8 @@ use meridian_core::ids::NodeId;
 use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_server::Peer;
 use meridian_proto::peer::v1::{
-    Batch, Frame, JoinRequest, JoinResponse, LookRequest, LookResponse, SubscribedRequest,
-    SubscribedResponse, UsersRequest, UsersResponse, Welcome,
+    Batch, Frame, HistoryRequest, HistoryResponse, JoinRequest, JoinResponse, LookRequest,
+    LookResponse, SubscribedRequest, SubscribedResponse, UsersRequest, UsersResponse, Welcome,
 };
 use prost::Message as _;
 use tokio::sync::mpsc;
@@ -225,6 +225,16 @@ impl Peer for Incoming {
     ) -> Result<Response<SubscribedResponse>, Status> {
         let subscriptions = self.shared.channels.subscriptions().list(request.get_ref());
         Ok(Response::new(SubscribedResponse { subscriptions }))
+    }
+
+    async fn history(
+        &self,
+        request: Request<HistoryRequest>,
+    ) -> Result<Response<HistoryResponse>, Status> {
+        let keyspace = request.into_inner().keyspace;
+        Ok(Response::new(
+            self.shared.history.of(keyspace, self.shared.uptime_ms()),
+        ))
     }
 
     async fn link(

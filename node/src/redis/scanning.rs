@@ -96,7 +96,7 @@ impl Asker<'_> {
         };
         self.retried(|left| {
             self.service
-                .keys_page(self.keyspace, scan.clone(), (&self.rights, left))
+                .keys_page(self.keyspace, (scan.clone(), None), (&self.rights, left))
         })
         .await
     }

@@ -9,6 +9,7 @@
 
 mod clocks;
 mod disk;
+mod history;
 mod ready;
 mod record;
 mod reflection;
@@ -176,9 +177,11 @@ async fn serve(config: NodeConfig) -> Result<(), RunError> {
     let _clocks = clocks::watch(&node.calls.shared);
     let _disk = disk::watch(&dir.store(), &config.store, &node.calls);
     let _removed = removed::watch(&node.calls);
+    let history = history::watch(&node.calls, &node.engine);
     let watch = ready::announce(&config, &node.calls, &servers);
     let ended = ending.wait().await;
     // From here on only the end says how the node is.
+    drop(history);
     watch.abort();
     drop(watch.await);
     stop::stop(&config, node, servers, ended).await

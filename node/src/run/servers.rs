@@ -111,7 +111,11 @@ pub(super) async fn start(
     let published = tokio::spawn(async move { shared.channels.deliver_inbox().await });
     let mut rest = vec![peers, published];
     if let Some((port, sessions)) = ports.console.zip(sessions) {
-        let console = Console::new(&node.calls, (&access, services), (telling, sessions));
+        let console = Console::new(
+            (config, kv_service(node)),
+            (&access, services),
+            (telling, sessions),
+        );
         let end = told(rest_end.clone());
         rest.push(tokio::spawn(async move {
             report("console", console::serve(port, console, end).await.err());
@@ -153,14 +157,18 @@ fn admin(
     }
 }
 
-/// All that clients and operators may call.
-fn services(node: &Node, admin: &AdminService) -> (HealthReporter, Routes) {
-    let kv = KvServer::new(KvService {
+fn kv_service(node: &Node) -> KvService {
+    KvService {
         calls: Arc::clone(&node.calls),
         engine: Engine(Arc::clone(&node.engine)),
-    })
-    .max_decoding_message_size(REQUEST_BYTES_MAX)
-    .max_encoding_message_size(ANSWER_BYTES_MAX);
+    }
+}
+
+/// All that clients and operators may call.
+fn services(node: &Node, admin: &AdminService) -> (HealthReporter, Routes) {
+    let kv = KvServer::new(kv_service(node))
+        .max_decoding_message_size(REQUEST_BYTES_MAX)
+        .max_encoding_message_size(ANSWER_BYTES_MAX);
     let (health, health_service) = tonic_health::server::health_reporter();
     let backups = BackupsServer::new(admin.clone())
         .max_decoding_message_size(REQUEST_BYTES_MAX)
@@ -199,10 +207,7 @@ fn redis_server(
         what: "get random bytes",
         detail: error.to_string(),
     })?;
-    let service = KvService {
-        calls: Arc::clone(&node.calls),
-        engine: Engine(Arc::clone(&node.engine)),
-    };
+    let service = kv_service(node);
     let people = (access.people.clone(), Arc::clone(&access.passwords));
     let settings = (config.redis_databases.clone(), config.redis_patience);
     let redis = Redis::new(service, people, (settings, u64::from_be_bytes(entropy)));

@@ -112,15 +112,16 @@ impl KvService {
         held_in.values().filter(|held| **held == shards).count()
     }
 
-    /// One page of keys.
+    /// One page of keys; or of what stands in a folder whose name has so many bytes.
     pub(crate) async fn keys_page(
         &self,
         keyspace: &str,
-        scan: kv::Scan,
+        (scan, within): (kv::Scan, Option<usize>),
         (rights, timeout): (&Rights, Duration),
     ) -> Result<kv::ScanResponse, Failure> {
         self.admit()?;
         let caller = Caller {
+            within,
             form: Form::Unary,
             forward: false,
             limit: ANSWER_BYTES_UNSAID,

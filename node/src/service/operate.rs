@@ -222,6 +222,7 @@ impl KvService {
         let (service, state, name) = (self.clone(), Arc::clone(state), scope.keyspace.name.clone());
         let (id, timeout) = (slot.id, slot.timeout);
         let caller = Caller {
+            within: None,
             form: Form::Stream,
             forward: slot.forward,
             limit: state.limit,

@@ -45,6 +45,8 @@ pub(super) struct Caller {
     pub(super) forward: bool,
     /// The largest answer that it takes.
     pub(super) limit: usize,
+    /// It is shown folders, as entries without siblings, inside the one of so many bytes.
+    pub(super) within: Option<usize>,
 }
 
 /// A scan found to make sense.
@@ -308,6 +310,9 @@ impl KvService {
         )?
         .by(rights);
         let mut plan = Plan::new(&scope, &scan)?;
+        if let Some(within) = caller.within {
+            plan.filter = Filter::Folders { within };
+        }
         let asked = plan.source.level_of(ShardId(0))?;
         let mirror = if forward {
             None
@@ -443,7 +448,8 @@ fn entries_of(
                 Cow::Owned(shows.read_by(&set, plan.alike()).into_owned())
             }
         };
-        if !shown.has_live() {
+        let is_folder = set.is_empty();
+        if !shown.has_live() && !is_folder {
             continue;
         }
         let entry = scope.entry(key, &shown, sameness);

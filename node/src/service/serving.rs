@@ -107,9 +107,7 @@ impl KvService {
         };
         let prepared = prepared.inspect_err(|failure| {
             self.calls
-                .shared
-                .metrics
-                .answered(kind, failure.reason(), Duration::ZERO);
+                .answered((scope.keyspace.id, kind), failure.reason(), Duration::ZERO);
         })?;
         let Prepared {
             shard,

@@ -38,7 +38,7 @@ impl AdminService {
             node: shared.node_name.clone(),
             node_id: shared.node.0,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            uptime_ms: shared.clock.mono_ns() / meridian_core::time::MS,
+            uptime_ms: shared.uptime_ms(),
             serving: trouble.is_none() && catalog.revision > 0 && !health.refuses(),
             reason: trouble.unwrap_or_else(|| {
                 if catalog.revision > 0 {

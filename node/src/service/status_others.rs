@@ -33,6 +33,7 @@ pub(crate) fn peers(calls: &Calls, catalog: &Catalog) -> Vec<pb::PeerStatus> {
             node: place.name,
             connected,
             level: levels.get(&node).map(|level| level.0),
+            overdue: calls.shared.hearing.is_overdue(node),
             silent_ms: silent_ms(node),
         })
         .collect()

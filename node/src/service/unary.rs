@@ -304,6 +304,7 @@ impl Kv for KvService {
         let kv::ScanRequest { keyspace, scan } = request.into_inner();
         self.admit().map_err(|failure| failure.to_status())?;
         let caller = Caller {
+            within: None,
             form: Form::Unary,
             forward: false,
             limit,

@@ -58,7 +58,11 @@ const ROWS: &[(&str, &str, &str)] = &[
         "Check List RoleCreate RoleDelete RoleGrant RoleRevoke UserCreate UserRoles UserPassword UserRevoke UserDelete Export Import",
         OPERATORS,
     ),
-    ("peer.v1.Peer", "Link Join Users Look Subscribed", NODES),
+    (
+        "peer.v1.Peer",
+        "Link Join Users Look Subscribed History",
+        NODES,
+    ),
     ("grpc.health.v1.Health", "Check List Watch", ALL),
     (
         "grpc.reflection.v1.ServerReflection",

@@ -195,7 +195,10 @@ async fn users(app: &mut App<'_>, admin: &Admin) -> Outcome {
             user.roles.join(", ")
         };
         let password = if user.has_password { "yes" } else { "no" };
-        let life = user.life.to_string();
+        let life = match user.life {
+            0 => "none revoked".to_owned(),
+            life => format!("made with --life {life}"),
+        };
         [user.name.clone(), roles, password.to_owned(), life]
     });
     let rows: Vec<_> = rows.collect();
@@ -204,7 +207,7 @@ async fn users(app: &mut App<'_>, admin: &Admin) -> Outcome {
             .hint("no user was created: everybody may do what their certificate gives");
         return Ok(Done::AsAsked);
     }
-    let head = ["user", "roles", "password", "life"];
+    let head = ["user", "roles", "password", "certificates"];
     app.out.line(&human::table(head, &rows))?;
     Ok(Done::AsAsked)
 }

@@ -1,0 +1,21 @@
+//! The first lines of `status`: how the cluster is, and what to do.
+
+use meridian_headline::{Finding, Headline};
+
+/// Findings that are shown: the lines below the table have all.
+const FINDINGS_MAX: usize = 5;
+
+pub(super) fn text(headline: &Headline) -> String {
+    let advice = |one: &Finding| match &one.command {
+        Some(command) => format!("\n  {} {command}", one.advice),
+        None => format!("\n  {}", one.advice),
+    };
+    let first = headline.findings.first().map(advice);
+    let others = headline.findings.iter().take(FINDINGS_MAX).skip(1);
+    let others = others.map(|one| format!("\n{}.{}", one.what, advice(one)));
+    [headline.text.clone()]
+        .into_iter()
+        .chain(first)
+        .chain(others)
+        .collect()
+}

@@ -1,0 +1,131 @@
+//! Zones and nodes that are not heard. What is said of a zone is not said of its nodes again.
+
+use crate::finding::Finding;
+use crate::survey::{Node, Survey};
+use crate::words::{doing, listed};
+
+const MEND: &str = "Look at the network. What waits is sent when the link is back.";
+
+pub(crate) fn findings(survey: &Survey<'_>) -> Vec<Finding> {
+    let mut found = zones(survey);
+    found.extend(survey.nodes.iter().filter_map(|node| absent(survey, node)));
+    found.extend(late(survey).or_else(|| unheard_by_some(survey)));
+    found
+}
+
+fn zones(survey: &Survey<'_>) -> Vec<Finding> {
+    let zones = survey.zones();
+    // Of two zones neither is the one that is cut off.
+    let is_named = |zone| {
+        if survey.answers(zone) {
+            zones.len() > 2
+        } else {
+            !survey.is_seen_from_island()
+        }
+    };
+    let (mut found, mut rest) = (Vec::new(), Vec::new());
+    for zone in zones.iter().copied() {
+        if let Some(ms) = survey.isolation(zone).filter(|_| is_named(zone)) {
+            found.push(isolated(survey, zone, ms).at(zone));
+        } else {
+            found.extend(rest.iter().filter_map(|other| pair(survey, (*other, zone))));
+            rest.push(zone);
+        }
+    }
+    found
+}
+
+fn isolated(survey: &Survey<'_>, zone: &str, ms: u64) -> Finding {
+    let since = survey.since(ms);
+    if survey.answers(zone) {
+        return Finding::bad(format!("{zone} is cut off {since}"), MEND);
+    }
+    let advice = "If it will be back, wait: what it alone has is safe. If it is lost for good (docs/site-gone.md):";
+    Finding::bad(format!("{zone} is cut off or down {since}"), advice)
+        .by(format!("kv zone retire {zone}"))
+}
+
+fn pair(survey: &Survey<'_>, (one, other): (&str, &str)) -> Option<Finding> {
+    let since = survey.since(survey.cut(one, other)?);
+    Some(Finding::bad(
+        format!("The link between {one} and {other} is cut {since}"),
+        MEND,
+    ))
+}
+
+fn absent<'a>(survey: &Survey<'a>, node: &Node<'a>) -> Option<Finding> {
+    let ms = survey
+        .absence(node)
+        .filter(|_| survey.isolation(node.zone).is_none())?;
+    let (name, zone, since) = (node.name, node.zone, survey.since(ms));
+    let found = if node.status.is_some() {
+        Finding::bad(format!("{name} in {zone} is cut off {since}"), MEND)
+    } else {
+        let advice =
+            "Start it, with an empty disk if its own is lost, and wait until it has its copies:";
+        Finding::bad(
+            format!("{name} in {zone} is cut off or down {since}"),
+            advice,
+        )
+        .by("kv node settle")
+    };
+    Some(found.at(name))
+}
+
+/// Who does not answer, or whose sign of life is overdue, without being missed yet.
+fn late<'a>(survey: &Survey<'a>) -> Option<Finding> {
+    let advice = "Slow, cut off or down: what is not heard for 5 s is named as such.";
+    let is_open = |node: &Node<'a>| {
+        let is_behind_cut =
+            !survey.answers(node.zone) && survey.cut(&survey.topology.zone, node.zone).is_some();
+        !node.is_known() && survey.absence(node).is_none() && !is_behind_cut
+    };
+    let places = survey.places(is_open);
+    if !places.is_empty() {
+        return Some(Finding::warn(
+            format!("{} not answer in time", doing(&places, "does", "do")),
+            advice,
+        ));
+    }
+    let is_overdue = |listener: &Node<'a>, node: &Node<'a>| {
+        listener.view_of(node).is_some_and(|peer| peer.overdue)
+    };
+    let places = survey.places(|node| {
+        survey
+            .nodes
+            .iter()
+            .any(|listener| is_overdue(listener, node))
+    });
+    (!places.is_empty()).then(|| {
+        Finding::warn(
+            format!("Messages from {} are late", listed(&places)),
+            advice,
+        )
+    })
+}
+
+/// Links between single nodes.
+fn unheard_by_some<'a>(survey: &Survey<'a>) -> Option<Finding> {
+    let there: Vec<&Node<'a>> = survey
+        .nodes
+        .iter()
+        .filter(|node| survey.absence(node).is_none())
+        .collect();
+    let missed_by = |listener: &Node<'a>| -> Vec<&str> {
+        let others = there
+            .iter()
+            .filter(|other| survey.cut(listener.zone, other.zone).is_none());
+        others
+            .filter(|other| listener.misses(other).is_some())
+            .map(|other| other.name)
+            .collect()
+    };
+    let all = there.iter().map(|node| (node.name, missed_by(node)));
+    let (name, missed) = all.max_by_key(|(_, missed)| missed.len())?;
+    (!missed.is_empty()).then(|| {
+        Finding::warn(
+            format!("{name} does not hear {}", listed(&missed)),
+            "Look at its network.",
+        )
+    })
+}

@@ -1,0 +1,151 @@
+//! What clients meet: which keyspaces refuse writes where, and how many writes wait.
+
+use std::collections::BTreeMap;
+
+use meridian_proto::admin::v1 as pb;
+
+use crate::finding::Finding;
+use crate::survey::{Node, Survey};
+use crate::words::{counted, doing, listed};
+
+/// The rest of the headline, after its first finding.
+pub(crate) fn of(survey: &Survey<'_>, first: &Finding) -> String {
+    let mut clauses = refusals(survey, first);
+    let is_named = |node: &Node<'_>| {
+        first
+            .place
+            .as_deref()
+            .is_some_and(|place| [node.name, node.zone].contains(&place))
+    };
+    let unknown = survey.places(|node| !node.is_known() && !is_named(node));
+    let is_open = |status: &pb::StatusResponse| {
+        status.peers.iter().any(|peer| peer.overdue)
+            || status.serving
+                && status
+                    .keyspaces
+                    .iter()
+                    .any(|one| one.with_leader < one.groups)
+    };
+    let all_serve = survey
+        .nodes
+        .iter()
+        .all(|node| node.status.is_some_and(|status| status.serving));
+    clauses.push(if !unknown.is_empty() {
+        format!("what clients meet in {} is not known", listed(&unknown))
+    } else if survey.nodes.is_empty() || survey.statuses().any(is_open) {
+        "some requests may have to wait".to_owned()
+    } else if clauses.is_empty() && all_serve {
+        "reads and writes go on".to_owned()
+    } else {
+        "all else goes on".to_owned()
+    });
+    format!(
+        "{}.{}",
+        clauses.join("; "),
+        waiting(survey).unwrap_or_default()
+    )
+}
+
+fn refusals(survey: &Survey<'_>, first: &Finding) -> Vec<String> {
+    let mut by_places: BTreeMap<Vec<&str>, Vec<&str>> = BTreeMap::new();
+    let gone = gone_zones(survey);
+    for keyspace in &survey.topology.keyspaces {
+        by_places
+            .entry(refusing(survey, keyspace, &gone))
+            .or_default()
+            .push(&keyspace.name);
+    }
+    by_places.remove(&Vec::new());
+    let clause = |(places, names): (Vec<&str>, Vec<&str>)| {
+        let place = match places[..] {
+            [only] if first.place.as_deref() == Some(only) => "there".to_owned(),
+            _ if places == survey.zones() => "everywhere".to_owned(),
+            _ => format!("in {}", listed(&places)),
+        };
+        format!("{} writes {place}", doing(&names, "refuses", "refuse"))
+    };
+    let mut clauses: Vec<String> = by_places.into_iter().map(clause).collect();
+    clauses.extend(stale_mirrors(survey));
+    clauses
+}
+
+/// Zones that neither answer nor are heard.
+fn gone_zones<'a>(survey: &Survey<'a>) -> Vec<&'a str> {
+    let is_gone = |zone: &&str| {
+        !survey.answers(zone) && survey.isolation(zone).is_some() && !survey.is_seen_from_island()
+    };
+    survey.zones().into_iter().filter(is_gone).collect()
+}
+
+/// Where nodes say so; and a zone that is gone cannot have a majority of zones, whatever it would say.
+fn refusing<'a>(survey: &Survey<'a>, keyspace: &pb::Keyspace, gone: &[&str]) -> Vec<&'a str> {
+    let says_so = |node: &Node<'_>| {
+        node.status.is_some_and(|status| {
+            status
+                .refused
+                .iter()
+                .any(|one| one.keyspace == keyspace.name)
+        })
+    };
+    let holds = |status: &pb::StatusResponse| {
+        let mut held = status
+            .keyspaces
+            .iter()
+            .filter(|one| one.groups > 0)
+            .flat_map(|one| &one.keyspace);
+        held.any(|one| one.id == keyspace.id)
+    };
+    // Who has no replica, or does not answer, fares as its neighbours do.
+    let follows = |node: &Node<'_>| {
+        survey.nodes_of(node.zone).any(says_so) && !node.status.is_some_and(holds)
+    };
+    survey.places(|node| {
+        says_so(node) || follows(node) || (keyspace.mode == "sync" && gone.contains(&node.zone))
+    })
+}
+
+fn stale_mirrors(survey: &Survey<'_>) -> Option<String> {
+    let is_cut = |policy: &pb::Policy| {
+        policy
+            .zones
+            .iter()
+            .any(|zone| survey.cut(&policy.home, zone).is_some())
+    };
+    let mirrored = survey
+        .topology
+        .keyspaces
+        .iter()
+        .filter(|one| one.mode == "snapshot");
+    let names: Vec<&str> = mirrored
+        .filter(|one| one.policy.as_ref().is_some_and(is_cut))
+        .map(|one| &*one.name)
+        .collect();
+    (!names.is_empty())
+        .then(|| format!("{} mirrors that stand still", doing(&names, "has", "have")))
+}
+
+/// Writes that have not crossed a cut, each once.
+fn waiting(survey: &Survey<'_>) -> Option<String> {
+    let mut is_all = survey.nodes.iter().all(Node::is_known);
+    let mut lacking: BTreeMap<&str, BTreeMap<&str, u64>> = BTreeMap::new();
+    for status in survey.statuses() {
+        for one in status
+            .waiting
+            .iter()
+            .filter(|one| survey.cut(&status.zone, &one.zone).is_some())
+        {
+            is_all &= one.untold_shards == 0;
+            *lacking
+                .entry(&status.zone)
+                .or_default()
+                .entry(&one.zone)
+                .or_default() += one.entries;
+        }
+    }
+    let writes: u64 = lacking
+        .values()
+        .filter_map(|by_zone| by_zone.values().max())
+        .sum();
+    let least = if is_all { "" } else { "At least " };
+    (writes > 0).then(|| format!(" {least}{}.", counted(writes, "write waits", "writes wait")))
+}

@@ -1,0 +1,204 @@
+//! Headlines of three zones `a`, `b` and `c` with two nodes each, at 14:03.
+
+use super::*;
+
+const NODES: [&str; 6] = ["a1", "a2", "b1", "b2", "c1", "c2"];
+
+struct Cluster(Vec<pb::StatusResponse>);
+
+fn zone_of(node: &str) -> String {
+    node.chars().take(1).collect()
+}
+
+impl Cluster {
+    fn well() -> Self {
+        let peer = |node: &str| pb::PeerStatus {
+            node: node.into(),
+            zone: zone_of(node),
+            ..Default::default()
+        };
+        let status = |node: &str| pb::StatusResponse {
+            node: node.into(),
+            zone: zone_of(node),
+            serving: true,
+            peers: NODES
+                .into_iter()
+                .filter(|other| *other != node)
+                .map(peer)
+                .collect(),
+            ..Default::default()
+        };
+        Self(NODES.map(status).into())
+    }
+
+    /// Changes all nodes whose names begin so.
+    fn with(mut self, who: &str, change: impl Fn(&mut pb::StatusResponse)) -> Self {
+        self.0
+            .iter_mut()
+            .filter(|one| one.node.starts_with(who))
+            .for_each(change);
+        self
+    }
+
+    fn cut(mut self, one: &str, others: &[&str]) -> Self {
+        for (listener, silent) in others
+            .iter()
+            .flat_map(|other| [(one, *other), (*other, one)])
+        {
+            self = self.with(listener, |status| {
+                for peer in status
+                    .peers
+                    .iter_mut()
+                    .filter(|peer| peer.node.starts_with(silent))
+                {
+                    peer.silent_ms = 60_000;
+                }
+            });
+        }
+        self
+    }
+
+    fn refusing(self, who: &str) -> Self {
+        self.with(who, |status| {
+            status.serving = false;
+            status.refused.push(pb::Refusal {
+                keyspace: "orders".into(),
+                ..Default::default()
+            });
+        })
+    }
+
+    fn waiting(self, who: &str, zone: &str, entries: u64) -> Self {
+        self.with(who, |status| {
+            status.waiting.push(pb::ZoneWaiting {
+                zone: zone.into(),
+                entries,
+                ..Default::default()
+            });
+        })
+    }
+
+    fn without(mut self, who: &str) -> Self {
+        self.0.retain(|one| !one.node.starts_with(who));
+        self
+    }
+
+    #[track_caller]
+    fn says(&self, text: &str) -> Headline {
+        let keyspace = |(name, mode): (&str, &str)| pb::Keyspace {
+            name: name.into(),
+            mode: mode.into(),
+            ..Default::default()
+        };
+        let topology = pb::TopologyResponse {
+            zones: ["a", "b", "c"]
+                .map(|name| pb::Zone {
+                    name: name.into(),
+                    ..Default::default()
+                })
+                .into(),
+            nodes: NODES
+                .map(|name| pb::Node {
+                    name: name.into(),
+                    zone: zone_of(name),
+                    ..Default::default()
+                })
+                .into(),
+            keyspaces: [("carts", "async"), ("orders", "sync")]
+                .map(keyspace)
+                .into(),
+            ..Default::default()
+        };
+        let headline = Headline::of(&topology, &self.0, (14 * 60 + 3) * 60_000);
+        assert_eq!(headline.text, text);
+        headline
+    }
+}
+
+fn a_is_cut_off() -> Cluster {
+    Cluster::well()
+        .cut("a", &["b", "c"])
+        .refusing("a")
+        .waiting("a1", "b", 23)
+        .waiting("a1", "c", 23)
+        .waiting("b1", "a", 1)
+}
+
+#[test]
+fn all_is_well_only_where_all_have_said_so() {
+    assert!(
+        Cluster::well()
+            .says("All is well: 6 nodes serve in 3 zones.")
+            .findings
+            .is_empty()
+    );
+    Cluster::well()
+        .with("b1", |one| one.cores_silent = true)
+        .says("b1 does not answer in time: what clients meet in b1 is not known.");
+}
+
+#[test]
+fn a_zone_that_is_cut_off_is_named_once_with_what_it_refuses_and_what_waits() {
+    let headline = a_is_cut_off().says("a is cut off since 14:02 UTC: orders refuses writes there; all else goes on. 24 writes wait.");
+    assert_eq!(headline.findings.len(), 1);
+}
+
+#[test]
+fn a_zone_that_nobody_reaches_may_be_lost() {
+    let headline = a_is_cut_off().without("a").says("a is cut off or down since 14:02 UTC: orders refuses writes there; all else goes on. At least 1 write waits.");
+    assert_eq!(
+        headline.findings[0].command.as_deref(),
+        Some("kv zone retire a")
+    );
+}
+
+#[test]
+fn who_is_cut_off_says_nothing_of_the_others_and_retires_none() {
+    let headline = a_is_cut_off().without("b").without("c").says("a is cut off since 14:02 UTC: orders refuses writes there; what clients meet in b and c is not known. At least 23 writes wait.");
+    assert!(headline.findings.iter().all(|one| one.command.is_none()));
+}
+
+#[test]
+fn what_is_slow_is_not_cut() {
+    Cluster::well()
+        .without("c")
+        .says("c does not answer in time: what clients meet in c is not known.");
+    Cluster::well()
+        .with("a1", |one| one.peers[1].overdue = true)
+        .says("Messages from b1 are late: some requests may have to wait.");
+}
+
+#[test]
+fn less_than_a_zone_is_named_as_what_it_is() {
+    Cluster::well()
+        .cut("a", &["c"])
+        .says("The link between a and c is cut since 14:02 UTC: reads and writes go on.");
+    Cluster::well()
+        .cut("b2", &[""])
+        .without("b2")
+        .says("b2 in b is cut off or down since 14:02 UTC: all else goes on.");
+    Cluster::well()
+        .cut("a1", &["b", "c"])
+        .says("a1 does not hear b1, b2, c1 and c2: reads and writes go on.");
+}
+
+#[test]
+fn the_worst_comes_first() {
+    let clock = pb::ClockStatus {
+        node: "a1".into(),
+        ..Default::default()
+    };
+    let cluster = Cluster::well()
+        .with("", |one| one.clocks_apart.push(clock.clone()))
+        .with("c1", |one| one.disk = "full".into());
+    let headline = cluster
+        .refusing("")
+        .says("The disk of c1 is full: orders refuses writes everywhere; all else goes on.");
+    assert_eq!(headline.findings.len(), 2);
+}
+
+#[test]
+fn another_day_has_its_date_and_many_names_their_number() {
+    assert_eq!(words::moment(60_000, words::DAY_MS), "1970-01-01 00:01 UTC");
+    assert_eq!(words::listed(&NODES), "a1, a2, b1 and 3 more");
+}

@@ -1,0 +1,129 @@
+//! A put or a delete of one key, done only while the key holds what was shown. The answer is the edit that undoes it.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use meridian_proto::kv::v1 as kv;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tonic::Status;
+
+use super::acts::{TIMEOUT, until_done};
+use super::visitor::Visitor;
+use super::wish::{Left, dots};
+use super::{settling, text};
+
+/// See the module. Bytes are base64.
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+struct Edit {
+    keyspace: String,
+    id: String,
+    /// Of the live versions that were shown.
+    dots: Vec<String>,
+    /// `null` deletes; it has to be said.
+    #[serde(deserialize_with = "Option::deserialize")]
+    value: Option<String>,
+    /// The value is a number that zones add to.
+    #[serde(default)]
+    count: bool,
+    /// 0: never. Absent: as what it replaces.
+    expires_at_ms: Option<u64>,
+}
+
+pub(super) fn live_dots(found: &kv::GetResponse) -> Vec<String> {
+    let live = found.siblings.iter().filter(|version| !version.deleted);
+    live.flat_map(dots).map(|dot| dot.text.clone()).collect()
+}
+
+pub(super) async fn edit(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
+    let edit =
+        Edit::deserialize(asked).map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let (key, place) = (
+        text::bytes(asked, "id")?,
+        (&*edit.keyspace, Instant::now() + TIMEOUT),
+    );
+    let found = settling::read(visitor, place, &key).await?;
+    let before = replaced(&found, &edit.dots)?;
+    let ended_ms = before.map_or(0, |version| version.expires_at_ms);
+    let value = edit
+        .value
+        .as_ref()
+        .map(|_| text::bytes(asked, "value"))
+        .transpose()?;
+    let ttl_ms = ttl_ms(visitor, edit.expires_at_ms.unwrap_or(ended_ms))?;
+    let unchanged = match before {
+        Some(_) => (key.clone(), found.context.clone(), kv::Intent::IfContext),
+        None => (key.clone(), Bytes::new(), kv::Intent::IfAbsent),
+    };
+    let written = settling::write(visitor, place, unchanged, Left { value, ttl_ms }).await?;
+    if edit.count {
+        make_count(visitor, place, key).await?;
+    }
+    let dot = written
+        .receipt
+        .and_then(|receipt| receipt.dot)
+        .filter(|_| edit.value.is_some());
+    Ok(json!(Edit {
+        dots: dot.into_iter().map(|dot| dot.text).collect(),
+        value: before.map(|version| text::whole(&version.value)),
+        count: before.is_some_and(|version| version.count),
+        expires_at_ms: Some(ended_ms),
+        ..edit
+    }))
+}
+
+/// The one version that an edit replaces, if there is any.
+fn replaced<'a>(
+    found: &'a kv::GetResponse,
+    shown: &[String],
+) -> Result<Option<&'a kv::Sibling>, Status> {
+    if live_dots(found) != shown {
+        return Err(Status::aborted(
+            "the key has changed since: nothing was done",
+        ));
+    }
+    let live = found.siblings.iter().find(|version| !version.deleted);
+    if live.is_some() && found.siblings.len() > 1 {
+        return Err(Status::failed_precondition(
+            "the key is in conflict: settle it first",
+        ));
+    }
+    Ok(live)
+}
+
+fn ttl_ms(visitor: &Visitor<'_>, expires_at_ms: u64) -> Result<u64, Status> {
+    let left_ms = expires_at_ms.saturating_sub(visitor.console.calls.shared.clock.times().wall_ms);
+    if expires_at_ms > 0 && left_ms == 0 {
+        return Err(Status::aborted(
+            "the value's time to live is over: nothing was done",
+        ));
+    }
+    Ok(left_ms)
+}
+
+/// Adding nothing makes a count of a number, however often it is asked for.
+async fn make_count(
+    visitor: &Visitor<'_>,
+    (keyspace, until): (&str, Instant),
+    key: Bytes,
+) -> Result<(), Status> {
+    let request = kv::AddRequest {
+        keyspace: keyspace.to_owned(),
+        add: Some(kv::Add {
+            key,
+            ..kv::Add::default()
+        }),
+    };
+    let added = until_done(until, || {
+        let (mut kv, request) = (visitor.kv(), request.clone());
+        async move { kv.add(request).await }
+    });
+    let partly = |status: Status| {
+        Status::aborted(format!(
+            "the number was written, and is a count again with its next add: {}",
+            status.message()
+        ))
+    };
+    added.await.map(drop).map_err(partly)
+}

@@ -1,0 +1,164 @@
+//! Rehearses the newest backup by the command that the node's configuration names: nodes know neither where backups are, nor the keys to it.
+//!
+//! Invariants: nothing of a request goes into the command; one runs at a time, for those alone who may change the whole cluster.
+
+use std::io;
+use std::process::Stdio;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use meridian_core::catalog::users::Right;
+use serde_json::{Value, json};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::process::Command;
+use tokio::time::timeout;
+use tonic::Status;
+
+use crate::access::{Bearer, What};
+use crate::config::NodeConfig;
+
+/// What `kv backup rehearse` itself reckons with.
+const TIME_MAX: Duration = Duration::from_hours(24);
+
+/// So much of the end of what it prints is kept.
+const OUTPUT_BYTES_MAX: usize = 32 << 10;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Rehearsal {
+    command: Vec<String>,
+    /// This node's, unless the environment names others.
+    endpoint: String,
+    last: Mutex<Run>,
+}
+
+#[derive(Debug, Default)]
+struct Run {
+    begun: Option<Instant>,
+    output: Vec<u8>,
+    /// Once it is over.
+    passed: Option<bool>,
+}
+
+impl Rehearsal {
+    pub(super) fn of(config: &NodeConfig) -> Arc<Self> {
+        Arc::new(Self {
+            command: config.rehearse_command.clone(),
+            endpoint: config.node.addr.clone(),
+            last: Mutex::default(),
+        })
+    }
+
+    /// How the last one went; with `begin`, another is begun unless one runs.
+    pub(super) fn answer(
+        self: &Arc<Self>,
+        bearer: &Bearer,
+        asked: &Value,
+    ) -> Result<Value, Status> {
+        bearer
+            .rights()
+            .judge(Right::Admin, What::Everything)
+            .map_err(|denied| denied.to_status())?;
+        let mut last = self.last();
+        if asked["begin"] == true && (last.begun.is_none() || last.passed.is_some()) {
+            tracing::info!(who = %bearer.caller(), "a backup is rehearsed");
+            *last = Run {
+                begun: Some(Instant::now()),
+                ..Run::default()
+            };
+            tokio::spawn(Arc::clone(self).run());
+        }
+        Ok(json!({
+            "offered": !self.command.is_empty(),
+            "begun_ago_ms": last.begun.map(|at| at.elapsed().as_millis()),
+            "passed": last.passed,
+            "output": String::from_utf8_lossy(&last.output),
+        }))
+    }
+
+    async fn run(self: Arc<Self>) {
+        let ended = timeout(TIME_MAX, self.command())
+            .await
+            .unwrap_or_else(|late| Err(late.into()));
+        let mut last = self.last();
+        if let Err(error) = &ended {
+            last.output
+                .extend(format!("rehearse_command in node.toml: {error}").bytes());
+        }
+        last.passed = Some(ended.unwrap_or(false));
+    }
+
+    async fn command(&self) -> io::Result<bool> {
+        let (program, arguments) = self
+            .command
+            .split_first()
+            .ok_or_else(|| io::Error::other("there is none"))?;
+        let endpoints = std::env::var("KV_ENDPOINTS").unwrap_or_else(|_| self.endpoint.clone());
+        let mut command = Command::new(program);
+        command
+            .args(arguments)
+            .env("KV_ENDPOINTS", endpoints)
+            .kill_on_drop(true);
+        let mut child = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()?;
+        tokio::join!(
+            self.keep(child.stdout.take()),
+            self.keep(child.stderr.take())
+        );
+        Ok(child.wait().await?.success())
+    }
+
+    async fn keep(&self, mut pipe: Option<impl AsyncRead + Unpin>) {
+        let mut read = Vec::with_capacity(OUTPUT_BYTES_MAX);
+        while let Some(pipe) = &mut pipe
+            && let Ok(1..) = pipe.read_buf(&mut read).await
+        {
+            let output = &mut self.last().output;
+            output.append(&mut read);
+            output.drain(..output.len().saturating_sub(OUTPUT_BYTES_MAX));
+        }
+    }
+
+    fn last(&self) -> MutexGuard<'_, Run> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn run(words: &[&str]) -> (Option<bool>, String) {
+        let command = words.iter().map(ToString::to_string).collect();
+        let rehearsal = Arc::new(Rehearsal {
+            command,
+            ..Rehearsal::default()
+        });
+        Arc::clone(&rehearsal).run().await;
+        let last = rehearsal.last();
+        (
+            last.passed,
+            String::from_utf8_lossy(&last.output).into_owned(),
+        )
+    }
+
+    #[tokio::test]
+    async fn only_a_command_that_ran_and_ended_well_has_passed() {
+        assert_eq!(
+            run(&["echo", "whole"]).await,
+            (Some(true), "whole\n".into())
+        );
+        assert_eq!(run(&["false"]).await.0, Some(false));
+        assert_eq!(run(&[]).await.0, Some(false));
+        assert!(
+            run(&["/no/such/program"])
+                .await
+                .1
+                .contains("rehearse_command")
+        );
+        assert_eq!(run(&["seq", "100000"]).await.1.len(), OUTPUT_BYTES_MAX);
+    }
+}

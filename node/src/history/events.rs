@@ -1,0 +1,105 @@
+//! Faults and changes of the cluster, as this node has seen them.
+
+use std::collections::VecDeque;
+
+use meridian_core::catalog::Catalog;
+use meridian_proto::peer::v1::Event;
+
+use crate::limits::HISTORY_EVENTS_MAX;
+
+/// The same thing after a shorter break, or at another node so much later, is one event.
+const TOGETHER_MS: u64 = 2_000;
+
+/// See the module; the oldest go.
+#[derive(Debug, Default)]
+pub(crate) struct Events(VecDeque<Event>);
+
+impl Events {
+    pub(crate) fn are_one(one: &Event, other: &Event) -> bool {
+        let meets =
+            |one: &Event, other: &Event| one.from_ms <= other.to_ms.saturating_add(TOGETHER_MS);
+        one.what == other.what && meets(one, other) && meets(other, one)
+    }
+
+    /// What still lasts is noted again and again.
+    pub(crate) fn note(&mut self, event: Event) {
+        if let Some(known) = self.0.iter_mut().find(|known| Self::are_one(known, &event)) {
+            known.to_ms = event.to_ms;
+            return;
+        }
+        if self.0.len() == HISTORY_EVENTS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(event);
+    }
+
+    pub(crate) fn note_changes(&mut self, (before, after): (&Catalog, &Catalog), now_ms: u64) {
+        for what in members(before, after).chain(modes(before, after)) {
+            self.note(Event {
+                what,
+                from_ms: now_ms,
+                to_ms: now_ms,
+                ..Event::default()
+            });
+        }
+    }
+
+    pub(super) fn all(&self) -> Vec<Event> {
+        self.0.iter().cloned().collect()
+    }
+}
+
+fn members<'a>(before: &'a Catalog, after: &'a Catalog) -> impl Iterator<Item = String> {
+    before
+        .nodes
+        .iter()
+        .chain(&after.nodes)
+        .filter_map(|(id, node)| {
+            let drains = |catalog: &Catalog| {
+                catalog
+                    .nodes
+                    .contains_key(id)
+                    .then(|| catalog.members.draining.contains(id))
+            };
+            let what = match (drains(before), drains(after)) {
+                (None, _) => "is added",
+                (_, None) => "is removed",
+                (Some(false), Some(true)) => "begins to drain",
+                (Some(true), Some(false)) => "takes part again",
+                _ => return None,
+            };
+            Some(format!("{} {what}", node.name))
+        })
+}
+
+fn modes(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
+    let altered = after.open_keyspaces().filter(|now| {
+        before
+            .keyspace_named(&now.name)
+            .is_some_and(|was| was.policy != now.policy)
+    });
+    altered.map(|keyspace| format!("{} is altered", keyspace.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_lasts_is_one_event_and_what_comes_again_another() {
+        let mut events = Events::default();
+        for (from_ms, to_ms) in [(0, 5_000), (0, 6_000), (20_000, 25_000)] {
+            events.note(Event {
+                from_ms,
+                to_ms,
+                ..Event::default()
+            });
+        }
+        let spans: Vec<_> = events
+            .all()
+            .iter()
+            .map(|one| (one.from_ms, one.to_ms))
+            .collect();
+        assert_eq!(spans, [(0, 6_000), (20_000, 25_000)]);
+    }
+}
