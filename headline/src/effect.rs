@@ -11,6 +11,11 @@ use crate::words::{counted, doing, listed};
 /// The rest of the headline, after its first finding.
 pub(crate) fn of(survey: &Survey<'_>, first: &Finding) -> String {
     let mut clauses = refusals(survey, first);
+    // A refusal is reported after some seconds.
+    let has_no_room = |status: &pb::StatusResponse| matches!(&*status.disk, "low" | "full");
+    if clauses.is_empty() && survey.statuses().any(has_no_room) {
+        clauses.push("puts may be refused".to_owned());
+    }
     let is_named = |node: &Node<'_>| {
         first
             .place
@@ -65,7 +70,7 @@ fn refusals(survey: &Survey<'_>, first: &Finding) -> Vec<String> {
         format!("{} writes {place}", doing(&names, "refuses", "refuse"))
     };
     let mut clauses: Vec<String> = by_places.into_iter().map(clause).collect();
-    clauses.extend(stale_mirrors(survey));
+    clauses.extend(mirrored(survey, &gone));
     clauses
 }
 
@@ -104,24 +109,34 @@ fn refusing<'a>(survey: &Survey<'a>, keyspace: &pb::Keyspace, gone: &[&str]) -> 
     })
 }
 
-fn stale_mirrors(survey: &Survey<'_>) -> Option<String> {
-    let is_cut = |policy: &pb::Policy| {
-        policy
-            .zones
-            .iter()
-            .any(|zone| survey.cut(&policy.home, zone).is_some())
-    };
-    let mirrored = survey
+/// Keyspaces whose home is apart from a mirror.
+fn mirrored(survey: &Survey<'_>, gone: &[&str]) -> impl Iterator<Item = String> {
+    let (mut homeless, mut stale) = (Vec::new(), Vec::new());
+    let all = survey
         .topology
         .keyspaces
         .iter()
         .filter(|one| one.mode == "snapshot");
-    let names: Vec<&str> = mirrored
-        .filter(|one| one.policy.as_ref().is_some_and(is_cut))
-        .map(|one| &*one.name)
-        .collect();
-    (!names.is_empty())
-        .then(|| format!("{} mirrors that stand still", doing(&names, "has", "have")))
+    for (name, policy) in all.filter_map(|one| Some((&*one.name, one.policy.as_ref()?))) {
+        if gone.contains(&&*policy.home) {
+            homeless.push(name);
+        } else if policy
+            .zones
+            .iter()
+            .any(|zone| survey.cut(&policy.home, zone).is_some())
+        {
+            stale.push(name);
+        }
+    }
+    let homeless = (!homeless.is_empty()).then(|| {
+        format!(
+            "{} cannot be written elsewhere without kv promote",
+            listed(&homeless)
+        )
+    });
+    let stale = (!stale.is_empty())
+        .then(|| format!("{} mirrors that stand still", doing(&stale, "has", "have")));
+    homeless.into_iter().chain(stale)
 }
 
 /// Writes that have not crossed a cut, each once.

@@ -191,6 +191,7 @@ fn the_worst_comes_first() {
     let cluster = Cluster::well()
         .with("", |one| one.clocks_apart.push(clock.clone()))
         .with("c1", |one| one.disk = "full".into());
+    cluster.says("The disk of c1 is full: puts may be refused; all else goes on.");
     let headline = cluster
         .refusing("")
         .says("The disk of c1 is full: orders refuses writes everywhere; all else goes on.");
