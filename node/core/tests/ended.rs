@@ -1,4 +1,4 @@
-//! A keyspace is deleted: whoever waits for something in it hears so at once.
+//! A keyspace is deleted: whoever waits for something in it hears so at once. And who need not wait does not.
 #![expect(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
 use meridian_core::Error;
 use meridian_core::api::levels::Session;
-use meridian_core::api::request::{Query, Read, ReadLevel, Request};
+use meridian_core::api::request::{KeyspaceCreate, Query, Read, ReadLevel, Request};
 use meridian_core::catalog::Policy;
 use meridian_core::catalog::policy::OnBreach;
 use three_zones::World;
@@ -90,4 +90,26 @@ fn a_read_that_waits_for_a_zone_that_is_cut_off_is_told() {
     let level = ReadLevel::Zones { count: 3 };
     let told = after_the_end(|world| read(world, level, None));
     assert_eq!(told, Err(Error::KeyspaceNotFound));
+}
+
+#[test]
+fn among_many_idle_shards_one_that_is_read_with_a_bound_knows_its_age_when_it_is_cut_off() {
+    let mut world = World::with_policy(1, Policy::default());
+    for name in ["a", "b", "c", "d"] {
+        let create = KeyspaceCreate {
+            name: name.to_owned(),
+            shards: Some(256),
+            policy: Policy::default(),
+            near: ZoneId(1),
+        };
+        let created = world.begin(0, Request::KeyspaceCreate(Box::new(create)));
+        world.run(SOON_MS);
+        world.answer_to(created).unwrap().unwrap();
+    }
+    for (is_cut, max_age_ms) in [(false, 100), (true, 2_500)] {
+        world.cut[0] = is_cut;
+        let asked = world.begin(0, read(&world, ReadLevel::Bounded { max_age_ms }, None));
+        world.run(4_000);
+        world.answer_to(asked).unwrap().unwrap();
+    }
 }

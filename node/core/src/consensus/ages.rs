@@ -18,7 +18,11 @@ const PENDING_MAX: usize = 8;
 
 /// See the module.
 #[derive(Default)]
-pub(crate) struct Ages(BTreeMap<GroupId, Age>);
+pub(crate) struct Ages {
+    origins: BTreeMap<GroupId, Age>,
+    /// Somebody has read the replica with a bound on its age.
+    pub(crate) is_wanted: bool,
+}
 
 #[derive(Default)]
 struct Age {
@@ -59,22 +63,24 @@ impl Need {
 
 impl Ages {
     pub(crate) fn fresh_ns(&self, origin: GroupId) -> Option<u64> {
-        self.0.get(&origin)?.fresh_ns
+        self.origins.get(&origin)?.fresh_ns
     }
 
     /// Whether an origin has not answered when it was last asked.
     pub(crate) fn is_unanswered(&self, origin: GroupId) -> bool {
-        self.0.get(&origin).is_some_and(|age| age.is_unanswered)
+        self.origins
+            .get(&origin)
+            .is_some_and(|age| age.is_unanswered)
     }
 
     pub(crate) fn advance(&mut self, origin: GroupId, fresh_ns: u64) {
-        let age = self.0.entry(origin).or_default();
+        let age = self.origins.entry(origin).or_default();
         age.fresh_ns = age.fresh_ns.max(Some(fresh_ns));
     }
 
     /// Whether an origin is to be asked: it is not, and was not for so long. Then it is being asked.
     pub(crate) fn ask(&mut self, origin: GroupId, now: Now, after_ms: u64) -> bool {
-        let age = self.0.entry(origin).or_default();
+        let age = self.origins.entry(origin).or_default();
         let after_ns = after_ms.saturating_mul(MS);
         let early = |asked_ns: u64| now.mono_ns < asked_ns.saturating_add(after_ns);
         if age.asking || age.asked_ns.is_some_and(early) || age.pending.len() >= PENDING_MAX {
@@ -87,7 +93,7 @@ impl Ages {
 
     /// An origin that was asked has answered, or has not.
     pub(crate) fn hear(&mut self, origin: GroupId, answer: Option<Pending>, is_unanswered: bool) {
-        if let Some(age) = self.0.get_mut(&origin) {
+        if let Some(age) = self.origins.get_mut(&origin) {
             age.asking = false;
             age.is_unanswered = is_unanswered;
             age.pending.extend(answer);
@@ -97,7 +103,7 @@ impl Ages {
     /// The answers that a replica of this state has reached, with their origins.
     pub(crate) fn take_reached(&mut self, meta: &ShardMeta) -> Vec<(GroupId, Pending)> {
         let mut reached = Vec::new();
-        for (origin, age) in &mut self.0 {
+        for (origin, age) in &mut self.origins {
             while let Some(first) = age.pending.pop_front_if(|first| first.need.is_in(meta)) {
                 reached.push((*origin, first));
             }

@@ -29,7 +29,8 @@ use crate::time::MS;
 /// may be wrong by about its age. A tenth of what idle replication sends anyway.
 const IDLE_MS: u64 = 1_000;
 
-/// Replicas that ask in a second while nobody waits, at most: of a core with more of them each asks less often.
+/// Replicas that ask in a second while nobody waits, at most: of a core with more of them each asks less often, unless it is read
+/// with a bound.
 const IDLE_GROUPS: u64 = 128;
 
 /// Between two questions of a replica of which nobody waits for the answer, in a core with so many.
@@ -58,7 +59,11 @@ impl Core {
         }
         let idle_ms = idle_ms(self.groups.len());
         for group in awake {
-            self.measure(*group, idle_ms);
+            let is_wanted = self
+                .groups
+                .get(group)
+                .is_some_and(|group| group.ages.is_wanted);
+            self.measure(*group, if is_wanted { IDLE_MS } else { idle_ms });
         }
     }
 }

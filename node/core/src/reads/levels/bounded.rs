@@ -17,6 +17,7 @@ impl Core {
     pub(super) fn read_bounded(&mut self, routed: &Routed, read: Read) {
         let group = routed.group;
         let ready = self.in_group(group, |group, (node, desk)| {
+            group.ages.is_wanted = true;
             if group.is_ready(node, &read) {
                 return Some(read);
             }
