@@ -49,7 +49,9 @@ impl Counts {
         };
         let now = (!whole.is_empty()).then_some((Instant::now(), now));
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.retain(|id, _| topology.keyspaces.iter().any(|one| one.id == *id));
+        if kept.len() > topology.keyspaces.len() {
+            kept.retain(|id, _| topology.keyspaces.iter().any(|one| one.id == *id));
+        }
         if let Some(now) = now {
             kept.insert(keyspace.id, now);
         }

@@ -42,12 +42,15 @@ function created({ name, initial }) {
     return element;
 }
 
+// Kept here: to ask for it makes the browser lay the page out.
+let selected = null;
+document.addEventListener("selectionchange", () => { selected = getSelection().isCollapsed ? null : getSelection().getRangeAt(0); });
+
 // Figures stand still while they are selected; other words do not.
 function patchText(node, text) {
     if (node.data === text) return;
     const words = (all) => all.replace(/[\d.,]+/g, "0");
-    const isSelected = !getSelection().isCollapsed && getSelection().containsNode(node, true);
-    if (!isSelected || words(node.data) !== words(text)) node.data = text;
+    if (!selected?.intersectsNode(node) || words(node.data) !== words(text)) node.data = text;
 }
 
 function patch(element, shape) {

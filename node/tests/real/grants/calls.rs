@@ -298,7 +298,11 @@ const UNTOLD: [(&str, &str, Needs); 11] = [
         "Check List RoleCreate RoleDelete RoleGrant RoleRevoke UserCreate UserRoles UserPassword UserRevoke UserDelete Export Import",
         Needs::Admin,
     ),
-    ("peer.v1.Peer", "Link Join Users Look", Needs::Node),
+    (
+        "peer.v1.Peer",
+        "Link Join Users Look Subscribed History",
+        Needs::Node,
+    ),
     ("grpc.health.v1.Health", "Check", Needs::Nothing),
     (
         "grpc.reflection.v1.ServerReflection",
