@@ -1,34 +1,13 @@
 //! `MULTI`, `EXEC` and what belongs to them: commands are gathered, and carried out as one.
 
 use bytes::Bytes;
-use meridian_core::limits::TRANSACTION_OPERATIONS_MAX;
 
 use super::commands::Gathers;
 use super::reply::Reply;
 use super::session::Session;
-use super::steps::Step;
+use super::steps::{Gathered, Step};
 use super::transaction::Watched;
 use super::waiting::Written;
-
-/// A transaction until `EXEC`.
-#[derive(Debug, Default)]
-pub(super) struct Gathered {
-    steps: Vec<Step>,
-    /// A command was refused, and all of them with it.
-    pub(super) is_broken: bool,
-}
-
-impl Gathered {
-    pub(super) fn take(&mut self, step: Step) -> Result<Reply, Reply> {
-        if self.steps.len() >= TRANSACTION_OPERATIONS_MAX {
-            let limit = TRANSACTION_OPERATIONS_MAX;
-            let message = format!("ERR a transaction has at most {limit} commands");
-            return Err(Reply::error(message));
-        }
-        self.steps.push(step);
-        Ok(Reply::Status("QUEUED"))
-    }
-}
 
 impl Session {
     pub(super) async fn gather(

@@ -12,11 +12,10 @@ use super::asking::{Answer, Asker};
 use super::batch::Batch;
 use super::commands::{self, Alone, Does, Keys, Run, Spec, Tells};
 use super::framing::Command;
-use super::gathering::Gathered;
 use super::messages::Subscribed;
 use super::outlet::Outlet;
 use super::reply::{Protocol, Reply};
-use super::steps::Step;
+use super::steps::{Gathered, Step};
 use super::transaction::Watched;
 use super::waiting::Written;
 use super::{Redis, about, parts, refusals, simple};
@@ -43,7 +42,7 @@ pub(super) struct Session {
     pub(super) out: Arc<Outlet>,
     /// While it has any subscription.
     pub(super) subscribed: Option<Subscribed>,
-    /// Of the last replies, on average: where values are large, fewer are asked for at once.
+    /// Of the values that were read last, on average: where they are large, fewer are asked for at once. At first they may be.
     reply_bytes: usize,
     /// The client has said goodbye.
     pub(super) ends: bool,
@@ -64,7 +63,7 @@ impl Session {
             written: None,
             out: Arc::new(Outlet::new(&door.unread)),
             subscribed: None,
-            reply_bytes: 0,
+            reply_bytes: REDIS_REPLIES_BYTES_MAX / 2,
             ends: false,
         }
     }
@@ -108,12 +107,13 @@ impl Session {
             return batch;
         }
         let (now_ms, level) = (self.door.now_ms(), self.asker().level_at_mirror());
-        let most = (REDIS_REPLIES_BYTES_MAX / self.reply_bytes.max(1)).max(1);
-        while batch.singles.len() < most
+        let mut reads_left = (REDIS_REPLIES_BYTES_MAX / self.reply_bytes.max(1)).max(1);
+        while reads_left > 0
             && let Some(command) = commands.front().filter(|command| command.passed_over == 0)
             && let Some(simple) = simple::of(&command.words, now_ms, level)
             && !batch.precedes(&simple.single)
         {
+            reads_left -= usize::from(!simple.single.writes());
             batch.singles.push(simple.single);
             batch.says.push(simple.says);
             commands.pop_front();
@@ -136,7 +136,12 @@ impl Session {
             self.say(&reply);
         };
         self.asker().ask_each(&batch.singles, tell).await;
-        self.reply_bytes = bytes / batch.singles.len();
+        let reads = batch
+            .singles
+            .iter()
+            .filter(|single| !single.writes())
+            .count();
+        self.reply_bytes = bytes.checked_div(reads).unwrap_or(self.reply_bytes);
         self.written = written.or(self.written.take());
     }
 

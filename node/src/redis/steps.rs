@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use meridian_core::limits::TRANSACTION_OPERATIONS_MAX;
 
 use super::commands::{self, Keys, Run, Words};
 use super::reply::Reply;
@@ -62,6 +63,26 @@ impl Step {
             Self::Script(call) => call.reads_only(),
             Self::Said(_) => true,
         }
+    }
+}
+
+/// A transaction until `EXEC`.
+#[derive(Debug, Default)]
+pub(super) struct Gathered {
+    pub(super) steps: Vec<Step>,
+    /// A command was refused, and all of them with it.
+    pub(super) is_broken: bool,
+}
+
+impl Gathered {
+    pub(super) fn take(&mut self, step: Step) -> Result<Reply, Reply> {
+        if self.steps.len() >= TRANSACTION_OPERATIONS_MAX {
+            let limit = TRANSACTION_OPERATIONS_MAX;
+            let message = format!("ERR a transaction has at most {limit} commands");
+            return Err(Reply::error(message));
+        }
+        self.steps.push(step);
+        Ok(Reply::Status("QUEUED"))
     }
 }
 
