@@ -146,6 +146,32 @@ fn a_value_that_many_records_hold_is_written_once() {
 }
 
 #[test]
+fn when_all_is_deleted_only_the_file_that_is_appended_to_stays() {
+    let disk = Disk::default();
+    let engine = disk.open(PlantedValueBugs::default());
+    for round in 0..20 {
+        put(&engine, &[1], format!("{round:06}{round:06}").as_bytes());
+    }
+    let mut batch = Batch::new();
+    batch.delete(vec![1]);
+    engine.write(&batch, Durability::Synced).unwrap();
+    assert!(disk.files.list().unwrap().len() > 4);
+    while engine.collect(false, &mut || {}).unwrap() {}
+    assert_eq!(disk.files.list().unwrap().len(), 1);
+}
+
+#[test]
+fn the_record_of_the_empty_key_keeps_its_file() {
+    let engine = Disk::default().open(PlantedValueBugs::default());
+    let mut batch = Batch::new();
+    batch.put(Vec::new(), b"what is said".to_vec());
+    engine.write(&batch, Durability::Synced).unwrap();
+    put(&engine, &[1], b"and all else");
+    engine.collect(false, &mut || {}).unwrap();
+    assert_eq!(engine.get(&[]).unwrap().unwrap(), "what is said");
+}
+
+#[test]
 fn a_view_reads_from_files_that_are_gone_for_everybody_else() {
     let disk = Disk::default();
     let engine = disk.open(PlantedValueBugs::default());

@@ -22,7 +22,7 @@ use super::place::{self, Part, Place};
 use super::{ApartEngine, owners};
 use crate::{Batch, Durability, StorageError};
 
-/// The newest files are left alone: they are still named by logs.
+/// The newest files go only when nothing of them is alive: what logs still name would be copied for nothing.
 const NEW_FILES: usize = 3;
 
 /// All files together take at most so many times what is alive, and some files more. Less would be copied more often.
@@ -56,8 +56,7 @@ impl ApartEngine {
     /// Those of the disk. What was done so far holds.
     pub fn collect(&self, is_short: bool, rest: &mut dyn FnMut()) -> Result<bool, StorageError> {
         self.check_failed()?;
-        let mut full = self.files.full()?;
-        full.truncate(full.len().saturating_sub(NEW_FILES));
+        let full = self.files.full()?;
         let has_looked = self.estimate_one(&full)?;
         let victim = self.victim(&full, is_short);
         if let Some(number) = victim {
@@ -98,12 +97,16 @@ impl ApartEngine {
             Some(estimate) => estimate.alive_bytes,
             None => *bytes,
         };
+        if let Some((dead, _)) = full.iter().find(|file| alive(file) == 0) {
+            return Some(*dead);
+        }
+        let full = full.get(..full.len().saturating_sub(NEW_FILES))?;
         let all: u64 = full.iter().map(|(_, bytes)| bytes).sum();
         let all_alive: u64 = full.iter().map(alive).sum();
         let is_due = all > all_alive.saturating_mul(ROOM_FACTOR);
         let part_alive = |file: &&(u32, u64)| alive(file).saturating_mul(1 << 20) / file.1.max(1);
         let least = full.iter().min_by_key(part_alive)?;
-        let is_worth_it = alive(least) == 0 || is_due || is_short;
+        let is_worth_it = is_due || is_short;
         (is_worth_it && alive(least) < least.1 / 8 * 7).then_some(least.0)
     }
 
@@ -134,6 +137,8 @@ impl ApartEngine {
     }
 
     fn empty(&self, file: u32, rest: &mut dyn FnMut()) -> Result<(), StorageError> {
+        // A write that has appended to the file offers its values to later ones only when they are synced.
+        self.moving.settle();
         self.files.forget(file);
         self.moving.settle();
         let owners: Vec<Bytes> = self.owners(file)?.into_iter().collect();

@@ -147,8 +147,9 @@ impl ValueFiles {
 
     /// Number and length of each file but that which is appended to.
     pub(super) fn full(&self) -> Result<Vec<(u32, u64)>, StorageError> {
-        let open = locked(&self.open).number;
+        // In this order: a file that is begun in between is not taken for a full one.
         let pinned = self.pin();
+        let open = locked(&self.open).number;
         let mut files = self.folder.list()?;
         files.retain(|(number, _)| Some(*number) != open && pinned.contains_key(number));
         Ok(files)

@@ -67,8 +67,8 @@ impl ApartEngine {
     pub(super) fn owners(&self, file: u32) -> Result<BTreeSet<Bytes>, StorageError> {
         let (from, mut keys, mut is_whole) = (prefix(file), BTreeSet::new(), true);
         let mut add = |_: &[u8], mut noted: &[u8]| {
-            while noted.len() > 2 && is_whole {
-                let len = usize::from(noted.get_u16());
+            while !noted.is_empty() && is_whole {
+                let len = noted.try_get_u16().map_or(usize::MAX, usize::from);
                 is_whole = noted.len() >= len;
                 let (key, rest) = noted.split_at(len.min(noted.len()));
                 keys.insert(Bytes::copy_from_slice(key));
