@@ -132,7 +132,7 @@ fn keyspace(status: &pb::KeyspaceStatus, zone: &str, now_ms: u64) -> Option<Find
             return Some(
                 Finding::bad(
                     format!("{lost} has lost its disks"),
-                    "Its data comes back from the other zones:",
+                    "Its data comes back from the other zones, once it hears each of them:",
                 )
                 .by("kv node settle")
                 .at(lost),

@@ -169,7 +169,7 @@ pub(super) fn warnings((node, zone): (&str, &str), status: &wire::KeyspaceStatus
         let way = if keyspace.mode == "snapshot" {
             format!("promote a mirror (kv promote {name} --zone ZONE --force)")
         } else {
-            "what it had comes from the other zones".to_owned()
+            "what it had comes from the other zones, and it waits to hear each of them (one that is lost for good: kv zone retire ZONE)".to_owned()
         };
         warnings.push(format!(
             "\n{node}: {zones} lost its disks with {name}: {way}"

@@ -23,9 +23,10 @@ use three_zones::{TICK_MS, World};
 
 const KEYS: usize = 300;
 
-/// The zone that loses its disk, and another one.
+/// The zone that loses its disk, and the others.
 const LOST: usize = 0;
 const OTHER: usize = 1;
+const THIRD: usize = 2;
 
 fn written(policy: Policy) -> World {
     let mut world = World::with_policy(1, policy);
@@ -272,6 +273,47 @@ fn a_node_of_many_groups_gets_all_of_them_back_soon() {
     for n in 0..KEYS {
         assert_eq!(world.everywhere(&format!("k{n}")), ["before"]);
     }
+}
+
+/// The last write reaches the third zone alone, whose replication stands still when the disk is replaced.
+fn lost_with_a_write_in_the_third_zone() -> World {
+    let mut world = written(Policy::default());
+    world.rise();
+    world.cut[OTHER] = true;
+    world.write(LOST, "last", "acknowledged").unwrap();
+    world.run(500);
+    world.cut[OTHER] = false;
+    world.replicates_nothing = Some(THIRD);
+    world.restore(LOST, MemoryEngine::new());
+    until_admitted(&mut world);
+    world
+}
+
+#[test]
+fn a_zone_waits_for_all_that_may_have_what_it_has_acknowledged() {
+    let mut world = lost_with_a_write_in_the_third_zone();
+    world.run(30_000);
+    let read = world.get(LOST, "last", ReadLevel::Linearizable);
+    assert_eq!(read, Err(Error::DiskLost));
+    world.write(LOST, "since", "taken").unwrap();
+    world.replicates_nothing = None;
+    world.run(10_000);
+    let read = world.get(LOST, "last", ReadLevel::Linearizable);
+    assert_eq!(read.unwrap(), ["acknowledged"]);
+}
+
+#[test]
+fn a_zone_that_is_retired_is_not_waited_for() {
+    let mut world = lost_with_a_write_in_the_third_zone();
+    world.run(10_000);
+    world.cut[THIRD] = true;
+    world.run(10_000);
+    let name = world.nodes[OTHER].core.as_ref().unwrap().catalog().zones[&ZoneId(3)].clone();
+    let retire = Request::Nodes(Box::new(NodeAsk::ZoneRetire { name, force: true }));
+    world.ask_for(OTHER, retire, 2_000).unwrap();
+    world.run(10_000);
+    let read = world.get(LOST, "k1", ReadLevel::Linearizable);
+    assert_eq!(read.unwrap(), ["before"]);
 }
 
 #[test]

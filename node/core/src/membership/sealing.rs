@@ -11,7 +11,7 @@
 use meridian_causal::ZoneId;
 
 use crate::api::request::Request;
-use crate::catalog::{Alter, AlterReport, GroupRecord, Keyspace, ends};
+use crate::catalog::{Alter, AlterReport, Keyspace};
 use crate::consensus::Group;
 use crate::core::Core;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
@@ -19,7 +19,6 @@ use crate::log::command::Op;
 use crate::membership::Members;
 use crate::node::Node;
 use crate::replication;
-use crate::shard::Shard;
 
 /// A round of sealing that is not done after this long is given up: the old groups refuse writes meanwhile, and whoever is
 /// missing may be so for good.
@@ -77,7 +76,8 @@ impl Group {
         is_shown_in: impl Fn(KeyspaceId, ZoneId) -> bool,
     ) -> Option<AlterReport> {
         let report = if self.disk_lost {
-            self.is_refilled(node).then_some(AlterReport::Refilled)
+            self.is_refilled(&node.catalog)
+                .then_some(AlterReport::Refilled)
         } else {
             self.alter_report(node, is_shown_in)
         };
@@ -123,26 +123,6 @@ impl Group {
             Some(_) => self.taken_over(node, before?, is_shown_in),
             None => last,
         }
-    }
-
-    /// Of a group whose disk was lost: whether it has all that another zone said it has. A zone that has lost as much is no
-    /// measure, unless all have. Nobody else has what a home zone had acknowledged, but as a mirror, and that is promoted.
-    fn is_refilled(&self, node: &Node) -> bool {
-        if !self.is_current() || self.is_to_mark_loss() {
-            return false;
-        }
-        let Some(meta) = self.shard().map(Shard::meta) else {
-            return false;
-        };
-        let whole = |other: &&GroupRecord| !other.disk_lost;
-        let has = |other: &GroupRecord| {
-            let known = self.replication.known(other.incarnation);
-            known.is_some_and(|known| meta.received.includes(known))
-        };
-        let others = || ends::others(&node.catalog, self.id);
-        let shared = others().next().is_some();
-        let mut others = others().filter(whole).peekable();
-        shared && meta.compare.is_none() && (others.peek().is_none() || others.any(has))
     }
 
     /// Of a group whose keyspace does not move, or not yet: unseals it if it was sealed for a round that was given up.

@@ -13,7 +13,7 @@
 //! * a receiver proposes each effect at most once per term, in order;
 //! * `known` holds only what a group itself said it has stored, directly or through another zone.
 //!
-//! Read `docs/design/replication.md`, then `sender`, `receiver`, `rhythm`, `anti_entropy`, `ended`, `seeding`, `garbage`, `quarantine`.
+//! Read `docs/design/replication.md`, then `sender`, `receiver`, `rhythm`, `anti_entropy`, `ended`, `seeding`, `refill`, `garbage`, `quarantine`.
 
 mod anti_entropy;
 mod compared;
@@ -21,6 +21,7 @@ mod ended;
 mod garbage;
 mod quarantine;
 mod receiver;
+mod refill;
 mod restored;
 pub(crate) mod rhythm;
 mod ring;
@@ -36,6 +37,7 @@ use meridian_causal::{Dot, Incarnation, VersionVector};
 use meridian_storage::Engine;
 use rand::rngs::StdRng;
 use receiver::Receiver;
+use refill::Refill;
 use ring::Ring;
 use seeding::{Seeding, seed_of};
 use sender::Sender;
@@ -106,6 +108,7 @@ pub(crate) struct ReplicationState {
     endings_stable: Stability,
     ended: Ended,
     compared: Compared,
+    refill: Refill,
     /// Effects were applied since the last `replication_flush`.
     fresh: bool,
     garbage_due_ns: u64,
@@ -217,6 +220,9 @@ impl Group {
             } => {
                 for (group, vector) in &known {
                     self.replication.learn(*group, vector);
+                }
+                if self.disk_lost {
+                    self.replication.refill.hear(incarnation, &received);
                 }
                 if let Some(nothing_ends_by_ms) = nothing_ends_by_ms {
                     let said = Said {

@@ -54,6 +54,8 @@ pub(crate) struct World {
     pub(crate) cut: Vec<bool>,
     /// Links that are cut: from and to.
     pub(crate) cut_links: BTreeSet<(usize, usize)>,
+    /// A node whose replication reaches nobody; all else does.
+    pub(crate) replicates_nothing: Option<usize>,
     pub(crate) damage: Vec<String>,
     /// Bytes of keys and their states that were sent from one zone to another, by replication and to mirrors.
     pub(crate) crossed_bytes: usize,
@@ -117,6 +119,7 @@ impl World {
             messages: VecDeque::new(),
             cut: vec![false; ZONES * per_zone],
             cut_links: BTreeSet::new(),
+            replicates_nothing: None,
             damage: Vec::new(),
             turn_bytes: 0,
             subscriptions: 0,
@@ -224,7 +227,9 @@ impl World {
                 self.crossed_bytes += state_bytes(&message);
             }
             let is_cut = self.cut[node] || self.cut[to] || self.cut_links.contains(&(node, to));
-            if to == node || !is_cut {
+            let is_kept = self.replicates_nothing == Some(node)
+                && matches!(message, PeerMessage::Replication { .. });
+            if to == node || !(is_cut || is_kept) {
                 self.messages.push_back((node, to, message));
             }
         }
