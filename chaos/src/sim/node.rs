@@ -243,6 +243,11 @@ impl SimNode {
         }
     }
 
+    /// Whether it came to a cluster that was there.
+    pub const fn joins(&self) -> bool {
+        self.config.joins
+    }
+
     /// Whether it runs.
     pub const fn is_up(&self) -> bool {
         !self.slots.is_empty()
@@ -335,15 +340,9 @@ impl SimNode {
             if let Some(Writing { turn, applied }) = slot.writing.filter(|_| reaches_disk) {
                 // The core never hears of it; only what is on the disk counts. A failure would be a crash too.
                 let before = self.disk.unsynced();
-                let written = self.disk.write(&turn.batch, Durability::Buffered);
-                if written.is_ok() && self.disk.unsynced() <= before {
-                    // Large values were moved after it, which syncs all there is.
-                    let unsure = std::mem::take(&mut self.unsure).into_iter();
-                    self.kept.extend(unsure.flat_map(|batch| batch.applied));
-                    self.kept.extend(applied);
-                } else {
-                    self.is_unsure(before, applied);
-                }
+                // No file is collected after it: that would sync it, and places among what is not synced would say nothing.
+                drop(self.disk.engine().write(&turn.batch, Durability::Buffered));
+                self.is_unsure(before, applied);
             }
         }
         let unsynced = self.disk.unsynced();

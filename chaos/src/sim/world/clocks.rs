@@ -19,7 +19,7 @@ impl World {
             return;
         };
         machine.clock.look(now);
-        let (from, said) = (node, machine.clock.say(now));
+        let (from, said) = (node, (machine.clock.say(now), self.passed_ms));
         for to in (0..self.nodes.len()).filter(|to| *to != from) {
             if let Some(at) = self.network.send(now, from, to).first {
                 self.queue.at(at, Event::Heard { from, to, said });
@@ -27,7 +27,15 @@ impl World {
         }
     }
 
-    pub(super) fn hear_clocks(&mut self, (from, to): (usize, usize), said: Said) {
+    /// What was on its way when hours began to pass is lost: no message takes that long.
+    pub(super) fn hear_clocks(
+        &mut self,
+        (from, to): (usize, usize),
+        (said, passed_ms): (Said, u64),
+    ) {
+        if passed_ms != self.passed_ms {
+            return;
+        }
         let now = self.queue.now();
         let sender = self.id_of(from);
         if let Some(machine) = self.nodes.get_mut(to).filter(|machine| machine.is_up()) {

@@ -63,6 +63,8 @@ struct UnderWay {
     op_id: OpId,
     awaited: u64,
     until_ns: u64,
+    /// An earlier attempt may have taken effect, whatever the last one is told.
+    is_unsure: bool,
 }
 
 /// See the module.
@@ -165,7 +167,9 @@ impl Counter {
                 Some(_) | None => Limits::GivesAnEnd,
             },
             Some(Ok(_) | Err(Error::NotCounted(_))) => Limits::Counts,
-            Some(Err(error)) if adds && error.effect() == EffectOf::None => Limits::Counts,
+            Some(Err(error)) if adds && error.effect() == EffectOf::None && !done.is_unsure => {
+                Limits::Counts
+            }
             Some(Err(_)) | None => Limits::GivesAnEnd,
         };
     }
@@ -234,6 +238,7 @@ impl World {
                     op_id,
                     awaited: 0,
                     until_ns: now + PATIENCE_NS,
+                    is_unsure: false,
                 });
             }
         }
@@ -321,9 +326,11 @@ impl World {
         let place = usize::try_from(id >> 24 & 0xff).unwrap_or(usize::MAX);
         let counter = self.counting.counters.get_mut(place);
         let Some(counter) = counter else { return };
-        let Some(under_way) = counter.under_way.as_ref().filter(|one| one.awaited == id) else {
+        let Some(under_way) = counter.under_way.as_mut().filter(|one| one.awaited == id) else {
             return;
         };
+        under_way.is_unsure |=
+            !matches!(&result, Some(Err(error)) if error.effect() == EffectOf::None);
         let again = match &result {
             Some(Ok(_)) => false,
             Some(Err(error)) => may_be_tried_again(error) || error.effect() == EffectOf::Unknown,

@@ -8,6 +8,7 @@ use rand::rngs::SmallRng;
 
 use super::World;
 use crate::sim::network::Network;
+use crate::sim::node::SimNode;
 use crate::sim::rng::{Draw, Streams};
 
 /// Share of cuts that are to one zone alone.
@@ -32,7 +33,11 @@ impl World {
         let count = if rng.chance(TWO_SHARE) { 2 } else { 1 };
         for _ in 0..count.min(zones.len()) {
             let zone = zones.swap_remove(rng.index(zones.len()));
-            let links = self.draw_cut(zone, &mut rng);
+            let node = self.some_in(zone, rng.index(self.nodes_in(zone).len()));
+            let links = self.draw_cut(node, &mut rng);
+            if !self.has_a_way_round(node) {
+                continue;
+            }
             self.on_links(&links, Network::cut);
             self.settle.cut.extend(links);
         }
@@ -43,10 +48,22 @@ impl World {
         }
     }
 
-    /// Some node of a zone loses links to other zones: both ways, or one way.
-    fn draw_cut(&self, zone: usize, rng: &mut SmallRng) -> Links {
+    /// Whether it is a member, or joins, beside a member that it knows. Of others nothing is promised (`docs/design/members.md`).
+    fn has_a_way_round(&self, node: usize) -> bool {
+        let catalog = |node| self.catalog_of(node).filter(|one| one.revision > 0);
+        let knows = |other: usize| match catalog(node) {
+            Some(own) => own.nodes.contains_key(&self.id_of(other)),
+            None => self.nodes.get(node).is_some_and(SimNode::joins),
+        };
+        let beside = self.nodes_in(self.scenario.topology.zone_of(node));
+        let mut beside = beside.into_iter().filter(|other| *other != node);
+        beside.any(|other| catalog(other).is_some() && knows(other))
+    }
+
+    /// A node loses links to other zones: both ways, or one way.
+    fn draw_cut(&self, node: usize, rng: &mut SmallRng) -> Links {
         let topology = self.scenario.topology;
-        let node = self.some_in(zone, rng.index(self.nodes_in(zone).len()));
+        let zone = topology.zone_of(node);
         let mut others: Vec<usize> = (0..usize::from(topology.zones))
             .filter(|other| *other != zone)
             .collect();

@@ -128,8 +128,8 @@ pub(super) enum Event {
         from: usize,
         /// To node.
         to: usize,
-        /// What it says.
-        said: Said,
+        /// What it says, and how many milliseconds had passed beside the simulated time by then.
+        said: (Said, u64),
     },
     /// Something of the zone that is lost for good.
     Retire(Retiring),
