@@ -20,7 +20,8 @@ host=${KV_ENDPOINTS%%:*}
 
 "$tools/bin/python" deploy/redis/same.py "$host" "$work/redis.sock" "${SEEDS:-60}"
 "$tools/bin/python" deploy/redis/programs.py "$host" 7403
-"$tools/bin/python" deploy/redis/zones.py
+"$tools/bin/python" -B deploy/redis/hashes.py "$work"
+"$tools/bin/python" -B deploy/redis/zones.py
 for pipeline in 1 16; do
     redis-benchmark -h "$host" -p 7403 -t set,get,incr -n 5000 -P "$pipeline" --csv | tail -n +2 | grep -c '^"' | grep -qx 3
 done

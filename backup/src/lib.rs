@@ -28,7 +28,9 @@ mod tally;
 
 pub use contents::{ABANDONED_AFTER_MS, Contents, Running};
 pub use id::{Id, NotAnId};
-pub use manifest::{FORMAT, Keyspace, LAYERS_MAX, Layer, Manifest, Missing, Object, Place, Shard};
+pub use manifest::{
+    FORMAT, FORMAT_WITH_MAPS, Keyspace, LAYERS_MAX, Layer, Manifest, Missing, Object, Place, Shard,
+};
 pub use merge::{Merge, Step};
 pub use object::{Frames, Packed, Packer};
 pub use settings::Settings;
@@ -39,7 +41,9 @@ pub use tally::{Counts, Digest, Tally};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
     /// Written by a later release.
-    #[error("it has the format {0}, and this release reads {FORMAT}: take a newer kv")]
+    #[error(
+        "it has the format {0}, and this release reads up to {FORMAT_WITH_MAPS}: take a newer kv"
+    )]
     Format(u32),
     /// Bytes were lost, added or changed.
     #[error("its bytes are not those that were written")]

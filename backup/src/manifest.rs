@@ -10,6 +10,9 @@ use crate::{Counts, Damage, Digest, Id, Settings};
 /// The format that is written: that of manifests, objects and of the place of backups as a whole.
 pub const FORMAT: u32 = 1;
 
+/// That of a manifest whose backup has maps. Earlier releases refuse it: they would restore their texts.
+pub const FORMAT_WITH_MAPS: u32 = 2;
+
 /// Layers of one shard: as many objects are open at a time while it is read. Past it the shard is copied in full again.
 pub const LAYERS_MAX: usize = 32;
 
@@ -141,8 +144,12 @@ impl Keyspace {
 impl Manifest {
     /// The manifest of a backup that this release has made.
     pub fn new(id: Id, cluster: String, all: bool, keyspaces: Vec<Keyspace>) -> Self {
+        let shards = keyspaces.iter().flat_map(|keyspace| &keyspace.shards);
+        let has_maps = shards
+            .flat_map(|shard| &shard.layers)
+            .any(|layer| layer.counts.maps > 0);
         Self {
-            format: FORMAT,
+            format: if has_maps { FORMAT_WITH_MAPS } else { FORMAT },
             id,
             cluster,
             release: env!("CARGO_PKG_VERSION").to_owned(),
@@ -188,7 +195,7 @@ impl Manifest {
         }
         let senseless = |error: serde_json::Error| Damage::Senseless(error.to_string());
         let head: Head = serde_json::from_slice(bytes).map_err(senseless)?;
-        if head.format != FORMAT {
+        if ![FORMAT, FORMAT_WITH_MAPS].contains(&head.format) {
             return Err(Damage::Format(head.format));
         }
         serde_json::from_slice(bytes).map_err(senseless)
@@ -247,8 +254,8 @@ mod tests {
 
     #[test]
     fn a_format_that_is_not_known_is_refused_by_its_number_whatever_else_stands_there() {
-        let later = br#"{"format":2,"shape":"unheard of"}"#;
-        assert_eq!(Manifest::from_bytes(later), Err(Damage::Format(2)));
+        let later = br#"{"format":3,"shape":"unheard of"}"#;
+        assert_eq!(Manifest::from_bytes(later), Err(Damage::Format(3)));
         let half = br#"{"format":1,"id":"2026"#;
         let read = Manifest::from_bytes(half);
         assert!(matches!(read, Err(Damage::Senseless(_))), "{read:?}");

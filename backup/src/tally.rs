@@ -70,6 +70,9 @@ pub struct Counts {
     pub expiring: u64,
     /// Versions that vanish with a lease, and are left out.
     pub leased: u64,
+    /// Versions that are maps.
+    #[serde(default)]
+    pub maps: u64,
 }
 
 impl Counts {
@@ -82,6 +85,7 @@ impl Counts {
             conflicts: self.conflicts + other.conflicts,
             expiring: self.expiring + other.expiring,
             leased: self.leased + other.leased,
+            maps: self.maps + other.maps,
         }
     }
 }
@@ -116,6 +120,7 @@ impl Tally {
         let expiring = versions.iter().filter(|version| version.expires_at_ms > 0);
         self.counts.expiring += u64::try_from(expiring.count()).unwrap_or(u64::MAX);
         self.counts.keys += 1;
+        self.counts.maps += u64::from(versions.iter().any(|version| !version.fields.is_empty()));
         self.counts.conflicts += u64::from(versions.len() > 1);
         self.digest = self.digest.and(Digest::of(&entry.key, versions));
     }
@@ -156,6 +161,7 @@ mod tests {
         }
         assert_eq!(there, back);
         let counts = Counts {
+            maps: 0,
             keys: 2,
             gone: 1,
             conflicts: 1,

@@ -31,6 +31,8 @@ const NO_BUGS: PlantedBugs = PlantedBugs {
     count_learners: false,
     mirror_moves_empty: false,
     found_anew_early: false,
+    join_drops_parts: false,
+    deletes_unseen: false,
     heed_retired: false,
     retire_without_comparing: false,
     copies_by_plan: false,
@@ -148,6 +150,28 @@ fn a_sibling_lost_in_a_merge_is_found() {
         Topology::THREE_BY_ONE,
         PlantedBugs {
             lose_sibling_in_merge: true,
+            ..NO_BUGS
+        },
+    );
+}
+
+#[test]
+fn a_join_that_drops_a_part_is_found() {
+    expect_found(
+        Topology::THREE_BY_ONE,
+        PlantedBugs {
+            join_drops_parts: true,
+            ..NO_BUGS
+        },
+    );
+}
+
+#[test]
+fn a_delete_of_a_field_that_takes_what_it_had_not_seen_is_found() {
+    expect_found(
+        Topology::THREE_BY_ONE,
+        PlantedBugs {
+            deletes_unseen: true,
             ..NO_BUGS
         },
     );

@@ -62,6 +62,12 @@ fn quoted(bytes: &[u8], chars_max: usize) -> String {
     format!("\"{shown}\"")
 }
 
+/// So many keys.
+pub(crate) fn keys<N: std::fmt::Display + PartialEq + From<u8>>(count: N) -> String {
+    let noun = if count == N::from(1) { "key" } else { "keys" };
+    format!("{count} {noun}")
+}
+
 /// Milliseconds as a flag takes them; nothing for none.
 pub(crate) fn millis(ms: u64) -> String {
     match ms {

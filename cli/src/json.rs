@@ -1,10 +1,12 @@
 //! The shapes of JSON that scripts rely on. Fields may be added, never renamed.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{
     Entry, Error, Expiry, LeaseRef, ReadLevel, Receipt, ServedBy, SessionToken, Sibling, Versions,
@@ -114,8 +116,14 @@ pub(crate) fn sibling(sibling: &Sibling, expiry: Option<Expiry>) -> Value {
 
 fn siblings(entry: &Entry) -> Value {
     let all = entry.siblings.iter().enumerate();
-    all.map(|(place, one)| sibling(one, entry.expiry(place)))
-        .collect()
+    let shown = |(place, one)| {
+        let mut shown = sibling(one, entry.expiry(place));
+        if let Some((object, map)) = shown.as_object_mut().zip(entry.map(place)) {
+            set_fields(object, &map.fields);
+        }
+        shown
+    };
+    all.map(shown).collect()
 }
 
 fn session(token: &SessionToken) -> String {
@@ -208,6 +216,42 @@ pub(crate) fn key_only(versions: &Versions) -> Value {
 /// The number of a key.
 pub(crate) fn number(key: &[u8], number: i64) -> Value {
     with_key(key, json!({ "number": number }))
+}
+
+/// Sets `fields`, an object of texts; or `fields_base64`, where one name or value is no text.
+pub(crate) fn set_fields(object: &mut Map<String, Value>, fields: &BTreeMap<Bytes, Bytes>) {
+    let text = |bytes: &Bytes| std::str::from_utf8(bytes).ok().map(str::to_owned);
+    let texts = fields
+        .iter()
+        .map(|(name, value)| Some((text(name)?, text(value)?.into())));
+    if let Some(texts) = texts.collect::<Option<Map<_, _>>>() {
+        object.insert("fields".to_owned(), texts.into());
+    } else {
+        let coded = fields
+            .iter()
+            .map(|(name, value)| (BASE64.encode(name), BASE64.encode(value).into()));
+        object.insert(
+            "fields_base64".to_owned(),
+            coded.collect::<Map<_, _>>().into(),
+        );
+    }
+}
+
+/// The fields of a key, and what has lost to them.
+pub(crate) fn map(key: &[u8], map: &meridian_client::Map) -> Value {
+    let lost = map.lost.iter().map(|lost| {
+        let mut object = Map::new();
+        set_bytes(&mut object, "field", &lost.name);
+        set_bytes(&mut object, "value", &lost.value);
+        object.insert("zone".to_owned(), lost.zone.as_str().into());
+        object.insert("written_at".to_owned(), time(lost.written_at_ms).into());
+        Value::Object(object)
+    });
+    let mut object = Map::new();
+    object.insert("found".to_owned(), (!map.fields.is_empty()).into());
+    set_fields(&mut object, &map.fields);
+    object.insert("lost".to_owned(), lost.collect());
+    with_key(key, object.into())
 }
 
 /// One key in conflict.

@@ -1,5 +1,6 @@
 //! A key as a node shows it: all versions, and when each expires.
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::time::Duration;
 
@@ -20,6 +21,57 @@ pub struct Entry {
     pub versions: Versions,
     /// For each sibling, in their order: when it expires; `None`: never.
     pub expiries: Vec<Option<Expiry>>,
+    /// The sibling that is a map, by its place, with its fields.
+    pub(crate) map: Option<(usize, Map)>,
+}
+
+/// The fields of a sibling. Its value is their JSON text.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Map {
+    /// Names and values.
+    pub fields: BTreeMap<Bytes, Bytes>,
+    /// What other zones wrote to these fields at the same time, and is older. It is kept until the field is written again.
+    pub lost: Vec<LostField>,
+}
+
+/// A value of a field that does not show.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LostField {
+    /// The field.
+    pub name: Bytes,
+    /// What was written.
+    pub value: Bytes,
+    /// Where.
+    pub zone: String,
+    /// When, in milliseconds since 1970.
+    pub written_at_ms: u64,
+}
+
+impl Map {
+    /// Takes it out of siblings, if one is a map.
+    pub(crate) fn among(siblings: &mut [wire::Sibling]) -> Option<(usize, Self)> {
+        let mut all = siblings.iter_mut().enumerate();
+        let (place, map) = all.find_map(|(place, one)| Some((place, one.map.take()?)))?;
+        let lost = |field: wire::Field| LostField {
+            name: field.name,
+            value: field.value,
+            zone: field.zone,
+            written_at_ms: field.written_at_ms,
+        };
+        let fields = map
+            .fields
+            .into_iter()
+            .map(|field| (field.name, field.value));
+        Some((
+            place,
+            Self {
+                fields: fields.collect(),
+                lost: map.lost.into_iter().map(lost).collect(),
+            },
+        ))
+    }
 }
 
 /// When a version expires.
@@ -58,8 +110,30 @@ impl Entry {
         self.expiries.get(sibling).copied().flatten()
     }
 
-    pub(crate) fn from_wire(key: Bytes, get: wire::GetResponse) -> Self {
+    /// The fields of the sibling at this place, if it is a map.
+    pub fn map(&self, sibling: usize) -> Option<&Map> {
+        self.map
+            .as_ref()
+            .filter(|(place, _)| *place == sibling)
+            .map(|(_, map)| map)
+    }
+
+    /// The map; none where the key holds nothing. Fails with `WRONG_TYPE` where it holds a value, alone or in conflict with a map.
+    pub fn only_map(&self) -> Result<Option<&Map>, Error> {
+        match (self.values().count(), &self.map) {
+            (0, _) => Ok(None),
+            (1, Some((_, map))) => Ok(Some(map)),
+            _ => Err(Error::new(
+                ErrorKind::Refused,
+                reason::WRONG_TYPE,
+                "the key holds a value, which has no fields",
+            )),
+        }
+    }
+
+    pub(crate) fn from_wire(key: Bytes, mut get: wire::GetResponse) -> Self {
         Self {
+            map: Map::among(&mut get.siblings),
             expiries: Expiry::of_all(&get.siblings),
             versions: Versions::from_wire(key, get),
         }
@@ -80,6 +154,7 @@ impl From<Versions> for Entry {
         Self {
             versions,
             expiries: Vec::new(),
+            map: None,
         }
     }
 }

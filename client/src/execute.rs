@@ -275,7 +275,7 @@ fn check_size(operation: &Operation) -> Result<(), Error> {
         return Ok(());
     }
     let reason = match operation {
-        Operation::Put(_) => reason::VALUE_TOO_LARGE,
+        Operation::Put(_) | Operation::ChangeFields(_) => reason::VALUE_TOO_LARGE,
         Operation::Transact(_) | Operation::Validate(_) => reason::TRANSACTION_TOO_LARGE,
         Operation::Get(_)
         | Operation::Delete(_)
@@ -296,6 +296,7 @@ fn behind_of(operation: &Operation) -> Option<i32> {
         | Operation::Delete(_)
         | Operation::Add(_)
         | Operation::Expire(_)
+        | Operation::ChangeFields(_)
         | Operation::Transact(_)
         | Operation::Validate(_) => None,
     };
@@ -336,6 +337,7 @@ fn is_read(operation: &Operation) -> bool {
         | Operation::Delete(_)
         | Operation::Add(_)
         | Operation::Expire(_)
+        | Operation::ChangeFields(_)
         | Operation::Transact(_) => false,
     }
 }
@@ -348,6 +350,7 @@ fn place_of(operation: &Operation) -> Option<Place<'_>> {
         Operation::Delete(delete) => Some(Place::Key(&delete.key)),
         Operation::Add(add) => Some(Place::Key(&add.key)),
         Operation::Expire(expire) => Some(Place::Key(&expire.key)),
+        Operation::ChangeFields(change) => Some(Place::Key(&change.key)),
         Operation::Transact(transact) => place_of_transact(transact),
         Operation::Validate(validate) => place_of_compare(&validate.compare),
         Operation::Scan(_) => None,
@@ -361,6 +364,7 @@ fn op_id_of(operation: &mut Operation) -> Option<&mut Option<wire::OpId>> {
         Operation::Delete(delete) => Some(&mut delete.op_id),
         Operation::Add(add) => Some(&mut add.op_id),
         Operation::Expire(expire) => Some(&mut expire.op_id),
+        Operation::ChangeFields(change) => Some(&mut change.op_id),
         Operation::Transact(transact) => Some(&mut transact.op_id),
         Operation::Get(_) | Operation::Scan(_) | Operation::Validate(_) => None,
     }
@@ -383,9 +387,10 @@ pub(crate) fn may_leave_zone(operation: &Operation) -> bool {
         Operation::Scan(scan) => {
             scan.page_token.is_empty() && !scan.stamped && scan.view.is_empty()
         }
-        // There an add would count again; another time to live is a write on what the zone holds.
+        // There an add would count again; another time to live, or a change of fields, is a write on what the zone holds.
         Operation::Add(_)
         | Operation::Expire(_)
+        | Operation::ChangeFields(_)
         | Operation::Transact(_)
         | Operation::Validate(_) => false,
     }

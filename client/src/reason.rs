@@ -143,6 +143,8 @@ reasons! {
     WANT_UNSUPPORTED,
     /// A watcher takes its messages too slowly.
     WATCH_TOO_SLOW,
+    /// The key holds a map and a number was wanted, or a value and fields were.
+    WRONG_TYPE,
     /// Fewer zones are heard than the level needs.
     ZONES_SHORT,
     /// No such zone.

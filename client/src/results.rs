@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
-use crate::entry::{Entry, Expiry};
+use crate::entry::{Entry, Expiry, Map};
 use crate::ids::{Context, OpId, SessionToken};
 use crate::options::{ReadLevel, WriteLevel};
 
@@ -243,7 +243,8 @@ pub(crate) fn entries_of(wire: wire::ScanResponse) -> (Vec<Entry>, Bytes) {
     let staleness = staleness(wire.staleness_ms, wire.staleness_unknown);
     let session = SessionToken::from(wire.session);
     let mirror = wire.mirror.map(MirrorStamp::boxed);
-    let entries = wire.entries.into_iter().map(|entry| Entry {
+    let entries = wire.entries.into_iter().map(|mut entry| Entry {
+        map: Map::among(&mut entry.siblings),
         expiries: Expiry::of_all(&entry.siblings),
         versions: Versions {
             key: entry.key,

@@ -52,6 +52,7 @@ fn op_id(operation: kv::operation::Operation) -> Option<kv::OpId> {
         Operation::Delete(delete) => delete.op_id,
         Operation::Add(add) => add.op_id,
         Operation::Expire(expire) => expire.op_id,
+        Operation::ChangeFields(change) => change.op_id,
         Operation::Transact(transact) => transact.op_id,
         Operation::Get(_) | Operation::Scan(_) | Operation::Validate(_) => None,
     }

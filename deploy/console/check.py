@@ -18,7 +18,7 @@ from cluster import cut_off, kv
 from page import Page
 from selenium.webdriver import Keys
 from selenium.webdriver.common.by import By
-from values import check_browsing, check_fields, check_settling, check_undo
+from values import check_browsing, check_fields, check_map, check_settling, check_undo
 
 HOSTILE = ["<script>document.title='taken'</script>", "\u202eright to left", "it's; $(reboot)", "<img src=x onerror=alert(1)>"]
 
@@ -132,6 +132,7 @@ def main() -> None:
     check_fields(page)
     check_browsing(page)
     check_undo(page)
+    check_map(page)
     check_hour(page)
 
     page.tab("Keyspaces", "default")

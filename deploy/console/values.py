@@ -100,3 +100,16 @@ def check_undo(page: Page) -> None:
     page.press("Undo")
     page.shows("the key has changed since")
     assert held("visits")[0] == b"another's"
+
+
+def check_map(page: Page) -> None:
+    """A map shows its fields, and comes back as a map, not as its text."""
+    kv("map", "put", "profile", "name", "Anna", "town", "Oslo")
+    page.find("[name=key]").clear()
+    page.find("[name=key]").send_keys("profile\n")
+    page.shows("map of 2 fields", "#key")
+    page.press("Delete")
+    page.shows("has no such key", "#key")
+    page.press("Undo")
+    page.shows("map of 2 fields", "#key")
+    assert kv("map", "get", "profile", "town").strip() == "Oslo"

@@ -12,18 +12,21 @@ from typing import BinaryIO
 
 KEYS = ["a", "b", "c", "n", "m"]
 VALUES = ["1", "10", "-5", "abc", "", "9223372036854775807", " 1", "01", "xyz", "1.5"]
+FIELDS = ["f", "g", "n", ""]
 NUMBERS = ["0", "1", "2", "-1", "-2", "3", "5", "100", "-100", "7", "10"]
 SET_OPTIONS = ["NX", "XX", "GET", "KEEPTTL", "EX 100", "PX 100000", "EXAT 4000000000", "PXAT 4000000000000", "EX 0", "EX x", "bad", "EX"]
 EXPIRE_OPTIONS = ["", "", "", "NX", "XX", "GT", "LT", "NX GT", "GT LT", "bad"]
 TIMES = ["100", "100000", "-1", "0", "x", "9223372036854775807", "-9223372036854775808"]
 
-# K: a key, V: a value, N: a number; `...`: none to three of what stands before.
+# K: a key, F: a field, V: a value, N: a number; `...`: none to three of what stands before.
 COMMANDS = """
 GET K|GETDEL K|STRLEN K|TYPE K|TTL K|EXPIRETIME K|PERSIST K|INCR K|DECR K|TOUCH K|UNLINK K|WATCH K
 SETNX K V|GETSET K V|APPEND K V|SETEX K 100 V|SETEX K 0 V|SETEX K x V|PSETEX K 100000 V|INCRBY K V|INCRBY K N|DECRBY K V
 DECRBY K -9223372036854775808|GETRANGE K N N|SUBSTR K N N|SETRANGE K N V|RENAME K K|RENAMENX K K|COPY K K|COPY K K REPLACE|COPY K K x|EXPIREAT K 4000000000|EXPIREAT K 1
 GETEX K|GETEX K PERSIST|GETEX K EX 100|GETEX K EX|GETEX K PX 0|MGET K ...|DEL K ...|EXISTS K ...|MSET K V|MSET K V K V|MSETNX K V K V
 MSET K|MULTI|EXEC|EXEC|DISCARD|UNWATCH|PING|PING V|ECHO V|PING a b|CLIENT GETNAME|CLIENT SETNAME|GET|TTL|nope K V|CONFIG GET save
+HSET K F V|HSET K F V|HSET K F V F V|HSET K F V F|HMSET K F V F V|HSETNX K F V|HDEL K F|HDEL K F F F|HINCRBY K F N|HINCRBY K F V
+HGET K F|HMGET K F F|HGETALL K|HKEYS K|HVALS K|HLEN K|HEXISTS K F|HSTRLEN K F|HSCAN K 0|HSCAN K 0 MATCH f*|HSCAN K x|SCAN 0 COUNT 1000 TYPE hash
 FLUSHALL|FLUSHALL now|DBSIZE|KEYS *|SCAN 0 COUNT 1000|SCAN x|SCAN 0 COUNT 0|SELECT x|SELECT 99999
 """.replace("\n", "|").strip("|").split("|")
 # Each is called with two keys and two arguments.
@@ -42,6 +45,9 @@ redis.call('set', KEYS[1], ARGV[1]) return redis.call('append', KEYS[2], ARGV[2]
 redis.call('set', KEYS[1], ARGV[1]) return redis.call('incr', KEYS[1])
 redis.call('set', redis.call('get', KEYS[1]) or 'b', 0.5) return redis.call('mget', 'a', 'b', 'c')
 return redis.call('type', KEYS[1])
+redis.call('hset', KEYS[1], 'f', ARGV[1]) redis.call('expire', KEYS[1], 100) return redis.call('hincrby', KEYS[2], 'n', 1)
+redis.call('del', KEYS[1]) redis.call('hmset', KEYS[1], 'f', ARGV[1]) return redis.call('hgetall', KEYS[1])
+redis.call('hdel', KEYS[1], 'f', 'g', 'n', '') redis.call('hsetnx', KEYS[1], 'g', ARGV[1]) return redis.call('ttl', KEYS[1])
 return redis.error_reply(ARGV[1])
 return redis.status_reply(ARGV[1])
 return {err = 'MINE it is'}
@@ -71,6 +77,8 @@ return #redis.call('time')
 """.strip().split("\n")
 
 NOT_IN_MULTI = {"DBSIZE", "FLUSHALL", "KEYS", "SCAN", "SELECT"}
+# Their order is put aside by the name of the command, which `EXEC` does not tell.
+NOT_IN_MULTI |= {"HGETALL", "HKEYS", "HVALS", "HSCAN"}
 
 
 def command(chance: random.Random) -> list[str]:
@@ -91,7 +99,7 @@ def command(chance: random.Random) -> list[str]:
             name = hashlib.sha1(script.encode()).hexdigest()
             return ["EVALSHA", chance.choice([name] * 9 + ["0" * 40]), count, *words]
         return [chance.choice(["EVAL", "EVAL", "EVAL_RO"]), script, count, *words]
-    choices = {"K": KEYS, "V": VALUES, "N": NUMBERS}
+    choices = {"K": KEYS, "F": FIELDS, "V": VALUES, "N": NUMBERS}
     words: list[str] = []
     for word in chance.choice(COMMANDS).split():
         if word == "...":
@@ -127,9 +135,12 @@ class Server:
 
 
 def in_any_order(words: list[str], reply: object) -> object:
-    """Neither promises an order of keys."""
-    if isinstance(reply, list) and words[0] == "KEYS":
+    """Neither promises an order of keys, or of fields."""
+    if isinstance(reply, list) and words[0] in {"KEYS", "HKEYS", "HVALS"}:
         return sorted(reply)
+    if isinstance(reply, list) and words[0] in {"HGETALL", "HSCAN"}:
+        flat = reply[1] if words[0] == "HSCAN" else reply
+        return dict(zip(flat[::2], flat[1::2], strict=True))
     if isinstance(reply, list) and words[0] == "SCAN":
         return sorted(reply[1])
     return reply

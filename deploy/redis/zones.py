@@ -1,26 +1,9 @@
 """redis-py on three zones, of which one is cut off: all go on, and afterwards all agree. Expects KV_ENDPOINTS, and kv in the path."""
 
-import os
-import subprocess
-import time
-from collections.abc import Callable
-
 import redis
+from demo import HOSTS, expect, kv
 
-HOSTS = [endpoint.split(":")[0] for endpoint in os.environ["KV_ENDPOINTS"].split(",")]
 ZONES = [redis.Redis(host=host, port=7403, decode_responses=True) for host in HOSTS]
-
-
-def kv(*arguments: str) -> str:
-    return subprocess.run(["kv", *arguments], check=True, stdout=subprocess.PIPE, text=True).stdout
-
-
-def expect(what: str, holds: Callable[[], bool]) -> None:
-    """Asks again until it holds."""
-    until = time.monotonic() + 60
-    while not holds():
-        assert time.monotonic() < until, what
-        time.sleep(0.05)
 
 
 def shown(key: str) -> set[object]:

@@ -82,3 +82,8 @@ def number(given: int, what: str) -> int:
     if not 0 < given < 1 << 32:
         raise ValueError(f"{what} is at least one, not {given}")
     return given
+
+
+def field(given: Data) -> bytes:
+    """The bytes of a field's name."""
+    return data(given, "a field's name")

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use meridian_client::{Client, Entry, Session, SessionToken, Write, WriteOptions};
+use meridian_client::{Client, Entry, Fields, Session, SessionToken, Write, WriteOptions};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 
@@ -52,6 +52,13 @@ impl Keyspace {
             Some(session) => client.in_session(session.get()?),
             None => client,
         })
+    }
+
+    fn change_fields(&self, key: Vec<u8>, fields: Fields, writing: Writing) -> PyResult<Pending> {
+        let (client, options) = (self.client()?, writing.options()?);
+        Ok(Pending::new(async move {
+            Ok(client.change_fields(key, fields, &options).await?.number)
+        }))
     }
 
     fn with(&self, name: String, session: Option<Session>) -> Self {
@@ -146,6 +153,45 @@ impl Keyspace {
             let written = client.delete(key, &options).await?;
             Ok(WrittenFacts::from(written))
         }))
+    }
+
+    /// Names and values of a map.
+    fn fields(&self, key: Vec<u8>, level: Option<Level>) -> PyResult<Pending> {
+        let (client, read) = (self.client()?, reading(level.as_ref())?);
+        Ok(Pending::new(async move {
+            let entry = client.entry(key, &read).await?;
+            let fields = entry
+                .only_map()?
+                .into_iter()
+                .flat_map(|map| map.fields.clone());
+            Ok(fields.collect::<Vec<_>>())
+        }))
+    }
+
+    /// Fields get their values; those without one go.
+    fn write_fields(
+        &self,
+        key: Vec<u8>,
+        values: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+        writing: Writing,
+    ) -> PyResult<Pending> {
+        let fields = values
+            .into_iter()
+            .fold(Fields::new(), |fields, (name, value)| match value {
+                Some(value) => fields.put(name, value),
+                None => fields.delete(name),
+            });
+        self.change_fields(key, fields, writing)
+    }
+
+    fn add_to_field(
+        &self,
+        key: Vec<u8>,
+        name: Vec<u8>,
+        by: i64,
+        writing: Writing,
+    ) -> PyResult<Pending> {
+        self.change_fields(key, Fields::new().add(name, by), writing)
     }
 
     /// Asks `change` what a key is to hold, until no other write came between. See `update`.

@@ -1,14 +1,14 @@
 //! Counts: in the end every zone shows what was added and not ended: at least what was acknowledged, at most what was sent.
 //!
-//! What a reset had seen is taken from what the group that made it had applied by then. Where it may have had more, since key states
-//! were joined, either is right.
+//! Where it is not sure what a reset had seen (`sight`), either is right.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_causal::{OpId, Version};
 use meridian_core::ids::GroupId;
 
+use super::sight::Sight;
 use super::state::FinalState;
 use crate::sim::keys::COUNTED_FOR_A_TIME;
 use crate::sim::violation::{Checked, Violation};
@@ -30,12 +30,7 @@ pub struct Act {
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     acts: BTreeMap<u128, Act>,
-    /// Which have taken effect where, by the group that applied them.
-    applied: BTreeMap<GroupId, BTreeSet<u128>>,
-    /// Which have taken effect anywhere.
-    anywhere: BTreeSet<u128>,
-    /// What each reset had seen surely, and at most.
-    seen: BTreeMap<u128, (BTreeSet<u128>, BTreeSet<u128>)>,
+    sight: Sight,
 }
 
 impl Counts {
@@ -63,28 +58,20 @@ impl Counts {
         let Some(act) = self.acts.get(&id) else {
             return;
         };
-        let applied = self.applied.entry(group).or_default();
-        if self.anywhere.insert(id) && act.by.is_none() {
-            let seen = (applied.clone(), self.anywhere.clone());
-            self.seen.insert(id, seen);
-        }
-        applied.insert(id);
+        self.sight.effect(group, id, act.by.is_none());
     }
 
     /// What one add may be worth in the end: the least and the most.
     fn worth(&self, id: u128, act: &Act) -> (i64, i64) {
         let by = act.by.unwrap_or(0);
-        let resets = self.seen.iter().filter(|(reset, _)| {
-            let reset = self.acts.get(reset);
-            reset.is_some_and(|reset| reset.key == act.key)
-        });
-        let acked = |reset: &u128| self.acts.get(reset).is_some_and(|reset| reset.acked);
+        let resets = self.acts.iter();
+        let mut resets = resets.filter(|(_, reset)| reset.key == act.key && reset.by.is_none());
         let surely = resets
             .clone()
-            .any(|(reset, (seen, _))| acked(reset) && seen.contains(&id));
-        let perhaps = resets.clone().any(|(_, (_, seen))| seen.contains(&id));
+            .any(|(by, reset)| reset.acked && self.sight.has_surely_seen(*by, id));
+        let perhaps = resets.any(|(by, _)| self.sight.may_have_seen(*by, id));
         match (surely, perhaps || !act.acked) {
-            _ if !self.anywhere.contains(&id) => (0, 0),
+            _ if !self.sight.took_effect(id) => (0, 0),
             (true, _) => (0, 0),
             (false, true) => (by.min(0), by.max(0)),
             (false, false) => (by, by),
@@ -95,7 +82,7 @@ impl Counts {
         let acts = self.acts.iter();
         let lost = acts
             .clone()
-            .find(|(id, act)| act.acked && !self.anywhere.contains(id));
+            .find(|(id, act)| act.acked && !self.sight.took_effect(**id));
         if let Some((id, act)) = lost {
             let message = format!("{act:?}, operation {id:x}, was acknowledged and has no effect");
             return Err(Violation::new("counts", state.at_ns, message));
@@ -128,7 +115,7 @@ impl Counts {
                     );
                     let acts = self.acts.iter().filter(|(_, act)| act.key == **key);
                     let told = acts.map(|(id, act)| {
-                        let there = self.anywhere.contains(id);
+                        let there = self.sight.took_effect(*id);
                         format!(
                             "{id:x} {act:?}, took effect: {there}, worth {:?}",
                             self.worth(*id, act)

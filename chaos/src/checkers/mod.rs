@@ -27,6 +27,7 @@ mod key;
 mod linear;
 mod locks;
 mod losers;
+mod maps;
 mod mirrors;
 mod moves;
 mod op_ids;
@@ -34,6 +35,7 @@ mod placement;
 mod promotions;
 mod registers;
 mod sessions;
+mod sight;
 mod state;
 mod tombstones;
 mod zones;
@@ -45,7 +47,7 @@ use evidence::{Evidence, describe_key};
 use meridian_causal::{OpId, ZoneId};
 use meridian_core::api::mirror::MirrorStamp;
 use meridian_core::api::output::Observation;
-use meridian_core::api::request::Answer;
+use meridian_core::api::request::{Answer, Write};
 use meridian_core::catalog::conflicts::Conflicts;
 use meridian_core::catalog::{Catalog, Policy};
 use meridian_core::ids::{GroupId, KeyspaceId};
@@ -78,6 +80,7 @@ pub struct Observer {
     lineage: Lineage,
     ends: expiry::Ends,
     counts: counts::Counts,
+    maps: maps::Maps,
     losers: losers::Losers,
     locks: locks::Locks,
     /// Keys from which a version that had lost has gone: no client has asked for that.
@@ -120,14 +123,21 @@ impl Observer {
         self.counts.begins(op_id, act);
     }
 
+    /// Or to a map.
+    pub fn maps_begin(&mut self, write: &Write) {
+        self.maps.begins(write);
+    }
+
     /// It is sent again.
     pub fn counts_repeated(&mut self, op_id: OpId) {
         self.counts.repeated(op_id);
+        self.maps.repeated(op_id);
     }
 
     /// It was acknowledged.
     pub fn counts_acknowledged(&mut self, op_id: OpId) {
         self.counts.acknowledged(op_id);
+        self.maps.acknowledged(op_id);
     }
 
     /// A client was told that it holds a lease.
@@ -231,6 +241,7 @@ impl Observer {
                 self.zones.effect(group, index, dot);
                 if seen.key.starts_with(COUNTED) {
                     self.counts.effect(group, op_id);
+                    self.maps.effect(group, op_id);
                 }
                 if !self.dots.effect(now, node, &seen)? {
                     return Ok(());
@@ -297,6 +308,7 @@ impl Observer {
         convergence::check(state)?;
         expiry::check(state)?;
         self.counts.check(state)?;
+        self.maps.check(state)?;
         let keys = self.evidence.keys(history, state.at_ns)?;
         for key in keys.iter().filter(|key| !self.lost.contains(&key.name)) {
             let judged = [

@@ -68,6 +68,8 @@ fn register_record(operation: &Operation, read: ReadLevel) -> Option<Record> {
             | Content::Add(_)
             | Content::AddAndExpire(_)
             | Content::Same
+            | Content::Fields(_)
+            | Content::Map(_)
             | Content::Nothing => return None,
         },
         Action::Get { level, .. } if *level == read => (Verb::Get, None),

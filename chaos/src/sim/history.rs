@@ -345,6 +345,8 @@ pub fn show_content(content: &Content) -> String {
         | Content::Add(_)
         | Content::AddAndExpire(_)
         | Content::Same
+        | Content::Fields(_)
+        | Content::Map(_)
         | Content::Nothing => format!("{content:?}"),
     }
 }

@@ -11,3 +11,9 @@ pub const COUNTED_FOR_A_TIME: &[u8] = b"n/ttl/";
 
 /// The one that limits requests: in the end it must have ended.
 pub const LIMITED: &[u8] = b"n/ttl/limited";
+
+/// How maps begin. Like counts, they are not in the history of clients.
+pub const MAPS: &[u8] = b"n/map/";
+
+/// Those that expire, of which the fields are not judged.
+pub const MAPS_FOR_A_TIME: &[u8] = b"n/ttl/map/";

@@ -15,6 +15,7 @@ pub mod disk;
 pub mod history;
 pub mod keys;
 pub mod lineage;
+pub mod mapping;
 pub mod nemesis;
 pub mod network;
 pub mod node;

@@ -88,6 +88,10 @@ pub enum Plant {
     RecordBeforeValue,
     /// Files of large values are collected though records name them.
     CollectWhatIsNamed,
+    /// Comparing with another zone brings no field of a map.
+    JoinDropsParts,
+    /// The delete of a field takes with it what it had not seen.
+    DeletesUnseen,
 }
 
 impl Plant {
@@ -136,6 +140,8 @@ impl Plant {
             Self::RetireWithoutComparing => &mut bugs.retire_without_comparing,
             Self::RecordBeforeValue => &mut bugs.record_before_value,
             Self::CollectWhatIsNamed => &mut bugs.collect_what_is_named,
+            Self::JoinDropsParts => &mut bugs.join_drops_parts,
+            Self::DeletesUnseen => &mut bugs.deletes_unseen,
         };
         *bug = true;
         bugs

@@ -15,6 +15,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "delete",
             "scan",
             "counter",
+            "map",
             "watch",
             "txn",
             "import",

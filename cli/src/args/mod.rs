@@ -18,6 +18,7 @@ mod groups;
 mod keys;
 mod keyspace;
 mod local;
+mod map;
 mod mirror;
 mod node;
 mod policy;
@@ -45,6 +46,7 @@ pub(crate) use keys::{
 };
 pub(crate) use keyspace::KeyspaceCommand;
 pub(crate) use local::{CompletionsArgs, DemoArgs, ProfileCommand, ShellArgs};
+pub(crate) use map::{FieldsArgs, MapCommand};
 pub(crate) use mirror::MirrorCommand;
 pub(crate) use node::{DrainArgs, NodeCommand, RetireArgs, ZoneCommand};
 pub(crate) use policy::{AlterArgs, PolicyArgs};
@@ -185,6 +187,9 @@ pub(crate) enum ClusterCommand {
     /// Add to numbers that all zones add to, and read them
     #[command(subcommand)]
     Counter(CounterCommand),
+    /// Write and read fields that all zones may change at once
+    #[command(subcommand)]
+    Map(MapCommand),
     /// Read and write several keys as one
     Txn(TxnArgs),
     /// Show changes as they come

@@ -14,6 +14,7 @@ use rustix::process::{getpgrp, getpid};
 use crate::app::App;
 use crate::args::AskArgs;
 use crate::exit::Failure;
+use crate::human;
 
 /// So many keys are counted for a question.
 const COUNTED_MAX: u32 = 1000;
@@ -88,17 +89,9 @@ pub(super) async fn count(client: &Client, prefix: Bytes) -> String {
                 return Some(format!("more than {COUNTED_MAX} keys"));
             }
         }
-        Some(counted(found))
+        Some(human::keys(found))
     };
     let counted = tokio::time::timeout(COUNT_TIME_MAX, counting).await;
     let counted = counted.ok().flatten();
     counted.unwrap_or_else(|| "an unknown number of keys".to_owned())
-}
-
-/// `1 key`, `2 keys`.
-fn counted(keys: usize) -> String {
-    match keys {
-        1 => "1 key".to_owned(),
-        keys => format!("{keys} keys"),
-    }
 }

@@ -24,6 +24,7 @@ pub(crate) mod keyspace;
 mod lag;
 mod lease;
 mod lock;
+mod map;
 mod measure;
 mod mirror;
 mod node;
@@ -85,6 +86,7 @@ async fn carry_out(app: &mut App<'_>, command: ClusterCommand) -> Outcome {
         ClusterCommand::Explain(key) => explain::run(app, key).await,
         ClusterCommand::Conflicts(args) => conflicts::run(app, args).await,
         ClusterCommand::Counter(command) => counter::run(app, command).await,
+        ClusterCommand::Map(command) => map::run(app, command).await,
         ClusterCommand::Resolve(args) => resolve::run(app, args).await,
         ClusterCommand::Keyspace(command) => Box::pin(keyspace::run(app, command)).await,
         ClusterCommand::Mirror(command) => Box::pin(mirror::run(app, command)).await,

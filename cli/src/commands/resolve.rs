@@ -143,6 +143,10 @@ async fn resolve(client: &Client, versions: &Entry, way: &Way) -> Result<Written
                 return Ok(client.delete(key, &options).await?);
             };
             options.ttl = versions.expiry(place).map(|expiry| expiry.left);
+            if let Some(map) = versions.map(place) {
+                let kept = client.change_fields(key, map.fields.iter().collect(), &options);
+                return Ok(kept.await?.written);
+            }
             Ok(client.put(key, chosen.value.clone(), &options).await?)
         }
     }

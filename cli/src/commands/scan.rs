@@ -58,7 +58,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> Outcome {
     if in_conflict > 0 {
         let shown = if args.null { "left empty" } else { "marked" };
         app.out.hint(&format!(
-            "{in_conflict} keys in conflict, {shown}: kv conflicts lists them, kv resolve merges them"
+            "{} in conflict, {shown}: kv conflicts lists them, kv resolve merges them",
+            human::keys(in_conflict)
         ));
     }
     Ok(Done::AsAsked)

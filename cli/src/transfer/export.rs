@@ -64,6 +64,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> Outcome {
         progress,
         in_conflict: 0,
         expiring: 0,
+        maps: 0,
         begun: Instant::now(),
         saved: Instant::now(),
         bar: super::progress_bar(app.out, None),
@@ -140,6 +141,7 @@ struct Export {
     progress: ExportProgress,
     in_conflict: u64,
     expiring: u64,
+    maps: u64,
     begun: Instant,
     saved: Instant,
     bar: ProgressBar,
@@ -167,9 +169,11 @@ impl Export {
             for (sibling, (place, version)) in (1..).zip(live) {
                 let expiry = entry.expiry(place);
                 self.expiring += u64::from(expiry.is_some());
+                self.maps += u64::from(entry.map(place).is_some());
                 let record = Record {
                     key: entry.key.clone(),
                     value: version.value.clone(),
+                    fields: entry.map(place).map(|map| map.fields.clone()),
                     sibling: (sibling, siblings),
                     expires_at_ms: expiry.map(|expiry| expiry.at_ms),
                 };
@@ -239,7 +243,7 @@ impl Export {
         let exported = self.progress.exported;
         let seconds = self.begun.elapsed().as_secs_f64();
         let keys = self.in_conflict;
-        for hint in lost(self.format, (keys, self.expiring)) {
+        for hint in lost(self.format, (keys, self.expiring, self.maps)) {
             app.out.hint(&hint);
         }
         if is_output {
@@ -259,8 +263,8 @@ impl Export {
     }
 }
 
-/// What the file does not carry of so many keys in conflict and so many records that expire.
-fn lost(format: Format, (conflicts, expiring): (u64, u64)) -> Vec<String> {
+/// What the file does not carry of so many keys in conflict, records that expire, and maps.
+fn lost(format: Format, (conflicts, expiring, maps): (u64, u64, u64)) -> Vec<String> {
     let is_whole = matches!(format, Format::Jsonl | Format::Json);
     let mut hints = Vec::new();
     if conflicts > 0 {
@@ -278,6 +282,11 @@ fn lost(format: Format, (conflicts, expiring): (u64, u64)) -> Vec<String> {
             "{expiring} records lose their time to live: an import makes them permanent, and of JSON it does not"
         ));
     }
+    if maps > 0 && !is_whole {
+        hints.push(format!(
+            "{maps} records are maps: an import makes texts of them, and of JSON it does not"
+        ));
+    }
     hints
 }
 
@@ -287,10 +296,11 @@ mod tests {
 
     #[test]
     fn tables_say_how_many_records_lose_what_and_json_loses_nothing() {
-        let told = lost(Format::Csv, (2, 3));
+        assert!(lost(Format::Tsv, (0, 0, 4))[0].starts_with("4 records are maps"));
+        let told = lost(Format::Csv, (2, 3, 0));
         assert!(told[0].starts_with("2 keys") && told[0].contains("keeps the last"));
         assert!(told[1].starts_with("3 records lose their time to live"));
-        assert_eq!(lost(Format::Jsonl, (0, 3)), [""; 0]);
-        assert!(!lost(Format::Json, (2, 3))[0].contains("keeps the last"));
+        assert_eq!(lost(Format::Jsonl, (0, 3, 0)), [""; 0]);
+        assert!(!lost(Format::Json, (2, 3, 0))[0].contains("keeps the last"));
     }
 }

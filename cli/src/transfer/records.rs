@@ -1,17 +1,21 @@
 //! One record, and how exports write it. What is written can be read back, byte for byte.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
 use crate::args::Format;
 use crate::human;
-use crate::json::{set_bytes, time};
+use crate::json::{set_bytes, set_fields, time};
 
 /// A key and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) key: Bytes,
     pub(super) value: Bytes,
+    /// Where it is a map; `value` is its text then.
+    pub(super) fields: Option<BTreeMap<Bytes, Bytes>>,
     /// Which of the key's siblings it is, from 1, and how many there are.
     pub(super) sibling: (u32, u32),
     /// When it expires, in milliseconds since 1970.
@@ -27,6 +31,7 @@ impl Record {
         Ok(Self {
             key,
             value,
+            fields: None,
             sibling: (1, 1),
             expires_at_ms: None,
         })
@@ -83,7 +88,10 @@ pub(super) fn write(
 fn object(record: &Record) -> Value {
     let mut object = Map::new();
     set_bytes(&mut object, "key", &record.key);
-    set_bytes(&mut object, "value", &record.value);
+    match &record.fields {
+        Some(fields) => set_fields(&mut object, fields),
+        None => set_bytes(&mut object, "value", &record.value),
+    }
     if let (sibling, siblings @ 2..) = record.sibling {
         object.insert("sibling".to_owned(), sibling.into());
         object.insert("siblings".to_owned(), siblings.into());

@@ -3,9 +3,10 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use meridian_client::{Client, Effect, Error, Intent, OpId, WriteOptions, reason};
+use meridian_client::{Client, Effect, Error, Fields, Intent, OpId, WriteOptions, reason};
 
 use super::pace::Ticket;
 use super::records::Record;
@@ -61,7 +62,10 @@ impl Sending {
             };
             let (key, value) = (self.record.key.clone(), self.record.value.clone());
             let begun = Instant::now();
-            let result = client.put(key, value, &options).await.map(drop);
+            let result = match &self.record.fields {
+                Some(fields) => put_map(&client, key, fields.iter().collect(), options).await,
+                None => client.put(key, value, &options).await.map(drop),
+            };
             Sent {
                 took: begun.elapsed(),
                 sending: self,
@@ -86,6 +90,19 @@ impl Sending {
     }
 }
 
+/// A record takes the place of what is there, whatever its kind.
+async fn put_map(
+    client: &Client,
+    key: Bytes,
+    fields: Fields,
+    mut options: WriteOptions,
+) -> Result<(), Error> {
+    if options.intent == Intent::Blind {
+        options.intent = Intent::Overwrite;
+    }
+    client.change_fields(key, fields, &options).await.map(drop)
+}
+
 /// The store has more to do than it can, or the outcome is unknown.
 pub(super) fn is_trouble(error: &Error) -> bool {
     let reasons = [reason::OVERLOADED, reason::DEADLINE_EXCEEDED];
@@ -101,7 +118,6 @@ pub(super) fn time_left(record: &Record) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use meridian_client::proto::kv::v1 as wire;
 
     use super::*;

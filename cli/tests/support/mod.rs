@@ -135,7 +135,9 @@ impl Node {
                 kv::outcome::Outcome::Write(kv::WriteResponse::default())
             }
             Operation::Add(add) => kept.add(&add),
-            Operation::Expire(_) => transactions::failed("UNSUPPORTED", kv::Effect::None, 12),
+            Operation::Expire(_) | Operation::ChangeFields(_) => {
+                transactions::failed("UNSUPPORTED", kv::Effect::None, 12)
+            }
             Operation::Scan(scan) => kv::outcome::Outcome::Scan(kept.scan(&scan)),
             Operation::Transact(transact) => kept.transact(&transact),
             Operation::Validate(validate) => kept.validate(&validate),
@@ -409,6 +411,7 @@ impl Kv for Node {
         delete: kv::DeleteRequest => kv::WriteResponse;
         add: kv::AddRequest => kv::WriteResponse;
         expire: kv::ExpireRequest => kv::WriteResponse;
+        change_fields: kv::ChangeFieldsRequest => kv::WriteResponse;
         batch_get: kv::BatchGetRequest => kv::BatchGetResponse;
         batch_write: kv::BatchWriteRequest => kv::BatchWriteResponse;
         scan: kv::ScanRequest => kv::ScanResponse;

@@ -131,9 +131,9 @@ impl Kept {
                 (delete.key, Some(Done::Write(kv::Receipt::default())))
             }
             // This zone keeps no numbers.
-            Action::Add(kv::Add { key, .. }) | Action::Expire(kv::Expire { key, .. }) => {
-                (key, None)
-            }
+            Action::Add(kv::Add { key, .. })
+            | Action::Expire(kv::Expire { key, .. })
+            | Action::ChangeFields(kv::ChangeFields { key, .. }) => (key, None),
         };
         kv::ActionResult { key, result }
     }

@@ -247,6 +247,7 @@ pub(crate) fn size_of(operation: &Operation) -> usize {
         ]),
         Operation::Add(add) => sum(&[&add.key, &add.session]),
         Operation::Expire(expire) => sum(&[&expire.key, &expire.session]),
+        Operation::ChangeFields(change) => prost::Message::encoded_len(change),
         Operation::Get(get) => sum(&[&get.key, &get.session, &get.view]),
         Operation::Scan(scan) => {
             let range = sum(&[&scan.prefix, &scan.from, &scan.to]);

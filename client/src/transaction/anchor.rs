@@ -46,6 +46,7 @@ fn place_of_action(action: &wire::Action, reads: Reads) -> Option<Place<'_>> {
         Action::Delete(delete) => Some(Place::Key(&delete.key)),
         Action::Add(add) => Some(Place::Key(&add.key)),
         Action::Expire(expire) => Some(Place::Key(&expire.key)),
+        Action::ChangeFields(change) => Some(Place::Key(&change.key)),
     }
 }
 

@@ -283,7 +283,9 @@ mod tests {
             wire::action::Action::Get(_) => panic!("a read"),
             wire::action::Action::Put(put) => put.intent(),
             wire::action::Action::Delete(delete) => delete.intent(),
-            wire::action::Action::Add(_) | wire::action::Action::Expire(_) => panic!("no put"),
+            wire::action::Action::Add(_)
+            | wire::action::Action::Expire(_)
+            | wire::action::Action::ChangeFields(_) => panic!("no put"),
         }
     }
 }

@@ -202,12 +202,14 @@ fn serve(operation: &kv::Operation, node: Option<&str>) -> kv::outcome::Outcome 
             served_by,
             ..kv::GetResponse::default()
         }),
-        Operation::Put(_) | Operation::Delete(_) | Operation::Add(_) | Operation::Expire(_) => {
-            kv::outcome::Outcome::Write(kv::WriteResponse {
-                served_by,
-                ..kv::WriteResponse::default()
-            })
-        }
+        Operation::Put(_)
+        | Operation::Delete(_)
+        | Operation::Add(_)
+        | Operation::Expire(_)
+        | Operation::ChangeFields(_) => kv::outcome::Outcome::Write(kv::WriteResponse {
+            served_by,
+            ..kv::WriteResponse::default()
+        }),
         Operation::Scan(scan) => kv::outcome::Outcome::Scan(page_after(&scan.page_token)),
         Operation::Transact(_) => kv::outcome::Outcome::Transact(kv::TransactResponse {
             succeeded: true,
@@ -316,6 +318,7 @@ impl Kv for Node {
         delete: kv::DeleteRequest => kv::WriteResponse;
         add: kv::AddRequest => kv::WriteResponse;
         expire: kv::ExpireRequest => kv::WriteResponse;
+        change_fields: kv::ChangeFieldsRequest => kv::WriteResponse;
         batch_get: kv::BatchGetRequest => kv::BatchGetResponse;
         batch_write: kv::BatchWriteRequest => kv::BatchWriteResponse;
         scan: kv::ScanRequest => kv::ScanResponse;

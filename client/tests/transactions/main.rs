@@ -71,6 +71,7 @@ impl Bench {
             | kv::operation::Operation::Delete(_)
             | kv::operation::Operation::Add(_)
             | kv::operation::Operation::Expire(_)
+            | kv::operation::Operation::ChangeFields(_)
             | kv::operation::Operation::Scan(_)
             | kv::operation::Operation::Validate(_) => None,
         };
@@ -86,6 +87,7 @@ fn name(operation: &kv::Operation) -> &'static str {
         kv::operation::Operation::Delete(_) => "delete",
         kv::operation::Operation::Add(_) => "add",
         kv::operation::Operation::Expire(_) => "expire",
+        kv::operation::Operation::ChangeFields(_) => "fields",
         kv::operation::Operation::Scan(_) => "scan",
         kv::operation::Operation::Transact(_) => "transact",
         kv::operation::Operation::Validate(_) => "validate",

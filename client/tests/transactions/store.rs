@@ -70,7 +70,7 @@ impl Store {
                 self.set(delete.key.clone(), None);
                 Outcome::Write(kv::WriteResponse::default())
             }
-            Operation::Add(_) | Operation::Expire(_) => {
+            Operation::Add(_) | Operation::Expire(_) | Operation::ChangeFields(_) => {
                 Outcome::Error(error("UNSUPPORTED", kv::Effect::None, false))
             }
         }
@@ -204,6 +204,7 @@ impl Store {
                 (add.key, written())
             }
             Action::Expire(expire) => (expire.key, written()),
+            Action::ChangeFields(change) => (change.key, written()),
         };
         kv::ActionResult { key, result }
     }

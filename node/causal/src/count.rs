@@ -111,6 +111,8 @@ impl Tally {
                 | Content::Add(_)
                 | Content::AddAndExpire(_)
                 | Content::Same
+                | Content::Fields(_)
+                | Content::Map(_)
                 | Content::Nothing => joined.take(sibling, lasts),
             }
         }
@@ -139,7 +141,12 @@ impl Tally {
             // What lasts longer elsewhere was prolonged, and keeps what it held.
             Content::CountEnded(count) if is_outlasted => self.end(&count.ended),
             Content::CountEnded(count) => self.end_whole(count),
-            Content::Add(_) | Content::AddAndExpire(_) | Content::Same | Content::Nothing => {}
+            Content::Add(_)
+            | Content::AddAndExpire(_)
+            | Content::Same
+            | Content::Fields(_)
+            | Content::Map(_)
+            | Content::Nothing => {}
         }
     }
 

@@ -35,8 +35,13 @@ impl SiblingSet {
                 Content::TombstoneOver(seen) => update_tally(hasher.update(&[3]), seen),
                 Content::Count(count) => update_tally(hasher.update(&[4]), count),
                 Content::CountEnded(count) => update_tally(hasher.update(&[5]), count),
+                Content::Map(map) => update_sized(hasher.update(&[6]), map.text()),
                 // They stand in no set.
-                Content::Add(_) | Content::AddAndExpire(_) | Content::Same | Content::Nothing => {}
+                Content::Add(_)
+                | Content::AddAndExpire(_)
+                | Content::Same
+                | Content::Fields(_)
+                | Content::Nothing => {}
             }
         }
         let mut digest = [0; 16];

@@ -79,6 +79,8 @@ fn own(sibling: &Sibling) -> Ends {
         | Content::Add(_)
         | Content::AddAndExpire(_)
         | Content::Same
+        | Content::Fields(_)
+        | Content::Map(_)
         | Content::Nothing => Ends::given_by(sibling.dot, written_ms, sibling.expires_at_ms),
     }
 }
@@ -94,6 +96,8 @@ fn remembered(sibling: &Sibling) -> Option<&Tally> {
         | Content::Add(_)
         | Content::AddAndExpire(_)
         | Content::Same
+        | Content::Fields(_)
+        | Content::Map(_)
         | Content::Nothing => None,
     }
 }
@@ -148,6 +152,8 @@ pub(crate) fn ends_of_live<'a>(siblings: impl IntoIterator<Item = &'a Sibling> +
             | Content::Add(_)
             | Content::AddAndExpire(_)
             | Content::Same
+            | Content::Fields(_)
+            | Content::Map(_)
             | Content::Nothing => own(one),
         });
     }
@@ -201,6 +207,8 @@ impl SiblingSet {
             | Content::Add(_)
             | Content::AddAndExpire(_)
             | Content::Same
+            | Content::Fields(_)
+            | Content::Map(_)
             | Content::Nothing) => (other, write.ends_ms),
         }
     }
@@ -260,6 +268,8 @@ fn life_left_by<'a>(
         | Content::TombstoneOver(_)
         | Content::AddAndExpire(_)
         | Content::Same
+        | Content::Fields(_)
+        | Content::Map(_)
         | Content::Nothing => {
             let mut counts = live.filter(|one| matches!(one.content, Content::Count(_)));
             let stays = counts.next().map(|_| NEVER_MS);

@@ -13,7 +13,7 @@
 //! * nothing here panics on foreign bytes; an assertion that fails is a fault of this program.
 //!
 //! Read `context` first, then `set`, then `replace`; `count`, `over` and `ends` for numbers that add up, `newest` for keyspaces that show the
-//! newest version alone; `codec` and `token` stand for themselves. The sibling set is
+//! newest version alone; `part` and `map` for keys with fields; `codec` and `token` stand for themselves. The sibling set is
 //! the one of Preguiça et al., "Dotted Version Vectors: Logical Clocks for Optimistic Replication" (2012), with the
 //! single dots of Almeida et al., "Scalable and Accurate Causality Tracking for Eventually Consistent Stores" (2014).
 
@@ -25,9 +25,11 @@ mod ends;
 mod hlc;
 mod ids;
 mod life;
+mod map;
 mod newest;
 mod op_id;
 mod over;
+mod part;
 mod rename;
 mod replace;
 mod session;
@@ -45,8 +47,10 @@ pub use digest::content_digest;
 pub use ends::{Moment, Overdue};
 pub use hlc::Hlc;
 pub use ids::{Dot, Incarnation, ZoneId};
+pub use map::{Field, FieldChange, Gathering, Map, MapChange};
 pub use op_id::{OP_ID_TEXT_BYTES_MAX, OpId, OpIdError};
 pub use over::NotCounted;
+pub use part::{Label, PART_NAME_BYTES, PARTS_FROM, PARTS_TO, Part, key_of, parts_of};
 pub use rename::{Parted, Renaming};
 pub use replace::{Replace, put_context};
 pub use session::SessionVector;

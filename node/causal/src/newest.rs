@@ -21,7 +21,7 @@ impl SiblingSet {
         for sibling in &shown {
             context.insert(sibling.dot);
         }
-        Cow::Owned(Self::of_parts(context, shown))
+        Cow::Owned(Self::of_parts(context, shown).covering_map())
     }
 
     /// The same without deletes and ends that stand beside what is live, for whoever is to see one version. The context still covers them:

@@ -23,6 +23,9 @@ pub enum NotCounted {
     /// Nothing is there that could stay.
     #[error("the key holds nothing")]
     Absent,
+    /// A map is there and a number is wanted, or a value and fields are.
+    #[error("the key holds another kind of value: a map has fields, and nothing else has")]
+    OtherKind,
 }
 
 impl SiblingSet {
@@ -65,6 +68,8 @@ impl SiblingSet {
             | Content::CountEnded(_)
             | Content::ValueOver(..)
             | Content::TombstoneOver(_)
+            | Content::Fields(_)
+            | Content::Map(_)
             | Content::Nothing => Ok(asked.clone().over(seen(covered))),
         }
     }

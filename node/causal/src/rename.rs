@@ -75,6 +75,8 @@ impl Renaming {
             | Content::Add(_)
             | Content::AddAndExpire(_)
             | Content::Same
+            | Content::Fields(_)
+            | Content::Map(_)
             | Content::Nothing => content.clone(),
         }
     }

@@ -111,6 +111,9 @@ impl SiblingSet {
 
     /// Joins what another replica holds of this key. The order of joins does not matter, nor their number.
     pub fn merge(&mut self, other: &Self) {
+        if self.map().or(other.map()).is_some() {
+            return self.merge_maps(other);
+        }
         let nothing = VersionVector::new();
         self.join_at(other, &nothing, &nothing);
     }
@@ -184,6 +187,15 @@ impl SiblingSet {
             ..newest.clone()
         }));
         self.check();
+    }
+
+    /// The same versions, none of which expires.
+    #[must_use]
+    pub fn without_ends(mut self) -> Self {
+        for sibling in &mut self.siblings {
+            sibling.expires_at_ms = None;
+        }
+        self
     }
 
     /// Turns the version of `dot` into a tombstone of the same dot, as a logged expiry says. Says whether anything

@@ -6,7 +6,9 @@
 use bytes::Bytes;
 
 use crate::codec::{DecodeError, Reader, put_len, put_varint};
-use crate::{CausalContext, Content, Dot, Hlc, OpId, Sibling, SiblingSet, Tally, TransactionTag};
+use crate::{
+    CausalContext, Content, Dot, Hlc, Map, OpId, Sibling, SiblingSet, Tally, TransactionTag,
+};
 
 const TOMBSTONE: u8 = 1 << 0;
 const EXPIRES: u8 = 1 << 1;
@@ -16,8 +18,9 @@ const TRANSACTION: u8 = 1 << 3;
 const TALLY: u8 = 1 << 4;
 /// The sibling is a count: no value, but what is known of it.
 const COUNT: u8 = 1 << 5;
-// The next is kept for siblings that speak of a part of the key, as members of sets and fields of hashes will: its name follows.
-const FLAGS: u8 = TOMBSTONE | EXPIRES | OPERATION | TRANSACTION | TALLY | COUNT;
+/// The sibling is a map, as nodes tell one another what is shown: its fields follow in the place of a value.
+const MAP: u8 = 1 << 6;
+const FLAGS: u8 = TOMBSTONE | EXPIRES | OPERATION | TRANSACTION | TALLY | COUNT | MAP;
 
 /// Place of the incarnation, counter, flags, time.
 const SIBLING_BYTES_MIN: usize = 11;
@@ -76,7 +79,9 @@ fn put_sibling(out: &mut Vec<u8>, context: &CausalContext, sibling: &Sibling) {
         out.extend_from_slice(&transaction.id.to_be_bytes());
         put_varint(out, u64::from(transaction.parts));
     }
-    if let Some(value) = sibling.content.value() {
+    if let Some(map) = sibling.content.map() {
+        map.encode(out);
+    } else if let Some(value) = sibling.content.value() {
         put_len(out, value.len());
         out.extend_from_slice(value);
     }
@@ -92,6 +97,7 @@ fn flags(sibling: &Sibling) -> u8 {
         | flag(sibling.op_id.is_some(), OPERATION)
         | flag(sibling.transaction.is_some(), TRANSACTION)
         | flag(sibling.content.tally().is_some(), TALLY)
+        | flag(sibling.content.map().is_some(), MAP)
         | flag(
             matches!(sibling.content, Content::Count(_) | Content::CountEnded(_)),
             COUNT,
@@ -127,6 +133,12 @@ fn read_sibling(reader: &mut Reader<'_>, context: &CausalContext) -> Result<Sibl
 
 fn read_content(reader: &mut Reader<'_>, flags: u8) -> Result<Content, DecodeError> {
     let has = |bit: u8| flags & bit != 0;
+    if has(MAP) {
+        if has(TOMBSTONE | TALLY | COUNT) {
+            return Err(DecodeError::Malformed("unknown sibling flags"));
+        }
+        return Ok(Content::Map(Map::read(reader)?.into()));
+    }
     let value = (!has(TOMBSTONE) && !has(COUNT))
         .then(|| reader.value())
         .transpose()?;

@@ -1,11 +1,12 @@
 //! One version's record: what a write left on a key.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{Dot, Hlc, NEVER_MS, OpId, Tally};
+use crate::{Dot, Hlc, Map, MapChange, NEVER_MS, OpId, Tally};
 
 /// What a write says of a key.
 ///
@@ -32,12 +33,17 @@ pub enum Content {
     Same,
     /// Of an effect, and never in a set: what it replaces goes, and nothing comes.
     Nothing,
+    /// Asked for, and never in a set: fields of a map change.
+    Fields(Box<MapChange>),
+    /// Shown to readers, and never stored: what the parts of the key say.
+    Map(Arc<Map>),
 }
 
 impl Content {
     /// The value, if it has one of its own; what a count is worth depends on its siblings ([`crate::Version::value`]).
-    pub const fn value(&self) -> Option<&Bytes> {
+    pub fn value(&self) -> Option<&Bytes> {
         match self {
+            Self::Map(map) => Some(map.text()),
             Self::Value(value) | Self::ValueOver(value, _) => Some(value),
             Self::Tombstone
             | Self::Count(_)
@@ -46,8 +52,37 @@ impl Content {
             | Self::Add(_)
             | Self::AddAndExpire(_)
             | Self::Same
+            | Self::Fields(_)
             | Self::Nothing => None,
         }
+    }
+
+    /// The map, if it is one.
+    pub fn map(&self) -> Option<&Map> {
+        if let Self::Map(map) = self {
+            Some(map)
+        } else {
+            None
+        }
+    }
+
+    /// What it asks of fields, if it does.
+    pub fn fields(&self) -> Option<&MapChange> {
+        if let Self::Fields(change) = self {
+            Some(change)
+        } else {
+            None
+        }
+    }
+
+    /// Whether it counts twice where it is done twice.
+    pub fn adds(&self) -> bool {
+        self.added().is_some() || self.fields().and_then(MapChange::added_to).is_some()
+    }
+
+    /// Whether nothing comes by it.
+    pub fn only_deletes(&self) -> bool {
+        *self == Self::Tombstone || self.fields().is_some_and(MapChange::only_deletes)
     }
 
     /// What is live comes first.
@@ -63,6 +98,8 @@ impl Content {
             Self::AddAndExpire(_) => 7,
             Self::Same => 8,
             Self::Nothing => 9,
+            Self::Fields(_) => 10,
+            Self::Map(_) => 11,
         }
     }
 
@@ -87,6 +124,8 @@ impl Content {
             | Self::Add(_)
             | Self::AddAndExpire(_)
             | Self::Same
+            | Self::Fields(_)
+            | Self::Map(_)
             | Self::Nothing => None,
         }
     }
@@ -102,12 +141,18 @@ impl Content {
 
     /// Whether a key has something by it.
     pub const fn is_live(&self) -> bool {
-        matches!(self, Self::Value(_) | Self::ValueOver(..) | Self::Count(_))
+        matches!(
+            self,
+            Self::Value(_) | Self::ValueOver(..) | Self::Count(_) | Self::Map(_)
+        )
     }
 
-    /// Whether it goes on from what is there: it adds to a number, or leaves what it finds.
+    /// Whether it goes on from what is there: it adds to a number, changes fields, or leaves what it finds.
     pub const fn goes_on(&self) -> bool {
-        matches!(self, Self::Add(_) | Self::AddAndExpire(_) | Self::Same)
+        matches!(
+            self,
+            Self::Add(_) | Self::AddAndExpire(_) | Self::Same | Self::Fields(_)
+        )
     }
 
     /// Whether a write may ask for it.
@@ -117,7 +162,7 @@ impl Content {
 
     /// Whether an effect may say it.
     pub const fn may_be_left(&self) -> bool {
-        !self.goes_on()
+        !self.goes_on() && !matches!(self, Self::Map(_))
     }
 
     /// Whether it may stand in a set.
@@ -127,7 +172,9 @@ impl Content {
 
     /// How many bytes a key grows by it, about.
     pub fn size_bytes(&self) -> usize {
-        self.tally().map_or(0, Tally::size_bytes) + self.value().map_or(0, Bytes::len)
+        let fields = self.fields().map_or(0, MapChange::size_bytes);
+        let fields = fields + self.map().map_or(0, Map::size_bytes);
+        fields + self.tally().map_or(0, Tally::size_bytes) + self.value().map_or(0, Bytes::len)
     }
 
     /// A value, or a tombstone, by a write that has replaced counts.
@@ -153,6 +200,8 @@ impl Content {
             | Self::Add(_)
             | Self::AddAndExpire(_)
             | Self::Same
+            | Self::Fields(_)
+            | Self::Map(_)
             | Self::Nothing => self,
         }
     }
@@ -161,7 +210,7 @@ impl Content {
     #[must_use]
     pub(crate) fn ended(self) -> Self {
         match self {
-            Self::Value(_) => Self::Tombstone,
+            Self::Value(_) | Self::Map(_) => Self::Tombstone,
             Self::ValueOver(_, seen) => Self::TombstoneOver(seen),
             Self::Count(count) => Self::CountEnded(count),
             Self::Tombstone
@@ -170,16 +219,15 @@ impl Content {
             | Self::Add(_)
             | Self::AddAndExpire(_)
             | Self::Same
+            | Self::Fields(_)
             | Self::Nothing => self,
         }
     }
 
     /// Whether both say the same to a reader.
     pub(crate) fn says_as(&self, other: &Self) -> bool {
-        let numbers = [self, other]
-            .iter()
-            .any(|one| matches!(one, Self::Count(_)));
-        !numbers && self.value() == other.value()
+        let is_made = |one: &&Self| matches!(one, Self::Count(_) | Self::Map(_));
+        ![self, other].iter().any(is_made) && self.value() == other.value()
     }
 }
 
@@ -199,6 +247,7 @@ impl Ord for Content {
             .then_with(by_value)
             .then_with(by_tally)
             .then_with(by_number)
+            .then_with(|| (self.fields(), self.map()).cmp(&(other.fields(), other.map())))
     }
 }
 

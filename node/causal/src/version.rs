@@ -160,7 +160,7 @@ fn is_number(sibling: &Sibling) -> bool {
 }
 
 impl SiblingSet {
-    fn has_count(&self) -> bool {
+    pub(crate) fn has_count(&self) -> bool {
         let is_count = |sibling: &Sibling| matches!(sibling.content, Content::Count(_));
         self.siblings().iter().any(is_count)
     }

@@ -180,6 +180,10 @@ pub struct PlantedBugs {
     pub heed_retired: bool,
     /// Groups do not compare when a zone is retired.
     pub retire_without_comparing: bool,
+    /// Comparing with another zone brings no part of a key.
+    pub join_drops_parts: bool,
+    /// The delete of a field takes with it what it had not seen.
+    pub deletes_unseen: bool,
     /// Copies of shards are said to be there as soon as the catalog places them.
     pub copies_by_plan: bool,
     /// What is for a node that is not heard goes to that node alone.

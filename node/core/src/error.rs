@@ -259,6 +259,7 @@ impl Error {
             Self::RateLimited { .. } => "RATE_LIMITED",
             Self::NotHomeZone { .. } => "NOT_HOME_ZONE",
             Self::NotCounted(NotCounted::OutOfRange) => "OUT_OF_RANGE",
+            Self::NotCounted(NotCounted::OtherKind) => "WRONG_TYPE",
             Self::NotCounted(NotCounted::Absent) => "KEY_NOT_FOUND",
             Self::NotCounted(NotCounted::NotANumber | NotCounted::Conflict) => "NOT_A_NUMBER",
             Self::NodesBehind { .. } => "NODES_BEHIND",
@@ -347,6 +348,17 @@ impl Error {
             | Self::NotCounted(_)
             | Self::SessionLost
             | Self::LevelUnsupported { .. } => false,
+        }
+    }
+}
+
+impl Error {
+    /// So many of something are past their limit.
+    pub(crate) fn too_large(what: &str, found: usize, limit: usize) -> Self {
+        Self::TooLarge {
+            what: what.to_owned(),
+            found: u64::try_from(found).unwrap_or(u64::MAX),
+            limit: u64::try_from(limit).unwrap_or(u64::MAX),
         }
     }
 }

@@ -7,6 +7,22 @@ pub const KEY_SIZE_BYTES_MAX: usize = 4096;
 /// its context.
 pub const VALUE_SIZE_BYTES_MAX: usize = 1 << 20;
 
+/// Fields of a map before a client's write that would add one is refused: all are read at once, and deleted by one entry.
+pub const MAP_FIELDS_MAX: usize = 1000;
+
+/// Bytes of the names and values of a map's fields, likewise: as text, with every byte escaped, it still fits into an answer.
+pub const MAP_BYTES_MAX: usize = 256 << 10;
+
+/// Longest name of a field, in bytes: it is part of a stored key.
+pub const FIELD_SIZE_BYTES_MAX: usize = 4096;
+
+/// Longest name of a key or of a part of one.
+pub const NAME_SIZE_BYTES_MAX: usize =
+    KEY_SIZE_BYTES_MAX + FIELD_SIZE_BYTES_MAX + meridian_causal::PART_NAME_BYTES;
+
+/// Parts of maps that are over which one round of collecting deletes, about: some tens of milliseconds.
+pub const PARTS_SWEPT_MAX: usize = 2048;
+
 /// Largest causal context, encoded, in bytes: as large as a token may be.
 pub const CONTEXT_SIZE_BYTES_MAX: usize = 64 << 10;
 

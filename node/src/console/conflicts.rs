@@ -50,6 +50,7 @@ pub(super) fn versions(siblings: &[kv::Sibling], bytes_max: usize) -> Vec<Value>
             "expires_in_ms": (sibling.expires_at_ms > 0).then_some(sibling.expires_in_ms),
             "value": text::shown(&sibling.value, bytes_max / siblings.len()),
             "count": sibling.count,
+            "map": sibling.map.as_ref().map(|map| json!({ "fields": map.fields.len(), "lost": map.lost.len() })),
             "held_by": sibling.held_by,
         })
     });

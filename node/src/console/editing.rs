@@ -10,7 +10,7 @@ use tonic::Status;
 
 use super::acts::{TIMEOUT, until_done};
 use super::visitor::Visitor;
-use super::wish::{Left, dots};
+use super::wish::{Left, dots, fields_of};
 use super::{settling, text};
 
 /// See the module. Bytes are base64.
@@ -27,6 +27,9 @@ struct Edit {
     /// The value is a number that zones add to.
     #[serde(default)]
     count: bool,
+    /// Names and values, where it is a map.
+    #[serde(default)]
+    fields: Vec<Value>,
     /// 0: never. Absent: as what it replaces.
     expires_at_ms: Option<u64>,
 }
@@ -56,7 +59,23 @@ pub(super) async fn edit(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
         Some(_) => (key.clone(), found.context.clone(), kv::Intent::IfContext),
         None => (key.clone(), Bytes::new(), kv::Intent::IfAbsent),
     };
-    let written = settling::write(visitor, place, unchanged, Left { value, ttl_ms }).await?;
+    let field = |field: &Value| Ok((text::bytes(field, "name")?, text::bytes(field, "value")?));
+    let fields = edit
+        .fields
+        .iter()
+        .map(field)
+        .collect::<Result<_, Status>>()?;
+    let written = settling::write(
+        visitor,
+        place,
+        unchanged,
+        Left {
+            value,
+            fields,
+            ttl_ms,
+        },
+    )
+    .await?;
     if edit.count {
         make_count(visitor, place, key).await?;
     }
@@ -66,7 +85,18 @@ pub(super) async fn edit(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
         .filter(|_| edit.value.is_some());
     Ok(json!(Edit {
         dots: dot.into_iter().map(|dot| dot.text).collect(),
-        value: before.map(|version| text::whole(&version.value)),
+        value: before.map(|version| text::whole(if version.map.is_some() {
+            &[]
+        } else {
+            &version.value
+        })),
+        fields: before
+            .into_iter()
+            .flat_map(fields_of)
+            .map(
+                |(name, value)| json!({ "name": text::whole(&name), "value": text::whole(&value) })
+            )
+            .collect(),
         count: before.is_some_and(|version| version.count),
         expires_at_ms: Some(ended_ms),
         ..edit

@@ -113,6 +113,31 @@ pub(super) async fn write(
         stamp_ms: visitor.console.calls.shared.clock.stamp_ms(),
         id: fresh_id(),
     }));
+    if !left.fields.is_empty() {
+        let put = |(name, value)| kv::FieldChange {
+            name,
+            change: Some(kv::field_change::Change::Put(value)),
+        };
+        let fields = left.fields.into_iter().map(put).collect();
+        let change = kv::ChangeFields {
+            key,
+            fields,
+            intent,
+            context,
+            op_id,
+            ttl_ms: left.ttl_ms,
+            ..kv::ChangeFields::default()
+        };
+        let request = kv::ChangeFieldsRequest {
+            keyspace,
+            change_fields: Some(change),
+        };
+        let written = until_done(until, || {
+            let (mut kv, request) = (visitor.kv(), request.clone());
+            async move { kv.change_fields(request).await }
+        });
+        return written.await;
+    }
     let Some(value) = left.value else {
         let delete = kv::Delete {
             key,

@@ -21,6 +21,8 @@ pub(super) enum Wish {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Left {
     pub(super) value: Option<Bytes>,
+    /// Names and values, where it is a map: then `value` is only its text.
+    pub(super) fields: Vec<(Bytes, Bytes)>,
     /// 0: for ever.
     pub(super) ttl_ms: u64,
 }
@@ -52,6 +54,7 @@ impl Wish {
                 let kept = kept.ok_or_else(|| changed("this version has changed or is gone"))?;
                 Ok(Left {
                     value: (!kept.deleted).then(|| kept.value.clone()),
+                    fields: fields_of(kept),
                     ttl_ms: ttl_ms(kept),
                 })
             }
@@ -65,11 +68,20 @@ impl Wish {
                 let last = live.by_ref().map(ttl_ms).max();
                 Ok(Left {
                     value: Some(value.clone()),
+                    fields: Vec::new(),
                     ttl_ms: last.filter(|_| is_left).unwrap_or(0),
                 })
             }
         }
     }
+}
+
+/// None unless it is a map.
+pub(super) fn fields_of(version: &kv::Sibling) -> Vec<(Bytes, Bytes)> {
+    let fields = version.map.iter().flat_map(|map| &map.fields);
+    fields
+        .map(|field| (field.name.clone(), field.value.clone()))
+        .collect()
 }
 
 fn changed(what: &str) -> Status {
@@ -135,7 +147,11 @@ mod tests {
 
     fn left(value: &'static str, ttl_ms: u64) -> Left {
         let value = Some(value.into());
-        Left { value, ttl_ms }
+        Left {
+            value,
+            fields: Vec::new(),
+            ttl_ms,
+        }
     }
 
     fn keep(dot: &str) -> Wish {

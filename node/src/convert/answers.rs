@@ -162,6 +162,7 @@ impl Scope<'_> {
         Some(kv::Sibling {
             value: version.value().unwrap_or_default(),
             count: version.is_count(),
+            map: self.map(&newest.content),
             deleted: !version.is_live(),
             dot: Some(self.dot(first)),
             zone: self.zone_name(first.zone()),
@@ -184,6 +185,7 @@ impl Scope<'_> {
         kv::WatchEvent {
             deleted: !change.content.is_live(),
             value: change.content.shown().unwrap_or_default(),
+            map: self.map(&change.content),
             key: change.key,
             expired: change.expired,
             dot: Some(self.dot(change.dot)),
@@ -205,14 +207,6 @@ impl Scope<'_> {
             incarnation: dot.incarnation.raw(),
             counter: dot.counter,
         }
-    }
-
-    fn zone_name(&self, zone: ZoneId) -> String {
-        self.catalog
-            .zones
-            .get(&zone)
-            .cloned()
-            .unwrap_or_else(|| zone.to_string())
     }
 }
 

@@ -1,11 +1,14 @@
 //! What backups read and restores write, on the wire.
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Content, Hlc, Incarnation, Version, ZoneId};
+use meridian_causal::{
+    CausalContext, Content, Field, Hlc, Incarnation, Label, Map, Part, Version, ZoneId,
+};
 use meridian_core::api::backup::{Changed, ChangedKey, ChangedPage, LogPlace, Restored, Want};
 use meridian_core::api::write::Effect;
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::{KeyspaceId, ShardId};
+use meridian_core::limits::FIELD_SIZE_BYTES_MAX;
 use meridian_proto::admin::v1 as pb;
 
 use super::Failure;
@@ -68,6 +71,8 @@ fn entry_to_wire(catalog: &Catalog, entry: ChangedKey) -> pb::BackupEntry {
 fn version_to_wire(catalog: &Catalog, version: &Version<'_>) -> pb::BackupVersion {
     let newest = version.newest();
     let zone = newest.map_or(ZoneId::GLOBAL, |newest| newest.dot.zone());
+    let map = newest.and_then(|newest| newest.content.map());
+    let fields = map.into_iter().flat_map(Map::versions);
     pb::BackupVersion {
         value: version.value().unwrap_or_default(),
         deleted: !version.is_live(),
@@ -75,6 +80,25 @@ fn version_to_wire(catalog: &Catalog, version: &Version<'_>) -> pb::BackupVersio
         written_at_ms: newest.map_or(0, |newest| newest.written_at.wall_ms()),
         expires_at_ms: version.expires_at_ms().unwrap_or(0),
         written_at_order: newest.map_or(0, |newest| newest.written_at.logical().into()),
+        fields: fields.map(|field| field_to_wire(catalog, field)).collect(),
+    }
+}
+
+fn field_to_wire(catalog: &Catalog, field: &Field) -> pb::BackupField {
+    let version = pb::BackupVersion {
+        value: field.value.clone(),
+        zone: catalog
+            .zones
+            .get(&field.dot.zone())
+            .cloned()
+            .unwrap_or_default(),
+        written_at_ms: field.written_at.wall_ms(),
+        written_at_order: field.written_at.logical().into(),
+        ..pb::BackupVersion::default()
+    };
+    pb::BackupField {
+        name: field.name.clone(),
+        version: Some(version),
     }
 }
 
@@ -139,8 +163,11 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, Failure> {
     } else {
         Content::Value(version.value)
     };
+    if !version.fields.is_empty() {
+        return Err(invalid("a map is restored part by part".to_owned()));
+    }
     Ok(Effect {
-        key: restored.key,
+        key: name_of(restored.key, restored.part)?,
         content,
         replaced: CausalContext::new(),
         written_at: Hlc::new(version.written_at_ms, order),
@@ -148,6 +175,22 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, Failure> {
         op_id: None,
         transaction: None,
     })
+}
+
+/// Of a key, or of a part of it.
+fn name_of(key: Bytes, part: Option<pb::restore_version::Part>) -> Result<Bytes, Failure> {
+    use pb::restore_version::Part as Wire;
+    let label = match &part {
+        None => return Ok(key),
+        Some(Wire::End(_)) => Label::End,
+        Some(Wire::Field(name)) if name.len() <= FIELD_SIZE_BYTES_MAX => Label::Field(name),
+        Some(Wire::Field(_)) => {
+            return Err(invalid(format!(
+                "a field's name has at most {FIELD_SIZE_BYTES_MAX} bytes"
+            )));
+        }
+    };
+    Ok(Part { key: &key, label }.name())
 }
 
 fn invalid(message: String) -> Failure {

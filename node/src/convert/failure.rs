@@ -475,7 +475,10 @@ const fn code(error: &Error) -> Code {
         | Error::NotHomeZone { .. }
         | Error::SessionLost
         | Error::NotCounted(
-            NotCounted::NotANumber | NotCounted::OutOfRange | NotCounted::Conflict,
+            NotCounted::NotANumber
+            | NotCounted::OutOfRange
+            | NotCounted::Conflict
+            | NotCounted::OtherKind,
         )
         | Error::LevelUnsupported { .. } => Code::FailedPrecondition,
         Error::Overloaded { .. } | Error::DiskFull | Error::RateLimited { .. } => {

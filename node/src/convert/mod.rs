@@ -12,6 +12,7 @@ pub(crate) mod backups;
 pub(crate) mod clocks;
 pub(crate) mod failure;
 pub(crate) mod leases;
+mod maps;
 pub(crate) mod operations;
 pub(crate) mod peer;
 pub(crate) mod policy;

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
+use meridian_core::api::fields::check_unreserved;
 use meridian_core::api::request::{Query, Read, ReadLevel, Request, Write};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::users::Right;
@@ -11,7 +12,7 @@ use meridian_proto::kv::v1 as kv;
 
 use super::failure::Failure;
 use super::scope::{Prepared, Scope};
-use super::{leases, views};
+use super::{leases, maps, views};
 use crate::limits::{OP_ID_AHEAD_MS_MAX, SESSION_SIZE_BYTES_MAX};
 
 impl Scope<'_> {
@@ -160,6 +161,27 @@ impl Scope<'_> {
             session: expire.session,
             expires_at_ms: self.expires_at_ms(expire.ttl_ms),
             ..WriteParts::default()
+        };
+        self.write(parts, fresh)
+    }
+
+    /// A change of fields. Its answer tells what was there, so it needs the right to read, too.
+    pub(crate) fn change_fields(
+        &self,
+        change: kv::ChangeFields,
+        fresh: impl FnOnce() -> u128,
+    ) -> Result<Prepared, Failure> {
+        self.may(Right::Read, &change.key)?;
+        let parts = WriteParts {
+            key: change.key,
+            content: maps::content_of(change.fields, change.renews)?,
+            intent: change.intent,
+            context: change.context,
+            level: change.level,
+            op_id: change.op_id,
+            session: change.session,
+            expected: change.expected,
+            expires_at_ms: self.expires_at_ms(change.ttl_ms),
         };
         self.write(parts, fresh)
     }
@@ -319,7 +341,7 @@ pub(crate) fn check_key(key: &[u8]) -> Result<(), Failure> {
             bytes,
             KEY_SIZE_BYTES_MAX,
         )),
-        _ => Ok(()),
+        _ => check_unreserved(key).map_err(Failure::from_core),
     }
 }
 

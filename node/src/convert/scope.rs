@@ -116,3 +116,13 @@ impl<'a> Scope<'a> {
         }
     }
 }
+
+impl Scope<'_> {
+    pub(super) fn zone_name(&self, zone: meridian_causal::ZoneId) -> String {
+        self.catalog
+            .zones
+            .get(&zone)
+            .cloned()
+            .unwrap_or_else(|| zone.to_string())
+    }
+}

@@ -27,6 +27,8 @@ pub(crate) enum Kind {
     Add,
     /// Another time to live.
     Expire,
+    /// A change of fields.
+    Fields,
     /// A transaction.
     Transact,
     /// One shard's part of a validation.

@@ -65,7 +65,9 @@ impl History {
     ) {
         let writes = match kind {
             Kind::Get | Kind::Page => false,
-            Kind::Put | Kind::Delete | Kind::Add | Kind::Expire | Kind::Transact => true,
+            Kind::Put | Kind::Delete | Kind::Add | Kind::Expire | Kind::Fields | Kind::Transact => {
+                true
+            }
             Kind::Validate | Kind::View | Kind::Lease | Kind::Digest | Kind::Admin => return,
         };
         let mut open = held(&self.open);

@@ -382,7 +382,7 @@ impl Metrics {
         if outcome == "ok"
             && matches!(
                 kind,
-                Kind::Put | Kind::Delete | Kind::Add | Kind::Expire | Kind::Transact
+                Kind::Put | Kind::Delete | Kind::Add | Kind::Expire | Kind::Fields | Kind::Transact
             )
         {
             self.commit.observe(took.as_secs_f64());
@@ -445,6 +445,7 @@ const fn kind_name(kind: Kind) -> &'static str {
         Kind::Delete => "delete",
         Kind::Add => "add",
         Kind::Expire => "expire",
+        Kind::Fields => "fields",
         Kind::Transact => "transact",
         Kind::Validate => "validate",
         Kind::View => "view",

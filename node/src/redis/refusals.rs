@@ -25,6 +25,14 @@ pub(super) fn not_a_number() -> Reply {
     Reply::error("ERR value is not an integer or out of range")
 }
 
+pub(super) fn field_is_no_number() -> Reply {
+    Reply::error("ERR hash value is not an integer")
+}
+
+pub(super) fn wrong_type() -> Reply {
+    Reply::error("WRONGTYPE Operation against a key holding the wrong kind of value")
+}
+
 pub(super) fn overflow() -> Reply {
     Reply::error("ERR increment or decrement would overflow")
 }
@@ -80,6 +88,7 @@ pub(super) fn of(error: &kv::Error) -> Reply {
     match error.reason.as_str() {
         "NOT_A_NUMBER" => return not_a_number(),
         "OUT_OF_RANGE" => return overflow(),
+        "WRONG_TYPE" => return wrong_type(),
         _ => {}
     }
     let word = match error.reason.as_str() {

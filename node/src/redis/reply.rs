@@ -34,6 +34,8 @@ pub(super) enum Reply {
     /// What a subscriber is told, asked or not.
     Push(Vec<Self>),
     Map(Vec<(&'static str, Self)>),
+    /// Of a hash.
+    Fields(Vec<(Bytes, Bytes)>),
 }
 
 impl Reply {
@@ -76,9 +78,15 @@ impl Reply {
                     reply.write(protocol, out);
                 }
             }
+            Self::Fields(fields) => {
+                begin_map(out, is_new, fields.len());
+                for (name, value) in fields {
+                    bulk(out, '$', name);
+                    bulk(out, '$', value);
+                }
+            }
             Self::Map(entries) => {
-                let (mark, length) = if is_new { ('%', 1) } else { ('*', 2) };
-                line(out, mark, entries.len() * length);
+                begin_map(out, is_new, entries.len());
                 for (name, reply) in entries {
                     bulk(out, '$', &Bytes::from_static(name.as_bytes()));
                     reply.write(protocol, out);
@@ -91,6 +99,11 @@ impl Reply {
 fn line(out: &mut Chunks, mark: char, text: impl std::fmt::Display) {
     // Into memory it cannot fail.
     let _written = write!(out, "{mark}{text}\r\n");
+}
+
+fn begin_map(out: &mut Chunks, is_new: bool, entries: usize) {
+    let (mark, length) = if is_new { ('%', 1) } else { ('*', 2) };
+    line(out, mark, entries * length);
 }
 
 fn bulk(out: &mut Chunks, mark: char, bytes: &Bytes) {

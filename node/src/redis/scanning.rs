@@ -28,8 +28,8 @@ struct Wanted {
     cursor: u64,
     pattern: Option<Bytes>,
     limit: u32,
-    /// Other types than texts have no keys.
-    is_nothing: bool,
+    /// The type of the keys, as `TYPE` says it.
+    kind: Option<Bytes>,
 }
 
 impl Wanted {
@@ -43,7 +43,7 @@ impl Wanted {
             cursor: cursor.ok_or_else(invalid)?,
             pattern: None,
             limit: SCAN_KEYS,
-            is_nothing: false,
+            kind: None,
         };
         for option in words.get(2..).unwrap_or_default().chunks(2) {
             let [option, given] = option else {
@@ -56,7 +56,7 @@ impl Wanted {
                 let count = u32::try_from(count).ok().filter(|count| *count > 0);
                 wanted.limit = count.ok_or_else(refusals::syntax)?.min(PAGE_KEYS);
             } else if is(option, "TYPE") {
-                wanted.is_nothing = !is(given, "string");
+                wanted.kind = Some(given.clone());
             } else {
                 return Err(refusals::syntax());
             }
@@ -64,9 +64,12 @@ impl Wanted {
         Ok(wanted)
     }
 
-    fn has(&self, key: &[u8]) -> bool {
-        let pattern = self.pattern.as_ref();
-        !self.is_nothing && pattern.is_none_or(|pattern| pattern::matches(pattern, key))
+    fn has(&self, entry: &kv::Entry) -> bool {
+        let is_hash = matches!(entry.siblings.as_slice(), [only] if only.map.is_some());
+        let kind = if is_hash { "hash" } else { "string" };
+        let matches = |pattern: &Bytes| pattern::matches(pattern, &entry.key);
+        self.kind.as_ref().is_none_or(|wanted| is(wanted, kind))
+            && self.pattern.as_ref().is_none_or(matches)
     }
 }
 
@@ -148,11 +151,8 @@ impl Asker<'_> {
             ..scan
         };
         let page = self.page(&scan).await?;
-        let keys = page.entries.into_iter().map(|entry| entry.key);
-        let keys = keys
-            .filter(|key| wanted.has(key))
-            .map(Reply::Bulk)
-            .collect();
+        let found = page.entries.into_iter().filter(|entry| wanted.has(entry));
+        let keys = found.map(|entry| Reply::Bulk(entry.key)).collect();
         let next = if page.next_page_token.is_empty() {
             0
         } else {

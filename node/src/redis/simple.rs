@@ -2,15 +2,17 @@
 //!
 //! What they answer is what `commands` says; tests hold one against the other.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
 use super::arguments::{Unit, is, number};
 use super::asking::Answer;
-use super::commands::{Condition, Setting, Words};
+use super::commands::{Condition, Setting, Words, pairs};
 use super::refusals;
 use super::reply::Reply;
-use super::view::Held;
+use super::view::{FieldChange, Held, change_of_fields};
 use crate::service::{Single, Worded};
 
 /// How the answer of an operation is said.
@@ -23,6 +25,10 @@ pub(super) enum Says {
     /// The same as a number.
     Flag,
     Sum,
+    /// The same of a field.
+    FieldSum,
+    /// How many fields came or went.
+    Changed,
     /// Whether the comparison of a transaction held.
     Held,
 }
@@ -62,8 +68,48 @@ pub(super) fn of(words: &[Bytes], now_ms: u64, level: Option<kv::ReadLevel>) -> 
         {
             set(key, words, now_ms)
         }
+        3.. => of_fields(key, words),
         _ => None,
     }
+}
+
+/// Writes of fields read nothing first, so they cost the same in a large hash as in a small one.
+fn of_fields(key: Bytes, words: Words<'_>) -> Option<Simple> {
+    let (name, field) = (words.at(0), words.at(2).clone());
+    let (changes, says): (BTreeMap<Bytes, FieldChange>, _) = match words.0.len() {
+        4.. if is(name, "hset") || is(name, "hmset") => {
+            let puts = pairs(words)?.into_iter();
+            let puts = puts.map(|(name, value)| (name.clone(), FieldChange::Put(value.clone())));
+            (
+                puts.collect(),
+                if is(name, "hset") {
+                    Says::Changed
+                } else {
+                    Says::Done
+                },
+            )
+        }
+        4 if is(name, "hsetnx") => (
+            [(field, FieldChange::PutIfAbsent(words.at(3).clone()))].into(),
+            Says::Flag,
+        ),
+        4 if is(name, "hincrby") => (
+            [(field, FieldChange::Add(number(words.at(3)).ok()?))].into(),
+            Says::FieldSum,
+        ),
+        _ if is(name, "hdel") => {
+            let names = words.from(2).iter().cloned();
+            (
+                names
+                    .map(|name| (name, FieldChange::Delete(true)))
+                    .collect(),
+                Says::Changed,
+            )
+        }
+        _ => return None,
+    };
+    let single = Single::ChangeFields(change_of_fields(key, changes));
+    Some(Simple { single, says })
 }
 
 fn added(key: Bytes, by: i64) -> kv::Add {
@@ -156,15 +202,18 @@ impl Says {
         match (self, worded) {
             (Self::Value, Worded::Get(get)) => match Held::read(get) {
                 Held::Nothing => Reply::Nothing,
+                Held::One(value) if value.fields.is_some() => refusals::wrong_type(),
                 Held::One(value) => Reply::Bulk(value.bytes),
                 Held::Several(versions) => refusals::conflict(versions),
             },
             (Self::Done | Self::DoneOrNothing, Worded::Write(_)) => Reply::OK,
             (Self::Flag, Worded::Write(_)) => Reply::flag(true),
-            (Self::Sum, Worded::Write(write)) => match write.number {
-                Some(sum) => Reply::Number(sum),
-                None => unknown_answer(),
-            },
+            (Self::Sum | Self::FieldSum | Self::Changed, Worded::Write(write)) => {
+                match write.number {
+                    Some(sum) => Reply::Number(sum),
+                    None => unknown_answer(),
+                }
+            }
             (Self::Held, Worded::Transact(done)) if !done.repeated => Reply::flag(done.succeeded),
             // It took effect, and what it found is not known any more.
             (Self::Held, Worded::Transact(_)) => Reply::flag(true),
@@ -177,6 +226,7 @@ impl Says {
         match (self, error.reason.as_str()) {
             (Self::DoneOrNothing, "VERSION_MISMATCH") => Reply::Nothing,
             (Self::Flag, "VERSION_MISMATCH" | "KEY_NOT_FOUND") => Reply::flag(false),
+            (Self::FieldSum, "NOT_A_NUMBER") => refusals::field_is_no_number(),
             _ => refusals::of(error),
         }
     }

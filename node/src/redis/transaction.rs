@@ -152,7 +152,9 @@ impl Asker<'_> {
             Ok(_) => Err(refusals::of(&Failure::unexpected_answer().into_wire())),
             Err(error) => match error.reason.as_str() {
                 "CONFLICT" => Ok(Ended::Overtaken),
-                "NOT_A_NUMBER" | "OUT_OF_RANGE" if has_unseen => Ok(Ended::Uncounted),
+                "NOT_A_NUMBER" | "OUT_OF_RANGE" | "WRONG_TYPE" if has_unseen => {
+                    Ok(Ended::Uncounted)
+                }
                 _ => Err(refusals::of(&error)),
             },
         }

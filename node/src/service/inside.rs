@@ -25,6 +25,7 @@ impl Single {
             | Self::Put(kv::Put { key, .. })
             | Self::Delete(kv::Delete { key, .. })
             | Self::Add(kv::Add { key, .. })
+            | Self::ChangeFields(kv::ChangeFields { key, .. })
             | Self::Expire(kv::Expire { key, .. }) => Some(key),
             Self::Transact(_) | Self::Validate(_) | Self::Unknown => None,
         }
@@ -42,6 +43,7 @@ impl Single {
             Self::Delete(delete) => delete.op_id = op_id,
             Self::Add(add) => add.op_id = op_id,
             Self::Expire(expire) => expire.op_id = op_id,
+            Self::ChangeFields(change) => change.op_id = op_id,
             Self::Transact(transact) => transact.op_id = op_id,
             Self::Get(_) | Self::Validate(_) | Self::Unknown => {}
         }
@@ -51,6 +53,14 @@ impl Single {
     /// The same operation without its value: where it was done, it is known by its op id alone. Where nobody remembers that, it does
     /// nothing, as no key has the value that it expects.
     pub(crate) fn without_value(mut self) -> Self {
+        if let Self::ChangeFields(change) = self {
+            let (key, op_id) = (change.key, change.op_id);
+            self = Self::Put(kv::Put {
+                key,
+                op_id,
+                ..kv::Put::default()
+            });
+        }
         if let Self::Put(put) = &mut self {
             put.value = Vec::new().into();
             put.intent = kv::Intent::IfValue.into();
@@ -71,6 +81,7 @@ impl Single {
             Self::Delete(delete) => delete.level = level,
             Self::Add(add) => add.level = level,
             Self::Expire(expire) => expire.level = level,
+            Self::ChangeFields(change) => change.level = level,
             Self::Get(_) | Self::Transact(_) | Self::Validate(_) | Self::Unknown => {}
         }
         at_level

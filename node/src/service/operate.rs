@@ -196,6 +196,7 @@ impl KvService {
             Some(Operation::Delete(delete)) => Single::Delete(delete),
             Some(Operation::Add(add)) => Single::Add(add),
             Some(Operation::Expire(expire)) => Single::Expire(expire),
+            Some(Operation::ChangeFields(change)) => Single::ChangeFields(change),
             Some(Operation::Scan(scan)) => {
                 self.scan_apart(scope, scan, &slot, state);
                 return Ok(None);

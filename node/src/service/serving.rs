@@ -45,6 +45,7 @@ pub(crate) enum Single {
     Delete(kv::Delete),
     Add(kv::Add),
     Expire(kv::Expire),
+    ChangeFields(kv::ChangeFields),
     Transact(kv::Transact),
     /// Comparisons that are all of one shard.
     Validate(ShardCompare),
@@ -60,6 +61,7 @@ impl Single {
             Self::Delete(_) => Kind::Delete,
             Self::Add(_) => Kind::Add,
             Self::Expire(_) => Kind::Expire,
+            Self::ChangeFields(_) => Kind::Fields,
             Self::Transact(_) => Kind::Transact,
             Self::Validate(_) => Kind::Validate,
         }
@@ -101,6 +103,7 @@ impl KvService {
             Single::Delete(delete) => scope.delete(delete, fresh_id),
             Single::Add(add) => scope.add(add, fresh_id),
             Single::Expire(expire) => scope.expire(expire, fresh_id),
+            Single::ChangeFields(change) => scope.change_fields(change, fresh_id),
             Single::Transact(transact) => scope.transact(transact, fresh_id),
             Single::Validate(part) => scope.validation(part),
             Single::Unknown => Err(Failure::missing("write")),

@@ -205,6 +205,15 @@ impl Kv for KvService {
         self.write(&keyspace, expire, &request).await
     }
 
+    async fn change_fields(
+        &self,
+        mut request: Request<kv::ChangeFieldsRequest>,
+    ) -> Result<Response<kv::WriteResponse>, Status> {
+        let asked = std::mem::take(request.get_mut());
+        let change = Single::ChangeFields(asked.change_fields.unwrap_or_default());
+        self.write(&asked.keyspace, change, &request).await
+    }
+
     async fn batch_get(
         &self,
         request: Request<kv::BatchGetRequest>,

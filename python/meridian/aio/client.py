@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from types import TracebackType
-from typing import Awaitable, Callable, Generator, Iterable, List, Mapping, Optional, Type, TypeVar
+from typing import Awaitable, Callable, Dict, Generator, Iterable, List, Mapping, Optional, Type, TypeVar
 
 from .. import _native, arguments, options
 from ..arguments import AnyKey, Data, File, Time
@@ -103,6 +103,44 @@ class Keyspace:
             op_id=op_id,
         )
         return written_of(await answered(self._native.delete(arguments.key(key), writing)))
+
+    async def fields(self, key: Data, *, level: Optional[ReadLevel] = None) -> Dict[bytes, bytes]:
+        """The fields of a map; none where the key holds nothing. `get` shows them as JSON text."""
+        return dict(await answered(self._native.fields(arguments.key(key), read_level(level))))
+
+    async def put_fields(
+        self,
+        key: Data,
+        fields: Mapping[AnyKey, Data],
+        *,
+        ttl: Optional[Time] = None,
+        overwrite: bool = False,
+        level: Optional[WriteLevel] = None,
+        op_id: Optional[str] = None,
+    ) -> int:
+        """Gives fields of a map their values, and returns how many are new. Zones may write different fields at once.
+
+        ttl: how long the whole map stays; without it, it keeps its time.
+        overwrite: all else that the key holds goes.
+        """
+        values = [(arguments.field(name), arguments.value(value)) for name, value in fields.items()]
+        writing = options.writing(ttl=ttl, overwrite=overwrite, level=level, op_id=op_id)
+        return await answered(self._native.write_fields(arguments.key(key), values, writing))
+
+    async def delete_fields(
+        self, key: Data, *names: Data, level: Optional[WriteLevel] = None, op_id: Optional[str] = None
+    ) -> int:
+        """Removes fields of a map, and returns how many were there. The last takes the key with it."""
+        values = [(arguments.field(name), None) for name in names]
+        writing = options.writing(level=level, op_id=op_id)
+        return await answered(self._native.write_fields(arguments.key(key), values, writing))
+
+    async def add_to_field(
+        self, key: Data, name: Data, by: int = 1, *, level: Optional[WriteLevel] = None, op_id: Optional[str] = None
+    ) -> int:
+        """Adds to the number of a field, and returns the sum. What all zones add sums up."""
+        writing = options.writing(level=level, op_id=op_id)
+        return await answered(self._native.add_to_field(arguments.key(key), arguments.field(name), by, writing))
 
     async def update(self, key: Data, change: Callable[[Entry], Said]) -> Optional[Written]:
         """Reads a key, asks `change` what it is to hold instead, and writes that in place of all that was read.

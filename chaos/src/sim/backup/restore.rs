@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Content, Hlc, Incarnation, SiblingSet, Version, ZoneId};
+use meridian_causal::{
+    CausalContext, Content, Hlc, Incarnation, Label, Part, SiblingSet, Version, ZoneId,
+};
 use meridian_core::api::backup::{BackupAsk, Restored};
 use meridian_core::api::request::{
     Answer, Filter, KeyspaceAsk, KeyspaceConflicts, KeyspaceCreate, Query, Read, ReadLevel,
@@ -88,14 +90,53 @@ fn shown_of(version: &Version<'_>) -> Shown {
     (version.content(), expires_at_ms, zone, written_at)
 }
 
+/// The versions of a key, and those of its parts in the place of its map.
+fn restoring(key: &Bytes, set: &SiblingSet) -> Vec<(Bytes, Shown)> {
+    let mut all = Vec::new();
+    for version in set.versions() {
+        let shown @ (_, expires_at_ms, zone, written_at) = &shown_of(&version);
+        let Some(map) = version.newest().and_then(|newest| newest.content.map()) else {
+            all.push((key.clone(), shown.clone()));
+            continue;
+        };
+        let end = (
+            Content::Value(Bytes::new()),
+            *expires_at_ms,
+            *zone,
+            *written_at,
+        );
+        all.extend(expires_at_ms.map(|_| {
+            (
+                Part {
+                    key,
+                    label: Label::End,
+                }
+                .name(),
+                end,
+            )
+        }));
+        all.extend(map.versions().map(|field| {
+            let (label, value) = (
+                Label::Field(&field.name),
+                Content::Value(field.value.clone()),
+            );
+            (
+                Part { key, label }.name(),
+                (value, None, field.dot.zone(), field.written_at),
+            )
+        }));
+    }
+    all
+}
+
 /// Each version as an effect that replaces nothing, under an incarnation of the zone that wrote it.
 fn streams(whole: &Whole, nonce: u64) -> Vec<Stream> {
     let mut streams: BTreeMap<(ShardId, ZoneId), Vec<Effect>> = BTreeMap::new();
     for (shard, part) in &whole.parts {
         for (key, set) in &part.keys {
-            for (content, expires_at_ms, zone, written_at) in shown(set) {
+            for (key, (content, expires_at_ms, zone, written_at)) in restoring(key, set) {
                 let effect = Effect {
-                    key: key.clone(),
+                    key,
                     content,
                     replaced: CausalContext::new(),
                     written_at,

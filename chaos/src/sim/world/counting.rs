@@ -2,7 +2,7 @@
 //! in their own zone. What must come of it, `checkers::counts` knows.
 //!
 //! In some runs others limit requests, as is usual: they count each, and whoever is told 1 gives the count an end. However often zones are
-//! cut off in between, `checkers::expiry` wants it to end.
+//! cut off in between, `checkers::expiry` wants it to end. And in some, others write maps (`mapping`).
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
@@ -21,6 +21,7 @@ use super::queued::Event;
 use crate::checkers::Act;
 use crate::sim::client::may_be_tried_again;
 use crate::sim::keys::{COUNTED_FOR_A_TIME, LIMITED};
+use crate::sim::mapping::{self, Asked};
 use crate::sim::rng::{Draw, MS, SEC, Streams};
 
 /// In each zone.
@@ -32,8 +33,9 @@ const KEYS: usize = 3;
 /// Between two acts of a client, at most.
 const PAUSE_NS: u64 = 600 * MS;
 
-/// Of runs, in how many requests are limited, and for how long.
+/// Of runs, in how many requests are limited and maps are written; how long a limit holds.
 const LIMITED_SHARE: f64 = 0.25;
+const MAPS_SHARE: f64 = 0.5;
 const WINDOW_MS: (u64, u64) = (1_000, 4_000);
 
 /// How long an answer is waited for, and how long an act is tried.
@@ -47,6 +49,7 @@ struct Counter {
     sent: u64,
     under_way: Option<UnderWay>,
     limits: Option<Limits>,
+    writes_maps: bool,
 }
 
 /// What a client that limits requests does next.
@@ -86,17 +89,23 @@ impl Counting {
             sent: 0,
             under_way: None,
             limits,
+            writes_maps: false,
         };
         let are_limited = streams.stream("limiting", 0).chance(LIMITED_SHARE);
         let limiting = (0..zones).filter(|_| are_limited);
         let counting = (0..zones * PER_ZONE).map(|place| counter(place / PER_ZONE, None));
         let limiting = limiting.map(|zone| counter(zone, Some(Limits::Counts)));
+        let has_maps = streams.stream("mapping", 0).chance(MAPS_SHARE);
+        let mapping = (0..zones).filter(|_| has_maps).map(|zone| Counter {
+            writes_maps: true,
+            ..counter(zone, None)
+        });
         let mut rng = streams.stream("counting", 0);
         let keep_ms = rng.pick(&[3_600_000, 5_000, 500]).copied().unwrap_or(500);
         Self {
             rng,
             keep_ms,
-            counters: counting.chain(limiting).collect(),
+            counters: counting.chain(limiting).chain(mapping).collect(),
             shows: Conflicts::Siblings,
             showed_newest: false,
         }
@@ -175,6 +184,16 @@ impl Counter {
     }
 }
 
+fn act_of(write: &Write) -> Act {
+    let content = &write.content;
+    Act {
+        key: write.key.clone(),
+        by: content.added().or_else(|| content.goes_on().then_some(0)),
+        acked: false,
+        repeated: false,
+    }
+}
+
 impl World {
     /// None in experiments: those say what clients do.
     pub(super) fn plan_counting(&mut self) {
@@ -202,40 +221,14 @@ impl World {
             return;
         };
         if !begun {
-            let (owes, limits) = counter.map_or((false, None), |one| (one.owes(), one.limits));
-            if self.healing && !owes {
+            if self.healing && !counter.is_some_and(Counter::owes) {
                 return;
             }
-            let (key, content, ttl_ms) = match limits {
-                Some(limits) => self.counting.limit(limits),
-                None => self.counting.act(),
-            };
-            let node = self.first_in(zone);
-            let machine = self.nodes.get(node);
-            let op_id = OpId {
-                stamp_ms: machine.map_or(0, |machine| machine.clock.stamp_ms(now)),
-                id: self.counting.rng.random(),
-            };
-            let by = content.added().or_else(|| content.goes_on().then_some(0));
-            let act = Act {
-                key: key.clone(),
-                by,
-                acked: false,
-                repeated: false,
-            };
-            self.observer.counts_begin(op_id, act);
-            let request = Request::Write(Write {
-                keyspace: KeyspaceId::DEFAULT,
-                key,
-                content,
-                intent: WriteIntent::Blind,
-                op_id,
-                expires_at_ms: ttl_ms,
-            });
+            let write = self.begin_act(place, zone);
             if let Some(counter) = self.counting.counters.get_mut(place) {
                 counter.under_way = Some(UnderWay {
-                    request,
-                    op_id,
+                    op_id: write.op_id,
+                    request: Request::Write(write),
                     awaited: 0,
                     until_ns: now + PATIENCE_NS,
                     is_unsure: false,
@@ -243,6 +236,43 @@ impl World {
             }
         }
         self.send_count(place, zone, begun);
+    }
+
+    /// Draws what a client does next, and tells the checkers.
+    fn begin_act(&mut self, place: usize, zone: usize) -> Write {
+        let counter = self.counting.counters.get(place);
+        let (limits, writes_maps) =
+            counter.map_or((None, false), |one| (one.limits, one.writes_maps));
+        let blind = |(key, content, ttl_ms)| Asked {
+            key,
+            content,
+            intent: WriteIntent::Blind,
+            ttl_ms,
+        };
+        let asked = match limits {
+            Some(limits) => blind(self.counting.limit(limits)),
+            None if writes_maps => mapping::draw(&mut self.counting.rng),
+            None => blind(self.counting.act()),
+        };
+        let machine = self.nodes.get(self.first_in(zone));
+        let op_id = OpId {
+            stamp_ms: machine.map_or(0, |machine| machine.clock.stamp_ms(self.queue.now())),
+            id: self.counting.rng.random(),
+        };
+        let write = Write {
+            keyspace: KeyspaceId::DEFAULT,
+            key: asked.key,
+            content: asked.content,
+            intent: asked.intent,
+            op_id,
+            expires_at_ms: asked.ttl_ms,
+        };
+        if writes_maps {
+            self.observer.maps_begin(&write);
+        } else {
+            self.observer.counts_begin(op_id, act_of(&write));
+        }
+        write
     }
 
     /// Whoever has nobody left to ask in its zone begins what comes next in another one: its nodes have gone, or the keyspace has.

@@ -87,6 +87,13 @@ impl Choice {
             let counts = self.shows != Shows::Siblings && number == last;
             let mut version = self.in_time(version, counts, changed)?;
             version.zone = self.origin(version.zone, changed);
+            for field in version
+                .fields
+                .iter_mut()
+                .filter_map(|field| field.version.as_mut())
+            {
+                field.zone = self.origin(std::mem::take(&mut field.zone), &mut Changed::default());
+            }
             Some(version)
         });
         let kept = distinct(kept);
@@ -125,6 +132,7 @@ impl Choice {
             Ends::Heeded if has_expired && counts => {
                 (version.value, version.deleted) = (Bytes::new(), true);
                 version.expires_at_ms = 0;
+                version.fields.clear();
             }
             Ends::Heeded if has_expired => return None,
             Ends::LiftedWithin(ms) if ends <= self.now_ms + ms => version.expires_at_ms = 0,
@@ -161,7 +169,12 @@ fn order(versions: &mut [BackupVersion]) {
 fn distinct(versions: impl Iterator<Item = BackupVersion>) -> Vec<BackupVersion> {
     let says = |version: &BackupVersion| {
         let value = Bytes::clone(&version.value);
-        (value, version.deleted, version.expires_at_ms)
+        (
+            value,
+            version.deleted,
+            version.expires_at_ms,
+            version.fields.len(),
+        )
     };
     let mut distinct: Vec<BackupVersion> = Vec::new();
     for version in versions {

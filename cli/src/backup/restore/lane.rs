@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 
 use meridian_client::proto::admin::v1::RestoreVersion;
+use meridian_client::proto::admin::v1::restore_version::Part;
 
 /// What a version costs beside its bytes.
 const VERSION_COST: usize = 64;
@@ -38,7 +39,8 @@ impl Default for Lane {
 
 fn cost(version: &RestoreVersion) -> usize {
     let value = version.version.as_ref().map_or(0, |one| one.value.len());
-    VERSION_COST + version.key.len() + value
+    let name = version.part.as_ref().map_or(0, Part::encoded_len);
+    VERSION_COST + version.key.len() + name + value
 }
 
 impl Lane {
@@ -109,6 +111,7 @@ mod tests {
         for _ in 0..versions {
             lane.push(RestoreVersion {
                 key: "k".into(),
+                part: None,
                 version: Some(BackupVersion {
                     value: vec![0; 300 << 10].into(),
                     ..BackupVersion::default()

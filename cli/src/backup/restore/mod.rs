@@ -8,6 +8,7 @@ mod choice;
 mod fill;
 mod grants;
 mod lane;
+mod parts;
 mod plans;
 mod policy;
 mod receiver;

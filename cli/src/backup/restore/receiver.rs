@@ -9,6 +9,7 @@ use meridian_client::{Error, NodeAdmin};
 
 use super::super::nodes::Nodes;
 use super::lane::Lane;
+use super::parts;
 use crate::exit::Failure;
 use crate::human;
 
@@ -59,16 +60,12 @@ impl<'a> Receiver<'a> {
     }
 
     pub(super) fn push(&mut self, key: &Bytes, versions: &[wire::BackupVersion]) {
-        for version in versions {
-            if !self.lanes.contains_key(&version.zone) {
-                self.lanes.insert(version.zone.clone(), Lane::default());
-            }
-            if let Some(lane) = self.lanes.get_mut(&version.zone) {
-                lane.push(wire::RestoreVersion {
-                    key: key.clone(),
-                    version: Some(version.clone()),
-                });
-            }
+        for sent in versions.iter().flat_map(|version| parts::of(key, version)) {
+            let zone = sent.version.as_ref().map(|version| version.zone.clone());
+            self.lanes
+                .entry(zone.unwrap_or_default())
+                .or_default()
+                .push(sent);
         }
     }
 

@@ -7,6 +7,8 @@ use crate::args::InBase64;
 pub(super) enum Dialect {
     /// `kv export`, or anybody.
     Plain,
+    /// `kv export` of a map. Of JSON alone: in a table `fields` is a name like any other.
+    Map,
     /// `kv watch --json`.
     Watch,
     /// `etcdctl get -w json`.
@@ -96,6 +98,20 @@ impl Dialect {
         }
     }
 
+    /// The same of an object.
+    pub(super) fn of_object<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Self {
+        let has = |wanted: [&str; 2]| names.clone().any(|name| wanted.contains(&name));
+        let is_map = has(["key", "key_base64"]) && has(["fields", "fields_base64"]);
+        if is_map
+            && !names
+                .clone()
+                .any(|name| matches!(usual(name), Some(Role::Value | Role::ValueBase64)))
+        {
+            return Self::Map;
+        }
+        Self::of(names)
+    }
+
     /// What a field says that only this store has.
     pub(super) fn own(self, name: &str) -> Option<Role> {
         Some(match (self, name) {
@@ -109,6 +125,8 @@ impl Dialect {
                 "LockIndex" | "CreateIndex" | "ModifyIndex" | "Session" | "namespace" | "partition"
                 | "Namespace" | "Partition",
             ) => Role::Nothing,
+            (Self::Map, "fields") => Role::Value,
+            (Self::Map, "fields_base64") => Role::ValueBase64,
             (Self::Redis, "type") => Role::Type,
             (
                 Self::Redis,
@@ -125,7 +143,7 @@ impl Dialect {
         match self {
             Self::Etcd => InBase64::Both,
             Self::Consul => InBase64::Value,
-            Self::Plain | Self::Watch | Self::Redis => InBase64::None,
+            Self::Plain | Self::Map | Self::Watch | Self::Redis => InBase64::None,
         }
     }
 

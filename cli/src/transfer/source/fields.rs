@@ -10,8 +10,8 @@ use bytes::Bytes;
 
 use super::content::{Content, compact};
 use super::dialect::{Dialect, OTHERS, Role, TEXTS};
-use super::expiry;
 use super::rules::Rules;
+use super::{expiry, map};
 use crate::args::{InBase64, TtlUnit};
 use crate::transfer::records::Record;
 
@@ -114,15 +114,29 @@ impl<'a> Fields<'a> {
             Some((key, is_base64)) => self.bytes("key", key, *is_base64 || in_key)?,
             None => return Err("it has no key".to_owned()),
         };
+        let fields = match &self.value {
+            Some((Content::Nested(json), is_base64)) if self.is_map() => {
+                Some(map::fields(json, *is_base64 || in_value)?)
+            }
+            Some(_) | None => None,
+        };
         let value = match &self.value {
+            Some((Content::Nested(json), _)) if fields.is_some() => compact(json).into(),
             Some((value, is_base64)) => self.value(value, *is_base64 || in_value)?,
             None => Bytes::new(),
         };
         Ok(Some(Record {
             expires_at_ms,
+            fields,
             sibling: self.sibling,
             ..Record::new(key, value)?
         }))
+    }
+
+    /// Its value is the fields of a map, unless the caller wants it as JSON.
+    fn is_map(&self) -> bool {
+        let is_said = self.dialect == Dialect::Map || self.kind.as_deref() == Some("hash");
+        is_said && !self.rules.json_values
     }
 
     /// Whether keys and values are in base64.

@@ -26,6 +26,7 @@ mod input;
 mod json;
 mod kind;
 mod lines;
+mod map;
 mod opened;
 mod repeats;
 mod rows;

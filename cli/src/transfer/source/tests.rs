@@ -109,12 +109,10 @@ async fn exports_of_other_stores_are_read_as_they_are() {
     expect(by_key, &["a=1", "b=2"]).await;
     let cloudflare = r#"[{"key":"a","value":"MQ==","base64":true,"expiration":4102444800}]"#;
     expect(cloudflare, &["a=1"]).await;
-    refused(
-        r#"{"db":0,"key":"k","ttl":-1,"type":"hash","value":{"a":"b"},"size":1}"#,
-        "",
-        "hash",
-    )
-    .await;
+    let hash = r#"{"db":0,"key":"k","ttl":-1,"type":"hash","value":{"a":"b"},"size":1}"#;
+    expect(hash, &[r#"k={"a":"b"}"#]).await;
+    let list = r#"{"db":0,"key":"k","ttl":-1,"type":"list","value":["a"],"size":1}"#;
+    refused(list, "", "list").await;
 }
 
 #[tokio::test]

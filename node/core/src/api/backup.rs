@@ -1,11 +1,12 @@
 //! What a backup reads of shards, and what a restore writes.
 
 use bytes::Bytes;
-use meridian_causal::{Incarnation, SiblingSet};
+use meridian_causal::{Incarnation, Part, SiblingSet};
 use serde::{Deserialize, Serialize};
 
 use crate::api::request::KeyspaceCreate;
 use crate::api::write::Effect;
+use crate::catalog::level::Level;
 use crate::ids::{KeyspaceId, ShardId};
 
 /// A place in the log of a group.
@@ -130,6 +131,19 @@ pub struct Received {
 }
 
 impl BackupAsk {
+    /// The feature level that it belongs to.
+    pub(crate) fn level(&self) -> Level {
+        let is_part = |effect: &Effect| Part::named(&effect.key).is_some();
+        match self {
+            Self::RestoreWrite(restored) if restored.effects.iter().any(is_part) => Level::MAPS,
+            Self::Begins { .. }
+            | Self::Whole { .. }
+            | Self::RestoreBegin(_)
+            | Self::RestoreWrite(_)
+            | Self::RestoreEnd { .. } => Level::BACKUPS,
+        }
+    }
+
     /// The shard that it is for; `None`: the control group.
     pub const fn place(&self) -> Option<(KeyspaceId, ShardId)> {
         match self {

@@ -6,6 +6,7 @@ pub mod clearance;
 pub mod copies;
 pub mod count;
 pub mod detour;
+pub mod fields;
 pub mod fitness;
 pub mod inner;
 pub mod lease;

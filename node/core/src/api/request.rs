@@ -151,22 +151,24 @@ impl Request {
         if let Self::Conflicts(ask) = self {
             return ask.level();
         }
-        if self.counts() {
+        if self.writes(|content| content.fields().is_some()) {
+            return Level::MAPS;
+        }
+        if self.writes(|content| !matches!(content, Content::Value(_) | Content::Tombstone)) {
             return Level::COUNTS;
         }
         if let Self::Read(read) = self {
             return read.query.level();
         }
-        if matches!(self, Self::Backup(_)) {
-            Level::BACKUPS
+        if let Self::Backup(ask) = self {
+            ask.level()
         } else {
             Level::FIRST
         }
     }
 
-    /// Whether a node that knows no counts would not understand it.
-    fn counts(&self) -> bool {
-        let is_new = |content: &Content| !matches!(content, Content::Value(_) | Content::Tombstone);
+    /// Whether it writes something that not every release understands.
+    fn writes(&self, is_new: fn(&Content) -> bool) -> bool {
         let is_new_action = |action: &Action| match action {
             Action::Write { content, .. } => is_new(content),
             Action::Get { .. } => false,
@@ -179,7 +181,7 @@ impl Request {
                 let mut actions = transaction.then.iter().chain(&transaction.otherwise);
                 actions.any(is_new_action)
             }
-            Self::AtHome(inner) => inner.counts(),
+            Self::AtHome(inner) => inner.writes(is_new),
             Self::Read(_)
             | Self::KeyspaceCreate(_)
             | Self::KeyspaceAlter(_)

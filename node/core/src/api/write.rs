@@ -70,4 +70,8 @@ pub enum Crowding {
     Number(usize),
     /// The values of its siblings would be of so many bytes.
     Bytes(usize),
+    /// Its map would have so many fields.
+    Fields(usize),
+    /// Or names and values of so many bytes.
+    FieldBytes(usize),
 }

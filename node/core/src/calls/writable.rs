@@ -1,7 +1,8 @@
 //! Whether the write of a key may be proposed: it makes sense, and its group takes it.
 
-use meridian_causal::Content;
+use meridian_causal::{Content, MapChange};
 
+use crate::api::fields::{check_fields, check_unreserved};
 use crate::api::request::Write;
 use crate::api::write::WriteIntent;
 use crate::catalog::Mode;
@@ -45,7 +46,7 @@ impl Group {
             };
             self.gate(node, asked)
         };
-        let puts = write.content != Content::Tombstone;
+        let puts = !write.content.only_deletes();
         match passes(puts) {
             Err(Error::DiskFull) if puts && node.resolves_with_less(self.id, write) => {
                 passes(false)
@@ -80,7 +81,11 @@ impl Node {
     fn heeds_past(&self, write: &Write) -> bool {
         let keyspace = self.catalog.keyspaces.get(&write.keyspace);
         let is_home = keyspace.is_some_and(|keyspace| keyspace.policy.mode == Mode::Snapshot);
-        is_home || write.intent.is_conditional()
+        let of_fields = write
+            .content
+            .fields()
+            .is_some_and(MapChange::is_conditional);
+        is_home || of_fields || write.intent.is_conditional()
     }
 
     /// Whether a put replaces several versions by less than they hold: it frees room like a delete.
@@ -100,18 +105,19 @@ impl Node {
     }
 
     fn check_write(write: &Write) -> Result<(), Error> {
-        let too_large = |what: &str, found: usize, limit: usize| Error::TooLarge {
-            what: what.to_owned(),
-            found: u64::try_from(found).unwrap_or(u64::MAX),
-            limit: u64::try_from(limit).unwrap_or(u64::MAX),
-        };
+        check_unreserved(&write.key)?;
+        check_fields(&write.content)?;
         if write.key.is_empty() {
             return Err(Error::InvalidArgument {
                 message: "a key has at least one byte".to_owned(),
             });
         }
         if write.key.len() > KEY_SIZE_BYTES_MAX {
-            return Err(too_large("key bytes", write.key.len(), KEY_SIZE_BYTES_MAX));
+            return Err(Error::too_large(
+                "key bytes",
+                write.key.len(),
+                KEY_SIZE_BYTES_MAX,
+            ));
         }
         if !write.content.may_be_asked() {
             return Err(Error::InvalidArgument {
@@ -120,7 +126,7 @@ impl Node {
         }
         let bytes = write.content.value().map_or(0, bytes::Bytes::len);
         if bytes > VALUE_SIZE_BYTES_MAX {
-            return Err(too_large("value bytes", bytes, VALUE_SIZE_BYTES_MAX));
+            return Err(Error::too_large("value bytes", bytes, VALUE_SIZE_BYTES_MAX));
         }
         Ok(())
     }

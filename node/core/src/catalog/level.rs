@@ -63,6 +63,9 @@ impl Level {
     /// Nodes pass on what clients publish. Of the same release.
     pub const CHANNELS: Self = Self::AGREED_TIME;
 
+    /// Keys have parts. Of the same release.
+    pub const MAPS: Self = Self::AGREED_TIME;
+
     /// The newest that this release knows.
     pub const NEWEST: Self = Self::AGREED_TIME;
 

@@ -4,7 +4,7 @@
 //! group until `settle`, when it is written.
 
 use bytes::Bytes;
-use meridian_causal::Dot;
+use meridian_causal::{Dot, key_of};
 use raft::eraftpb::{ConfChangeV2, EntryType};
 
 use super::collect::{Collected, TurnContext};
@@ -17,6 +17,7 @@ use crate::error::Error;
 use crate::ids::GroupId;
 use crate::log::command::{Command, Op};
 use crate::replication::Applied;
+use crate::shard::whole::Whole;
 use crate::shard::{self, versions};
 use crate::store::keys::{Kind, VersionKey};
 use crate::store::workspace::Workspace;
@@ -230,7 +231,7 @@ fn observe_effects((group, index): (GroupId, u64), effects: &[(Dot, Effect)], ou
             group,
             index,
             dot: *dot,
-            key: effect.key.clone(),
+            key: effect.key.slice_ref(key_of(&effect.key)),
             op_id: effect.op_id,
         }));
 }
@@ -246,7 +247,10 @@ fn observe_stored(
             continue;
         }
         let key = VersionKey::user_key(&stored)?;
-        let set = versions::load(work, group.into(), key)?;
+        if key_of(key) != key {
+            continue;
+        }
+        let set = Whole::logged(work, group.into()).load(key)?;
         out.observations.push(Observation::Stored {
             group,
             index,

@@ -19,6 +19,7 @@ use crate::log::command::Op;
 use crate::membership::Members;
 use crate::node::Node;
 use crate::replication;
+use crate::shard::Shard;
 
 /// A round of sealing that is not done after this long is given up: the old groups refuse writes meanwhile, and whoever is
 /// missing may be so for good.
@@ -76,8 +77,7 @@ impl Group {
         is_shown_in: impl Fn(KeyspaceId, ZoneId) -> bool,
     ) -> Option<AlterReport> {
         let report = if self.disk_lost {
-            self.is_refilled(&node.catalog)
-                .then_some(AlterReport::Refilled)
+            self.is_refilled(node).then_some(AlterReport::Refilled)
         } else {
             self.alter_report(node, is_shown_in)
         };
@@ -123,6 +123,16 @@ impl Group {
             Some(_) => self.taken_over(node, before?, is_shown_in),
             None => last,
         }
+    }
+
+    /// Of a group whose disk was lost: whether it has its data back.
+    fn is_refilled(&self, node: &Node) -> bool {
+        let is_ready = self.is_current() && !self.is_to_mark_loss();
+        self.shard().map(Shard::meta).is_some_and(|meta| {
+            is_ready
+                && meta.compare.is_none()
+                && self.has_all_of_others(&meta.received, &node.catalog)
+        })
     }
 
     /// Of a group whose keyspace does not move, or not yet: unseals it if it was sealed for a round that was given up.

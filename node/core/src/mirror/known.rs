@@ -28,7 +28,7 @@ use crate::limits::{
 };
 use crate::node::Node;
 use crate::shard::versions;
-use crate::store::keys::{Place, VersionKey};
+use crate::store::keys::{Parts, Place, VersionKey};
 
 /// Records of this node that a shard of the keyspace before may have left.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -173,7 +173,10 @@ pub(super) fn differing(
 fn record_hash(stored: &[u8], record: &[u8]) -> Result<u128, Error> {
     let key = VersionKey::user_key(stored)?;
     let (_, set) = VersionKey::decode_visited(stored, record)?;
-    Ok(set_hash(key, &set))
+    let is_map = Parts::show(VersionKey::parts(stored, record)?);
+    let of_map = is_map.then(|| blake3::keyed_hash(HASH_KEY, key));
+    let of_map = of_map.and_then(|hash| hash.as_bytes().first_chunk().copied());
+    Ok(set_hash(key, &set).wrapping_add(of_map.map_or(0, u128::from_be_bytes)))
 }
 
 /// What a key adds to the hash of its range: nothing where the record says that there is no such key.

@@ -17,7 +17,8 @@ use crate::api::request::Answer;
 use crate::catalog::level::Level;
 use crate::error::Error;
 use crate::limits::{CHANGED_PAGE_BYTES, CHANGED_PAGE_VISITS};
-use crate::shard::{leases, versions};
+use crate::shard::leases;
+use crate::shard::whole::{Whole, map_bytes};
 use crate::store::keys::{GoneKey, Place, ShardMetaKey, VersionKey};
 use crate::store::meta::ShardMeta;
 
@@ -64,10 +65,10 @@ fn entries(
         if since > 0 && VersionKey::header(stored, record)?.index <= since {
             return Ok(ControlFlow::Continue(()));
         }
-        let lasting = lasting(stored, record, &leased)?;
+        let lasting = lasting(Whole::logged(read, place), (stored, record), &leased)?;
         // Where all is wanted, nothing need be said of a key that holds nothing.
         if since > 0 || lasting.leased > 0 || lasting.set.has_live() {
-            bytes += record.len();
+            bytes += record.len() + map_bytes(&lasting.set);
             page.keys.push(lasting);
         }
         Ok(if bytes >= CHANGED_PAGE_BYTES {
@@ -81,7 +82,7 @@ fn entries(
 fn digest(read: &dyn Read, place: Place, from: &[u8], page: &mut ChangedPage) -> Result<(), Error> {
     let leased = leases::all_attached(read, place)?;
     walk(read, place, from, page, &mut |page, stored, record| {
-        let lasting = lasting(stored, record, &leased)?;
+        let lasting = lasting(Whole::logged(read, place), (stored, record), &leased)?;
         if lasting.set.has_live() {
             let (sum, keys) = page.digest;
             page.digest = (sum.wrapping_add(digest_of(&lasting)), keys + 1);
@@ -113,12 +114,13 @@ fn walk(
     visit: &mut Visit<'_>,
 ) -> Result<(), Error> {
     let (mut visits, mut is_full) = (0, false);
-    versions::scan(read, place, (from, None), &mut |stored, record| {
+    Whole::logged(read, place).scan((from, None), &mut |stored, record| {
         if is_full || visits >= CHANGED_PAGE_VISITS {
             page.next = Some(Bytes::copy_from_slice(VersionKey::user_key(stored)?));
             return Ok(ControlFlow::Break(()));
         }
-        visits += 1;
+        let parts = VersionKey::parts(stored, record)?.map_or(0, |parts| parts.records);
+        visits += 1 + usize::try_from(parts).unwrap_or(CHANGED_PAGE_VISITS);
         is_full = visit(page, stored, record)?.is_break();
         Ok(ControlFlow::Continue(()))
     })
@@ -126,11 +128,11 @@ fn walk(
 
 /// What a record holds but for what vanishes with a lease.
 fn lasting(
-    stored: &[u8],
-    record: &[u8],
+    whole: Whole<'_>,
+    (stored, record): (&[u8], &[u8]),
     leased: &BTreeMap<Bytes, Vec<OpId>>,
 ) -> Result<ChangedKey, Error> {
-    let (_, set) = VersionKey::decode_visited(stored, record)?;
+    let set = whole.visited(stored, record)?;
     let key = Bytes::copy_from_slice(VersionKey::user_key(stored)?);
     let Some(ops) = leased.get(&key) else {
         let leased = 0;

@@ -15,13 +15,16 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{Content, Dot, Hlc, Incarnation, Sameness, TransactionTag};
+use meridian_causal::{Content, Incarnation, Part, Sameness, key_of};
 use meridian_storage::Read;
 
+pub use super::change::Change;
+use super::change::of_keys;
 use crate::catalog::conflicts::Conflicts;
 use crate::consensus::log::GroupLog;
 use crate::error::Error;
 use crate::ids::GroupId;
+use crate::shard::whole::Whole;
 use crate::shard::{load_meta, outbox, versions};
 use crate::store::keys::{ChangeKey, OutboxKey, Place, ShardMetaKey, corrupt};
 use crate::store::meta::ShardMeta;
@@ -33,27 +36,6 @@ pub struct Position {
     pub incarnation: u32,
     /// Number of the last change seen.
     pub change: u64,
-}
-
-/// One change of one key.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Change {
-    /// Its number.
-    pub number: u64,
-    /// The key.
-    pub key: Bytes,
-    /// What was written.
-    pub content: Content,
-    /// The dot of the version; its zone is where it was written.
-    pub dot: Dot,
-    /// Hybrid time of the write.
-    pub written_at: Hlc,
-    /// Absolute wall-clock milliseconds at which the version expires.
-    pub expires_at_ms: Option<u64>,
-    /// The transaction it belongs to.
-    pub transaction: Option<TransactionTag>,
-    /// Nobody deleted it: it came to its end.
-    pub expired: bool,
 }
 
 /// Which keys are watched.
@@ -99,13 +81,6 @@ impl Selection {
             Self::Key(watched) => watched == key,
             Self::Prefix(prefix) => key.starts_with(prefix),
         }
-    }
-}
-
-impl Change {
-    /// About how many bytes it takes in memory and on a wire.
-    pub fn size_bytes(&self) -> usize {
-        self.key.len() + self.content.size_bytes() + 64
     }
 }
 
@@ -208,7 +183,14 @@ impl Window<'_> {
             }
         }
         self.take_endings(read)?;
-        self.finish(group)
+        let (whole, shows, bytes) = (
+            Whole::logged(read, self.place),
+            self.shows,
+            self.limits.bytes,
+        );
+        let (changes, through) = self.finish(group)?;
+        let (changes, cut) = of_keys(changes, (whole, shows), bytes)?;
+        Ok((changes, cut.unwrap_or(through)))
     }
 
     /// The effects of an incarnation from counter `first` on. When they are more than a page holds, the window ends
@@ -227,7 +209,7 @@ impl Window<'_> {
                 return Ok(ControlFlow::Break(()));
             }
             let effect = frame.read(stored)?;
-            let watched = window.selection.covers(&effect.key);
+            let watched = window.selection.covers(key_of(&effect.key));
             let dot = OutboxKey::dot(stored)?;
             let change = watched.then(|| Change {
                 number: frame.change,
@@ -252,7 +234,7 @@ impl Window<'_> {
     /// beside what is there, that is said again, for whoever was told of the loser first.
     fn shown(&self, read: &dyn Read, change: Change) -> Result<Option<Change>, Error> {
         let is_change = change.content != Content::Nothing;
-        if !self.shows.shows_newest() {
+        if !self.shows.shows_newest() || Part::named(&change.key).is_some() {
             return Ok(Some(change).filter(|_| is_change));
         }
         let set = versions::load(read, self.place, &change.key)?;
@@ -284,7 +266,7 @@ impl Window<'_> {
                 return Ok(ControlFlow::Break(()));
             }
             let (header, ended) = ChangeKey::decode_record(stored, record)?;
-            let watched = window.selection.covers(&ended.key);
+            let watched = window.selection.covers(key_of(&ended.key));
             let change = watched.then(|| Change {
                 number,
                 key: ended.key,

@@ -7,13 +7,14 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use meridian_causal::key_of;
 use meridian_storage::Read;
 
 use crate::api::count::{Count, Counted};
 use crate::catalog::conflicts::Conflicts;
 use crate::error::Error;
 use crate::limits::COUNT_ENTRIES_MAX;
-use crate::shard::{expiry, versions};
+use crate::shard::whole::Whole;
 use crate::store::keys::{ConflictKey, ExpiryKey, Place, ShardMetaKey};
 
 pub(super) fn of(
@@ -39,9 +40,14 @@ fn keys(
     };
     let mut keys = ShardMetaKey::newest(read, place)?.map_or(0, |meta| meta.keys);
     for key in doubtful {
-        let set = versions::load(read, place, &key)?;
-        let is_hidden =
-            set.has_live() && !shows.read(&expiry::in_time(set, ended_by_ms)).has_live();
+        let counts = Whole::logged(read, place).load(&key)?.has_live();
+        let in_time = Whole {
+            read,
+            place,
+            ended_by_ms,
+        }
+        .load(&key)?;
+        let is_hidden = counts && !shows.read(&in_time).has_live();
         keys = keys.saturating_sub(is_hidden.into());
     }
     Ok(Count::All(keys))
@@ -64,7 +70,9 @@ fn doubtful(
     if due.len() + conflicts.len() > COUNT_ENTRIES_MAX {
         return Ok(None);
     }
-    let due = due.iter().map(|stored| Ok(ExpiryKey::parts(stored)?.1));
+    let due = due
+        .iter()
+        .map(|stored| Ok(key_of(ExpiryKey::parts(stored)?.1)));
     let keys = due.chain(conflicts.iter().map(|stored| ConflictKey::user_key(stored)));
     keys.map(|key| Ok(Some(key?.to_vec()))).collect()
 }

@@ -6,6 +6,7 @@
 //! What it is not: it waits for nothing, forwards nothing, and knows one shard at a time; `merge` puts the shards of a
 //! keyspace together.
 
+mod change;
 mod changed;
 pub mod changes;
 mod count;
@@ -19,15 +20,16 @@ pub use scan::folder_of;
 
 use std::ops::ControlFlow;
 
-use meridian_causal::SiblingSet;
+use meridian_causal::Part;
 use meridian_storage::Read;
 
 use crate::api::request::{Answer, Query, ShardDigest};
 use crate::catalog::shard_of;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
-use crate::shard::{conditions, expiry, leases, range, returned, versions};
-use crate::store::keys::{Place, VersionKey};
+use crate::shard::whole::Whole;
+use crate::shard::{conditions, leases, range, returned, versions};
+use crate::store::keys::{Parts, Place, VersionKey};
 
 /// Answers a query of a keyspace that has `shards` shards, by all that is logged.
 pub fn serve(
@@ -46,13 +48,14 @@ pub(crate) fn serve_at(
     query: &Query,
     ended_by_ms: Option<u64>,
 ) -> Result<Answer, Error> {
-    let in_time = |set: SiblingSet| expiry::in_time(set, ended_by_ms);
     let place = |shard: ShardId| Place { keyspace, shard };
+    let whole = |shard: ShardId| Whole {
+        read,
+        place: place(shard),
+        ended_by_ms,
+    };
     match query {
-        Query::Get { key } => {
-            let set = versions::load(read, place(shard_of(key, shards)), key);
-            set.map(|set| Answer::Key(in_time(set)))
-        }
+        Query::Get { key } => whole(shard_of(key, shards)).load(key).map(Answer::Key),
         Query::Scan {
             shard,
             from,
@@ -67,15 +70,14 @@ pub(crate) fn serve_at(
                 limit: *limit,
                 filter: *filter,
                 keys_only: *keys_only,
-                ended_by_ms,
             };
-            scan.page(read, place(*shard))
+            scan.page(whole(*shard))
         }
         Query::Digest { shard } => digest(read, place(*shard)).map(Answer::Digest),
         Query::Examine { key } => {
-            let (stamp, set) = versions::examine(read, place(shard_of(key, shards)), key)?;
+            let (stamp, set) = whole(shard_of(key, shards)).examine(key)?;
             Ok(Answer::Examined {
-                set: in_time(set),
+                set,
                 stamp,
                 held_through: 0,
             })
@@ -106,14 +108,16 @@ fn digest(read: &dyn Read, place: Place) -> Result<ShardDigest, Error> {
     let mut total = ShardDigest::default();
     versions::scan(read, place, (&[], None), &mut |stored, record| {
         let (_, set) = VersionKey::decode_visited(stored, record)?;
-        if let Some(digest) = set.digest(VersionKey::user_key(stored)?) {
-            let conflicts = u64::from(set.is_conflict());
-            total = total.add(ShardDigest {
-                sum: u128::from_be_bytes(digest),
-                keys: 1,
-                conflicts,
-            });
-        }
+        let name = VersionKey::user_key(stored)?;
+        let (is_key, is_map) = (
+            Part::named(name).is_none(),
+            Parts::show(VersionKey::parts(stored, record)?),
+        );
+        total = total.add(ShardDigest {
+            sum: set.digest(name).map_or(0, u128::from_be_bytes),
+            keys: u64::from(is_key && (is_map || set.has_live())),
+            conflicts: u64::from(is_key && (set.is_conflict() || (is_map && set.has_live()))),
+        });
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(total)

@@ -4,13 +4,13 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Sibling, SiblingSet, VersionVector};
-use meridian_storage::{Read, prefix_end};
+use meridian_storage::prefix_end;
 
 use crate::api::request::{Answer, Filter};
 use crate::error::Error;
 use crate::limits::{SCAN_BYTES_MAX, SCAN_KEYS_MAX};
-use crate::shard::{expiry, versions};
-use crate::store::keys::{ConflictKey, Place, VersionKey, successor};
+use crate::shard::whole::{Whole, map_bytes};
+use crate::store::keys::{ConflictKey, VersionKey, successor};
 
 /// The folder in which a key stands, seen from one of so many bytes: the key up to its next `/` or `:`, and with it.
 pub fn folder_of(key: &[u8], within: usize) -> Option<&[u8]> {
@@ -26,8 +26,6 @@ pub(super) struct Scan<'q> {
     pub(super) limit: usize,
     pub(super) filter: Filter,
     pub(super) keys_only: bool,
-    /// Versions that have ended by then are not shown.
-    pub(super) ended_by_ms: Option<u64>,
 }
 
 /// A page being filled.
@@ -64,11 +62,11 @@ impl Page {
 }
 
 impl Scan<'_> {
-    pub(super) fn page(&self, read: &dyn Read, place: Place) -> Result<Answer, Error> {
+    pub(super) fn page(&self, whole: Whole<'_>) -> Result<Answer, Error> {
         match self.filter {
-            Filter::Live => self.live(read, place),
-            Filter::Conflicts => self.conflicts(read, place),
-            Filter::Folders { within } => self.folders(read, place, within),
+            Filter::Live => self.live(whole),
+            Filter::Conflicts => self.conflicts(whole),
+            Filter::Folders { within } => self.folders(whole, within),
         }
     }
 
@@ -85,33 +83,33 @@ impl Scan<'_> {
         }
     }
 
-    fn live(&self, read: &dyn Read, place: Place) -> Result<Answer, Error> {
+    fn live(&self, whole: Whole<'_>) -> Result<Answer, Error> {
         let mut page = Page::default();
-        versions::scan(read, place, (self.from, self.to), &mut |stored, record| {
-            let (_, set) = VersionKey::decode_visited(stored, record)?;
-            let set = expiry::in_time(set, self.ended_by_ms);
+        whole.scan((self.from, self.to), &mut |stored, record| {
+            let set = whole.visited(stored, record)?;
             if !set.has_live() {
                 return Ok(ControlFlow::Continue(()));
             }
+            // The parts of a map are read, whether or not they are shown.
+            page.bytes += if self.keys_only { map_bytes(&set) } else { 0 };
             Ok(page.take(VersionKey::user_key(stored)?, self.shown(set), self.limit()))
         })?;
         Ok(page.answer())
     }
 
     /// Skips from folder to folder: one seek for each, however much it holds. A page that begins inside of one goes on behind it.
-    fn folders(&self, read: &dyn Read, place: Place, within: usize) -> Result<Answer, Error> {
+    fn folders(&self, whole: Whole<'_>, within: usize) -> Result<Answer, Error> {
         let mut page = Page::default();
         let inside = folder_of(self.from, within).filter(|folder| *folder != self.from);
         let mut next = Some(inside.map_or_else(|| self.from.to_vec(), prefix_end));
         while let Some(from) = next.take() {
-            versions::scan(read, place, (&from, self.to), &mut |stored, record| {
-                let (_, set) = VersionKey::decode_visited(stored, record)?;
-                let set = expiry::in_time(set, self.ended_by_ms);
+            whole.scan((&from, self.to), &mut |stored, record| {
+                let set = whole.visited(stored, record)?;
                 if !set.has_live() {
                     return Ok(ControlFlow::Continue(()));
                 }
                 // What is read counts, whether or not it is shown.
-                page.bytes += record.len();
+                page.bytes += record.len() + map_bytes(&set);
                 let key = VersionKey::user_key(stored)?;
                 let Some(folder) = folder_of(key, within) else {
                     return Ok(page.take(key, self.shown(set), self.limit()));
@@ -126,17 +124,17 @@ impl Scan<'_> {
 
     /// Goes by the index, in steps of a page. A key that was resolved between index and record is passed over, and the
     /// page goes on behind it.
-    fn conflicts(&self, read: &dyn Read, place: Place) -> Result<Answer, Error> {
+    fn conflicts(&self, whole: Whole<'_>) -> Result<Answer, Error> {
         let mut page = Page::default();
         let mut from = self.from.to_vec();
         loop {
-            let keys = self.conflicting(read, place, &from)?;
+            let keys = self.conflicting(whole, &from)?;
             let Some(last) = keys.last() else {
                 return Ok(page.answer());
             };
             from = successor(last);
             for key in &keys {
-                let set = versions::load(read, place, key)?;
+                let set = Whole::logged(whole.read, whole.place).load(key)?;
                 if set.is_conflict() && page.take(key, self.shown(set), self.limit()).is_break() {
                     return Ok(page.answer());
                 }
@@ -145,11 +143,11 @@ impl Scan<'_> {
     }
 
     /// The next keys of the index, one more than a page holds.
-    fn conflicting(&self, read: &dyn Read, place: Place, from: &[u8]) -> Result<Vec<Bytes>, Error> {
-        let (first, end) = ConflictKey::range(place, from, self.to);
+    fn conflicting(&self, whole: Whole<'_>, from: &[u8]) -> Result<Vec<Bytes>, Error> {
+        let (first, end) = ConflictKey::range(whole.place, from, self.to);
         let mut keys = Vec::new();
         let mut outcome = Ok(());
-        read.scan(&first, &end, &mut |stored, _| {
+        whole.read.scan(&first, &end, &mut |stored, _| {
             outcome =
                 ConflictKey::user_key(stored).map(|key| keys.push(Bytes::copy_from_slice(key)));
             if outcome.is_err() || keys.len() > self.limit() {
@@ -170,7 +168,9 @@ fn without_values(set: &SiblingSet) -> SiblingSet {
         let op_id = version.newest().and_then(|newest| newest.op_id);
         for sibling in version.siblings() {
             // Of a count all siblings are one, whatever they say.
-            let content = if sibling.is_live() || (version.is_count() && version.is_live()) {
+            let content = if let Some(map) = sibling.content.map() {
+                Content::Map(map.bare().into())
+            } else if sibling.is_live() || (version.is_count() && version.is_live()) {
                 Content::Value(Bytes::new())
             } else {
                 Content::Tombstone
@@ -183,5 +183,5 @@ fn without_values(set: &SiblingSet) -> SiblingSet {
             bare.apply(sibling, &replaced, &received);
         }
     }
-    bare
+    bare.covering_map()
 }

@@ -221,9 +221,6 @@ impl Group {
                 for (group, vector) in &known {
                     self.replication.learn(*group, vector);
                 }
-                if self.disk_lost {
-                    self.replication.refill.hear(incarnation, &received);
-                }
                 if let Some(nothing_ends_by_ms) = nothing_ends_by_ms {
                     let said = Said {
                         received: received.clone(),
@@ -273,6 +270,15 @@ impl Group {
     /// Something came from an end. It wakes the group, unless it says that the other has what this one has, as it does from time to time.
     fn note_arrival(&mut self, from: Side, body: &Replication, now: Now) {
         self.replication.receiver.arrived(from, now);
+        if let Replication::Subscribe {
+            incarnation,
+            received,
+            ..
+        } = body
+            && self.disk_lost
+        {
+            self.replication.refill.hear(*incarnation, received);
+        }
         let own = self.shard().map(|shard| &shard.meta().received);
         if !matches!(body, Replication::Subscribe { received, .. } if Some(received) == own) {
             self.wake();

@@ -13,7 +13,6 @@ use meridian_causal::{Incarnation, VersionVector};
 
 use crate::catalog::{Catalog, GroupRecord, ends};
 use crate::consensus::Group;
-use crate::shard::Shard;
 
 /// What the groups of other zones had when this leader first heard them.
 #[derive(Debug, Default)]
@@ -34,19 +33,14 @@ impl Refill {
 
 impl Group {
     /// See the module. Never of a home zone: nobody else has what that had acknowledged, but as a mirror, and that is promoted.
-    pub(crate) fn is_refilled(&self, catalog: &Catalog) -> bool {
-        let is_ready = self.is_current() && !self.is_to_mark_loss();
-        let meta = self.shard().map(Shard::meta);
-        let Some(meta) = meta.filter(|meta| is_ready && meta.compare.is_none()) else {
-            return false;
-        };
+    pub(crate) fn has_all_of_others(&self, received: &VersionVector, catalog: &Catalog) -> bool {
         let others = || ends::others(catalog, self.id);
         let whole = || others().filter(|other| !other.disk_lost);
         if whole().next().is_none() {
             return others().next().is_some();
         }
         let staying = || whole().filter(|other| !catalog.is_retiring(other.id.zone));
-        let has_all = |other| self.replication.refill.has_all_of(other, &meta.received);
+        let has_all = |other| self.replication.refill.has_all_of(other, received);
         staying().next().is_some() && staying().all(has_all)
     }
 }

@@ -4,6 +4,7 @@ use meridian_causal::Sameness;
 use meridian_storage::Read;
 
 use super::range;
+use super::whole::Whole;
 use crate::api::transaction::Compare;
 use crate::catalog::conflicts::Conflicts;
 use crate::catalog::level::Level;
@@ -46,7 +47,7 @@ pub(crate) fn holds(
     reader: Reader,
 ) -> Result<bool, Error> {
     let set = |key: &[u8]| {
-        let set = versions::load(read, place, key);
+        let set = Whole::logged(read, place).load(key);
         set.map(|set| reader.conflicts.compared(&set, reader.level).into_owned())
     };
     Ok(match compare {
@@ -57,9 +58,6 @@ pub(crate) fn holds(
         Compare::Absent { key } => !set(key)?.has_live(),
         Compare::Exists { key } => set(key)?.has_live(),
         Compare::Value { key, value } => versions::holds_value(&set(key)?, value, reader.sameness),
-        Compare::Context { key, context } => set(key)?
-            .siblings()
-            .iter()
-            .all(|sibling| context.covers(sibling.dot)),
+        Compare::Context { key, context } => set(key)?.is_covered_by(context),
     })
 }

@@ -7,7 +7,7 @@ use super::step::Step;
 use crate::api::write::Crowding;
 use crate::catalog::level::Level;
 use crate::error::Error;
-use crate::limits::{SIBLINGS_BYTES_MAX, SIBLINGS_MAX};
+use crate::limits::{MAP_BYTES_MAX, MAP_FIELDS_MAX, SIBLINGS_BYTES_MAX, SIBLINGS_MAX};
 
 impl From<Crowding> for Error {
     fn from(crowding: Crowding) -> Self {
@@ -20,6 +20,8 @@ impl From<Crowding> for Error {
                 bytes,
                 limit: SIBLINGS_BYTES_MAX,
             },
+            Crowding::Fields(fields) => Self::too_large("fields of a map", fields, MAP_FIELDS_MAX),
+            Crowding::FieldBytes(bytes) => Self::too_large("bytes of a map", bytes, MAP_BYTES_MAX),
         }
     }
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{Dot, OpId, Sibling, SiblingSet};
+use meridian_causal::{Dot, Label, OpId, Part, Sibling, SiblingSet, key_of};
 use meridian_storage::Read;
 
 use super::step::{Held, Step};
@@ -123,6 +123,21 @@ impl Step<'_, '_, '_> {
 
     /// Takes up a key for a client's operation, once what has had its time there has ended. The key is not locked.
     pub(super) fn hold_in_time(&mut self, key: &Bytes) -> Result<Held, Error> {
+        let held = self.hold_own_in_time(key)?;
+        if held.parts.is_none() {
+            return Ok(held);
+        }
+        self.hold_own_in_time(
+            &Part {
+                key,
+                label: Label::End,
+            }
+            .name(),
+        )?;
+        self.hold(key)
+    }
+
+    fn hold_own_in_time(&mut self, key: &Bytes) -> Result<Held, Error> {
         let mut held = self.hold(key)?;
         let Some(agreed_ms) = self.agreed_ms.filter(|_| self.meta.quarantined.is_none()) else {
             return Ok(held);
@@ -132,7 +147,7 @@ impl Step<'_, '_, '_> {
             if over.is_empty() || self.planted.ended_lives_on {
                 break;
             }
-            self.expire_held(key, held, (agreed_ms, &over));
+            self.expire_held(key, held, (agreed_ms, &over))?;
             held = self.hold(key)?;
         }
         Ok(held)
@@ -141,11 +156,15 @@ impl Step<'_, '_, '_> {
     fn expire_key(&mut self, key: &Bytes, dots: &[Dot]) -> Result<(), Error> {
         let held = self.hold(key)?;
         let now_ms = self.header.hlc.wall_ms();
-        self.expire_held(key, held, (now_ms, dots));
-        Ok(())
+        self.expire_held(key, held, (now_ms, dots))
     }
 
-    fn expire_held(&mut self, key: &Bytes, mut held: Held, (now_ms, dots): (u64, &[Dot])) {
+    fn expire_held(
+        &mut self,
+        key: &Bytes,
+        mut held: Held,
+        (now_ms, dots): (u64, &[Dot]),
+    ) -> Result<(), Error> {
         let over: Vec<(Dot, Option<OpId>)> = past(&held.set, now_ms)
             .filter(|sibling| dots.contains(&sibling.dot))
             .map(|sibling| (sibling.dot, sibling.op_id))
@@ -160,7 +179,7 @@ impl Step<'_, '_, '_> {
             held.set.expire(dot);
             self.expired(key, dot);
         }
-        self.store(key, held);
+        self.store(key, held)
     }
 
     /// A version of `key` has expired: watchers are told.
@@ -173,6 +192,6 @@ impl Step<'_, '_, '_> {
 
     /// Whether a prepared transaction has locked the key: nothing but the transaction may change it then.
     pub(super) fn is_locked(&self, key: &[u8]) -> bool {
-        self.locks.holder_of(key).is_some()
+        self.locks.holder_of(key_of(key)).is_some()
     }
 }

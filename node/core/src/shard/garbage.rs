@@ -15,28 +15,43 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{Dot, Incarnation, Sibling, SiblingSet, VersionVector};
+use meridian_causal::{Dot, Incarnation, Label, Part, Sibling, SiblingSet, VersionVector};
 use meridian_storage::Read;
 
 use super::Shard;
 use super::step::Step;
-use super::versions::{self, Facts};
+use super::versions;
 use crate::error::Error;
+use crate::limits::PARTS_SWEPT_MAX;
 use crate::store::keys::{Place, TombstoneKey, successor};
 
 impl Step<'_, '_, '_> {
     /// Drops the keys that hold nothing but the tombstones named, if nothing they have seen is still to come.
     pub(super) fn drop_tombstones(&mut self, keys: &[(Bytes, Vec<Dot>)]) -> Result<(), Error> {
+        let mut swept = 0;
         for (key, dots) in keys {
             let held = self.hold(key)?;
             let only_these =
                 held.set.all_tombstones() && versions::dots(&held.set).eq(dots.iter().copied());
-            if only_these && held.set.context().within(&self.meta.received) {
-                self.index(key, &held.before, &Facts::default());
-                self.drop_record(key, held);
+            if !only_these || !held.set.context().within(&self.meta.received) {
+                continue;
+            }
+            let is_over =
+                |part: &Part<'_>| part.label == Label::End && held.set.over_before_ms() > 0;
+            match Part::named(key).filter(is_over) {
+                // No zone has prolonged the map, or will.
+                Some(end) if swept < PARTS_SWEPT_MAX && self.may_write(end.key) => {
+                    swept += self.sweep(end.key)?;
+                }
+                Some(_) => {}
+                None => self.drop_set(key, held)?,
             }
         }
         Ok(())
+    }
+
+    fn may_write(&self, key: &[u8]) -> bool {
+        !self.meta.is_sealed() && self.meta.quarantined.is_none() && !self.is_locked(key)
     }
 }
 

@@ -11,6 +11,8 @@ use std::ops::ControlFlow;
 
 use meridian_storage::Read as _;
 
+use meridian_causal::Part;
+
 use super::step::Step;
 use crate::catalog::level::Level;
 use crate::error::Error;
@@ -21,7 +23,8 @@ use crate::store::keys::GoneKey;
 impl Step<'_, '_, '_> {
     /// The record of a key goes.
     pub(super) fn note_gone(&mut self, key: &[u8]) {
-        if self.meta.level < Level::BACKUPS || self.planted.forget_gone_keys {
+        let is_part = Part::named(key).is_some();
+        if is_part || self.meta.level < Level::BACKUPS || self.planted.forget_gone_keys {
             return;
         }
         let bytes = u64::try_from(key.len()).unwrap_or(u64::MAX);

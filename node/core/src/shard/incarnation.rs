@@ -214,7 +214,7 @@ impl Step<'_, '_, '_> {
             .filter_map(|sibling| Some(sibling.op_id?.id))
             .collect();
         held.set = renamed;
-        self.store(key, held);
+        self.store(key, held)?;
         for id in others {
             self.rename_op_id(renaming, id)?;
         }

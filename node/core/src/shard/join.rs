@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Dot, Sibling, SiblingSet, VersionVector, ZoneId};
+use meridian_causal::{CausalContext, Dot, Part, Sibling, SiblingSet, VersionVector, ZoneId};
 
 use super::step::Step;
 use super::{anti_entropy, versions};
@@ -116,8 +116,13 @@ impl Step<'_, '_, '_> {
         }
         // What the other side has deleted and forgotten it need not keep for the mirrors of this one: they would show a key that just
         // went here for ever (protocol rule 24). A tombstone goes by `drop_tombstones` alone, which waits for them.
-        held.set.leave_tombstone(&before);
-        if held.set == before {
+        if Part::named(key).is_some() {
+            // An end that was deleted has not passed.
+            held.set.leave_tombstone(&before.clone().without_ends());
+        } else {
+            held.set.leave_tombstone(&before);
+        }
+        if held.set == before || (self.planted.join_drops_parts && Part::named(key).is_some()) {
             return Ok(false);
         }
         let arrived: Vec<_> = held
@@ -127,7 +132,7 @@ impl Step<'_, '_, '_> {
             .filter(|s| !before.context().covers(s.dot))
             .cloned()
             .collect();
-        self.store(key, held);
+        self.store(key, held)?;
         let dots: Vec<Dot> = arrived.iter().map(|sibling| sibling.dot).collect();
         self.list_returned(key, &dots)?;
         for sibling in arrived {
@@ -136,7 +141,7 @@ impl Step<'_, '_, '_> {
             {
                 self.enter_op_id(
                     op_id,
-                    key,
+                    (key, None),
                     sibling.dot,
                     &CausalContext::from_dot(sibling.dot),
                 );

@@ -130,7 +130,7 @@ impl Step<'_, '_, '_> {
         (lease, home): (&LeaseRef, bool),
         op: &WriteOp,
     ) -> Result<(), Error> {
-        let known = self.remembered(op.op_id, (&op.key, false))?;
+        let known = self.remembered(op.op_id, (&op.key, &op.content))?;
         let refused = known.is_none()
             && home
             && !self.meta.is_sealed()
@@ -207,8 +207,7 @@ impl Step<'_, '_, '_> {
         }
         let effect = self.effect(key, &held.set, (&Content::Tombstone, replaced, None));
         let dot = self.next_dot();
-        self.take_effect(dot, effect, held);
-        Ok(())
+        self.take_effect(dot, effect, held).map(drop)
     }
 
     fn left_by(&self, op_id: OpId, set: &SiblingSet) -> CausalContext {

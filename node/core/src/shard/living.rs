@@ -6,6 +6,7 @@ use meridian_causal::{CausalContext, Content, Dot, Moment, SiblingSet};
 use super::step::{Held, Step};
 use crate::api::write::Effect;
 use crate::catalog::level::Level;
+use crate::error::Error;
 
 impl Step<'_, '_, '_> {
     /// What a write leaves, and when it expires, where `left` is what groups at earlier feature levels say.
@@ -29,9 +30,14 @@ impl Step<'_, '_, '_> {
 
     /// What was added in one zone while another gave the key an end gets that end by an ordinary write: nobody else would ever give it one.
     /// Where it is not known who gave which end, it goes at once.
-    pub(super) fn end_outlived(&mut self, key: &Bytes, held: Held, outlived: &[Dot]) {
+    pub(super) fn end_outlived(
+        &mut self,
+        key: &Bytes,
+        held: Held,
+        outlived: &[Dot],
+    ) -> Result<(), Error> {
         if outlived.is_empty() || self.meta.quarantined.is_some() {
-            return;
+            return Ok(());
         }
         let effect = if let Some(overdue) = held.set.with_their_end(outlived) {
             Effect {
@@ -56,6 +62,6 @@ impl Step<'_, '_, '_> {
             self.effect(key, &held.set, (&Content::Tombstone, replaced, None))
         };
         let dot = self.next_dot();
-        self.take_effect(dot, effect, held);
+        self.take_effect(dot, effect, held).map(drop)
     }
 }

@@ -201,8 +201,7 @@ impl Step<'_, '_, '_> {
             transaction: None,
         };
         let dot = self.next_dot();
-        self.take_effect(dot, effect, held);
-        Ok(())
+        self.take_effect(dot, effect, held).map(drop)
     }
 
     /// What a write replaces that has room: where the newest version counts, the oldest that have lost make place for it.

@@ -1,6 +1,6 @@
 //! Effects received from another zone (protocol rule 8).
 
-use meridian_causal::{Dot, Incarnation};
+use meridian_causal::{Dot, Incarnation, Part, key_of};
 
 use super::step::Step;
 use crate::api::write::Effect;
@@ -41,21 +41,29 @@ impl Step<'_, '_, '_> {
         Ok(())
     }
 
-    fn merge_effect(&mut self, incarnation: Incarnation, effect: Effect) -> Result<(), Error> {
+    fn merge_effect(&mut self, incarnation: Incarnation, mut effect: Effect) -> Result<(), Error> {
         let counter = self.meta.received.get(incarnation).checked_add(1);
         let Some(counter) = counter else {
             return Ok(());
         };
         let dot = Dot::new(incarnation, counter);
         let held = self.hold(&effect.key)?;
+        if self.planted.deletes_unseen
+            && !effect.content.is_live()
+            && Part::named(&effect.key).is_some()
+        {
+            effect.replaced.join(held.set.context());
+        }
         let known = held.set.context().covers(dot);
         self.meta.received.advance(incarnation, counter);
         let remembered = match effect.op_id {
-            Some(op_id) if self.is_to_remember(op_id)? => Some((op_id, key_hash(&effect.key))),
+            Some(op_id) if self.is_to_remember(op_id)? => {
+                Some((op_id, key_hash(key_of(&effect.key))))
+            }
             Some(_) | None => None,
         };
         let returned = (!known && self.meta.base.is_some()).then(|| effect.key.clone());
-        let context = self.take_effect(dot, effect, held);
+        let context = self.take_effect(dot, effect, held)?;
         if let Some(key) = returned {
             self.list_returned(&key, &[dot])?;
         }

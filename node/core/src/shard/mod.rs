@@ -28,6 +28,7 @@ pub mod outbox;
 pub(crate) mod range;
 pub mod returned;
 pub mod versions;
+pub mod whole;
 
 mod changes;
 mod crowding;
@@ -36,6 +37,7 @@ mod incarnation;
 mod join;
 mod living;
 mod locks;
+mod maps;
 mod merge;
 mod op_index;
 mod retired;

@@ -7,7 +7,7 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Dot, OpId, Version};
+use meridian_causal::{CausalContext, Content, Dot, MapChange, OpId, Version, key_of};
 use meridian_storage::Read;
 
 use super::Shard;
@@ -17,30 +17,40 @@ use super::versions;
 use crate::catalog::key_hash;
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::limits::OP_ID_EVICTIONS_MAX;
+use crate::limits::{MAP_FIELDS_MAX, OP_ID_EVICTIONS_MAX};
 use crate::log::command::{Op, WriteOutcome};
 use crate::store::keys::{self, OpIdRecord, OpOrderKey, OpOrderSummary, Place};
 use crate::store::meta::ShardMeta;
 use crate::store::record::Header;
+
+/// The last bits of a remembered key's hash tell how many fields changed, and one: a retry of `HSET` is told what the first attempt was.
+const CHANGED_MAX: u64 = (1 << 11) - 1;
+const _: () = assert!(2 * MAP_FIELDS_MAX < 1 << 11);
 
 impl Step<'_, '_, '_> {
     /// What became of an earlier attempt of this op id, if it can be told. Who adds is told the sum as it is now.
     pub(super) fn remembered(
         &self,
         op_id: OpId,
-        (key, adds): (&[u8], bool),
+        (key, content): (&[u8], &Content),
     ) -> Result<Option<WriteOutcome>, Error> {
+        let adds = content.adds();
         if let Some(operation) = self.known(op_id)? {
             let OpIdRecord { dot, context, .. } = operation;
-            let same_key = operation.key_hash == key_hash(key);
-            let number = if adds {
+            let beside_hash = operation.key_hash ^ key_hash(key);
+            let same_key = beside_hash <= CHANGED_MAX;
+            let number = if let Some(name) = content.fields().and_then(MapChange::added_to) {
+                Some(self.number_of_field(key, name)?)
+            } else if adds {
                 let set = versions::load(&*self.work, self.place, key)?;
                 let shown = self.meta.shows.shown(&set);
                 let numbers = shown.versions();
                 // Where the count has gone since, or a text stands, nothing is left of it.
                 Some(numbers.iter().find_map(Version::number).unwrap_or(0))
             } else {
-                None
+                beside_hash
+                    .checked_sub(1)
+                    .and_then(|changed| i64::try_from(changed).ok())
             };
             let repeated = WriteOutcome::Written {
                 dot,
@@ -105,18 +115,20 @@ impl Step<'_, '_, '_> {
         find(self.work, self.place, (self.op_index, stored), id)
     }
 
-    /// Remembers what an operation did.
+    /// Remembers what an operation did, and how many fields came or went by it, where that is known.
     pub(super) fn enter_op_id(
         &mut self,
         op_id: OpId,
-        key: &[u8],
+        (key, changed): (&[u8], Option<i64>),
         dot: Dot,
         context: &CausalContext,
     ) {
+        let beside_hash = changed.map_or(0, |changed| changed.unsigned_abs().saturating_add(1));
+        assert!(beside_hash <= CHANGED_MAX, "changes of fields are bounded");
         let operation = OpIdRecord {
             dot,
             context: context.clone(),
-            key_hash: key_hash(key),
+            key_hash: key_hash(key_of(key)) ^ beside_hash,
             stamp_ms: op_id.stamp_ms,
         };
         self.enter_operation(op_id, operation);

@@ -11,7 +11,7 @@ use meridian_storage::Read;
 use crate::api::request::Answer;
 use crate::error::Error;
 use crate::limits::{RANGE_KEYS_MAX, SCAN_BYTES_MAX};
-use crate::shard::versions;
+use crate::shard::whole::{Whole, is_counted, map_bytes};
 use crate::store::keys::{Place, VersionKey};
 
 /// The hash over keys and stamps of a range. Equal for equal content in the same order; it resists chance, not intent:
@@ -51,11 +51,15 @@ pub(crate) fn read(
     let mut hash = RangeHash::new();
     let mut bytes = 0;
     let mut next: Option<Bytes> = None;
-    versions::scan(read, place, (from, to), &mut |stored, record| {
-        let (header, set) = VersionKey::decode_visited(stored, record)?;
+    let whole = Whole::logged(read, place);
+    whole.scan((from, to), &mut |stored, record| {
+        let (header, set) = (
+            VersionKey::header(stored, record)?,
+            whole.visited(stored, record)?,
+        );
         let key = VersionKey::user_key(stored)?;
         if set.has_live() {
-            bytes += record.len();
+            bytes += record.len() + map_bytes(&set);
             if keys.len() >= limit || (bytes > SCAN_BYTES_MAX && !keys.is_empty()) {
                 next = Some(Bytes::copy_from_slice(key));
                 return Ok(ControlFlow::Break(()));
@@ -86,9 +90,9 @@ pub(crate) fn stamp(
     let mut left = RANGE_KEYS_MAX;
     let mut too_many = false;
     let to = (!to.is_empty()).then_some(to);
-    versions::scan(read, place, (from, to), &mut |stored, record| {
+    Whole::logged(read, place).scan((from, to), &mut |stored, record| {
         let (header, set) = VersionKey::decode_visited(stored, record)?;
-        let Some(fewer) = left.checked_sub(usize::from(set.has_live())) else {
+        let Some(fewer) = left.checked_sub(usize::from(is_counted(stored, record, &set)?)) else {
             too_many = true;
             return Ok(ControlFlow::Break(()));
         };

@@ -12,7 +12,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{Dot, SiblingSet, VersionVector};
+use meridian_causal::{Dot, SiblingSet, VersionVector, key_of};
 use meridian_storage::Read;
 
 use super::step::Step;
@@ -48,7 +48,7 @@ impl Step<'_, '_, '_> {
         if lacked.is_empty() {
             return Ok(());
         }
-        let stored = ReturnedKey::encode(self.place, key);
+        let stored = ReturnedKey::encode(self.place, key_of(key));
         let before = self.get(&stored)?;
         let is_listed = self.count_returned(lacked.len(), before.is_none());
         if is_listed {

@@ -11,7 +11,7 @@ use super::{Applied, Locks, Shard};
 use crate::api::write::Effect;
 use crate::config::PlantedBugs;
 use crate::error::Error;
-use crate::store::keys::{OpOrder, OpOrderKey, Place};
+use crate::store::keys::{OpOrder, OpOrderKey, Parts, Place};
 use crate::store::meta::ShardMeta;
 use crate::store::record::Header;
 use crate::store::workspace::Workspace;
@@ -42,6 +42,7 @@ pub(super) struct Held {
     pub(super) record: Option<Bytes>,
     pub(super) before: Facts,
     pub(super) set: SiblingSet,
+    pub(super) parts: Option<Parts>,
 }
 
 impl<'s, 'w, 'e> Step<'s, 'w, 'e> {

@@ -7,10 +7,9 @@
 //!   attempt took effect is refused. One that arrives after its attempt was given up locks until it has asked.
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Dot, OpId, SiblingSet, TransactionTag};
+use meridian_causal::{CausalContext, Dot, OpId, SiblingSet, TransactionTag, key_of};
 
 use super::step::{Held, Step};
-use super::versions;
 use crate::api::inner::InnerResponse;
 use crate::api::request::Response;
 use crate::api::transaction::{
@@ -70,7 +69,7 @@ impl Step<'_, '_, '_> {
             id: op.op_id.id,
             parts: 1,
         };
-        let written = self.write_all(plan, tag);
+        let written = self.write_all(plan, tag)?;
         if let Some((dot, context)) = written.last() {
             self.remember(op.op_id, holds, *dot, context);
         }
@@ -179,7 +178,7 @@ impl Step<'_, '_, '_> {
             id: op.op_id.id,
             parts,
         };
-        let written = self.write_all(plan, tag);
+        let written = self.write_all(plan, tag)?;
         let (dot, context) = written.last().cloned().unwrap_or_else(|| self.no_write());
         self.remember(op.op_id, holds, dot, &context);
         let decided = Decided {
@@ -236,18 +235,22 @@ impl Step<'_, '_, '_> {
         let plan = writes
             .map(|write| Ok((write.clone(), self.hold(&write.key)?)))
             .collect::<Result<Plan, Error>>()?;
-        let keys: Vec<Bytes> = plan.iter().map(|(write, _)| write.key.clone()).collect();
+        let effects_before = self.applied.effects.len();
+        let mut keys: Vec<Bytes> = plan.iter().map(|(write, _)| write.key.clone()).collect();
         let tag = TransactionTag {
             id: intent.tag,
             parts: intent.parts,
         };
-        let written = self.write_all(plan, tag);
+        let written = self.write_all(plan, tag)?;
         let (dot, context) = written.last().cloned().unwrap_or_else(|| self.no_write());
         let op_id = OpId {
             stamp_ms: intent.stamp_ms,
             id: id.0,
         };
         self.remember(op_id, succeeded, dot, &context);
+        let effects = self.applied.effects.iter().skip(effects_before);
+        let names = effects.map(|(_, effect)| effect.key.clone());
+        keys.extend(names.filter(|name| key_of(name) != name));
         let mut records = Vec::new();
         for key in keys {
             for stored in [
@@ -366,7 +369,7 @@ impl Step<'_, '_, '_> {
                 continue;
             };
             let held = self.hold(key)?;
-            match self.planned(&held.set, (intent, content)) {
+            match self.plan_write((key, &held), (intent, content))? {
                 Ok(replaced) => {
                     let write = IntentWrite {
                         key: key.clone(),
@@ -383,36 +386,45 @@ impl Step<'_, '_, '_> {
     }
 
     fn set(&self, key: &[u8]) -> Result<SiblingSet, Error> {
-        versions::load(&*self.work, self.place, key)
+        self.whole().load(key)
     }
 
     fn reads(&self, list: &[Action], plan: &Plan) -> Result<Vec<SiblingSet>, Error> {
         let read = |key: &Bytes| match plan.iter().find(|(write, _)| write.key == *key) {
-            Some((_, held)) => Ok(held.set.clone()),
-            None => self.set(key),
+            Some((_, held)) if held.parts.is_none() => Ok(held.set.clone()),
+            Some(_) | None => self.set(key),
         };
         got_keys(list).iter().map(read).collect()
     }
 
     /// Does all writes: dot and context of each.
-    fn write_all(&mut self, plan: Plan, tag: TransactionTag) -> Vec<(Dot, CausalContext)> {
+    fn write_all(
+        &mut self,
+        plan: Plan,
+        tag: TransactionTag,
+    ) -> Result<Vec<(Dot, CausalContext)>, Error> {
         let mut written = Vec::with_capacity(plan.len());
-        for (write, held) in plan {
-            let mut replaced = self.with_dropped(write.replaced, &held.set);
+        for (mut write, held) in plan {
             if write.content.added().is_some() {
                 // What has come since it was prepared is added to.
-                replaced.join(&held.set.numbers());
+                write.replaced.join(&held.set.numbers());
             }
+            if held.involves_parts(&write.content) {
+                let done = self.write_with_parts(&write, (None, Some(tag)))?;
+                written.push((done.dot, done.context));
+                continue;
+            }
+            let replaced = self.with_dropped(write.replaced, &held.set);
             let asked = (&write.content, replaced, write.expires_at_ms);
             let effect = Effect {
                 transaction: Some(tag),
                 ..self.effect(&write.key, &held.set, asked)
             };
             let dot = self.next_dot();
-            let context = self.take_effect(dot, effect, held);
+            let context = self.take_effect(dot, effect, held)?;
             written.push((dot, context));
         }
-        written
+        Ok(written)
     }
 }
 

@@ -6,34 +6,22 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{Dot, NEVER_MS, Sameness, Sibling, SiblingSet};
+use meridian_causal::{Dot, NEVER_MS, Part, Sameness, Sibling, SiblingSet};
 use meridian_storage::Read;
 
 use super::step::{Held, Step};
 use crate::error::Error;
-use crate::store::keys::{ConflictKey, ExpiryKey, Kind, Losers, Place, TombstoneKey, VersionKey};
+use crate::store::keys::{
+    ConflictKey, ExpiryKey, Kind, Losers, Parts, Place, TombstoneKey, VersionKey,
+};
 use crate::store::record::Header;
 
-/// The set of a key; empty when there is no record.
+/// The set of a key without its parts, or of a part; empty when there is no record. Readers: [`super::whole`].
 pub fn load(read: &dyn Read, place: Place, key: &[u8]) -> Result<SiblingSet, Error> {
     let stored = VersionKey::encode(place, key);
     match read.get(&stored)? {
         Some(record) => VersionKey::decode_record(&stored, &record).map(|(_, set)| set),
         None => Ok(SiblingSet::new()),
-    }
-}
-
-/// The set of a key, and the log index of its last change; `None` when there is no record.
-pub fn examine(
-    read: &dyn Read,
-    place: Place,
-    key: &[u8],
-) -> Result<(Option<u64>, SiblingSet), Error> {
-    let stored = VersionKey::encode(place, key);
-    match read.get(&stored)? {
-        Some(record) => VersionKey::decode_record(&stored, &record)
-            .map(|(header, set)| (Some(header.index), set)),
-        None => Ok((None, SiblingSet::new())),
     }
 }
 
@@ -62,7 +50,8 @@ pub(crate) fn of_its_moment(read: &dyn Read, stored: &[u8], record: &Bytes) -> B
         |_damaged| record.clone(),
         |(header, set)| {
             let index = u64::MAX;
-            VersionKey::encode_record(Header { index, ..header }, &set)
+            let parts = VersionKey::parts(stored, record).unwrap_or_default();
+            VersionKey::encode_with_parts(Header { index, ..header }, &set, parts)
         },
     )
 }
@@ -114,16 +103,18 @@ pub(super) struct Facts {
 }
 
 impl Facts {
-    fn of(set: &SiblingSet) -> Self {
-        let live = set.has_live();
+    /// A part is no key, and its versions are no conflict.
+    fn of(name: &[u8], set: &SiblingSet, parts: Option<Parts>) -> Self {
+        let (live, is_map) = (set.has_live(), Parts::show(parts));
+        let is_key = Part::named(name).is_none();
         let tombstones = if live {
             Vec::new()
         } else {
             dots(set).collect()
         };
         Self {
-            live,
-            conflict: live && set.is_conflict_by(Sameness::Operation),
+            live: is_key && (live || is_map),
+            conflict: is_key && live && (is_map || set.is_conflict_by(Sameness::Operation)),
             tombstones,
             expiries: expiries(set),
         }
@@ -146,46 +137,74 @@ pub(super) fn dots(set: &SiblingSet) -> impl Iterator<Item = Dot> + '_ {
 }
 
 impl Step<'_, '_, '_> {
-    /// Takes up a key's set in order to change it.
+    /// Takes up the set of a key, or of a part, in order to change it.
     pub(super) fn hold(&self, key: &[u8]) -> Result<Held, Error> {
         let stored = VersionKey::encode(self.place, key);
         let record = self.get(&stored)?;
-        let set = match &record {
-            Some(record) => VersionKey::decode_record(&stored, record)?.1,
-            None => SiblingSet::new(),
+        let (set, parts) = match &record {
+            Some(record) => (
+                VersionKey::decode_record(&stored, record)?.1,
+                VersionKey::parts(&stored, record)?,
+            ),
+            None => (SiblingSet::new(), None),
         };
         Ok(Held {
-            before: Facts::of(&set),
+            before: Facts::of(key, &set, parts),
             stored,
             record,
             set,
+            parts,
         })
     }
 
     /// Writes a set back, with the indexes and counts that follow from it. A set without siblings is dropped, unless
     /// its context covers writes that are still to come.
-    pub(super) fn store(&mut self, key: &[u8], held: Held) {
-        let after = Facts::of(&held.set);
-        self.index(key, &held.before, &after);
-        if !held.set.is_empty() || !held.set.context().within(&self.meta.received) {
-            self.work.put(
-                held.stored,
-                VersionKey::encode_record(self.header, &held.set),
-            );
-        } else if held.record.is_some() {
-            self.drop_record(key, held);
-        }
+    pub(super) fn store(&mut self, key: &[u8], held: Held) -> Result<(), Error> {
+        self.store_as(key, held, self.header)
     }
 
-    /// Drops a key's record for good.
-    pub(super) fn drop_record(&mut self, key: &[u8], held: Held) {
-        self.note_gone(key);
-        self.meta.forget(held.set.context());
-        self.work.delete(held.stored);
+    /// The same as a change of another entry.
+    pub(super) fn store_as(
+        &mut self,
+        key: &[u8],
+        mut held: Held,
+        header: Header,
+    ) -> Result<(), Error> {
+        self.index(key, &held.before, &Facts::of(key, &held.set, held.parts));
+        let stands = !held.set.is_empty() || !held.set.context().within(&self.meta.received);
+        if !stands && held.record.is_some() {
+            self.meta.forget(std::mem::take(&mut held.set).context());
+        }
+        if stands || held.parts.is_some() {
+            let record = VersionKey::encode_with_parts(header, &held.set, held.parts);
+            self.work.put(held.stored, record);
+        } else if held.record.is_some() {
+            self.note_gone(key);
+            self.work.delete(held.stored);
+        }
+        let Some(part) = Part::named(key) else {
+            return Ok(());
+        };
+        let before = held
+            .record
+            .map(|record| VersionKey::decode_record(key, &record));
+        let before = before.transpose()?.map(|(_, set)| set);
+        self.part_changed(part, [before.as_ref(), Some(&held.set).filter(|_| stands)])
+    }
+
+    /// Drops a set for good. A key with parts keeps its record, and is no other for that.
+    pub(super) fn drop_set(&mut self, key: &[u8], mut held: Held) -> Result<(), Error> {
+        self.meta.forget(std::mem::take(&mut held.set).context());
+        let header = held
+            .record
+            .as_ref()
+            .map(|record| VersionKey::header(&held.stored, record));
+        let header = header.transpose()?.unwrap_or(self.header);
+        self.store_as(key, held, header)
     }
 
     /// Brings indexes and counts from `before` to `after`.
-    pub(super) fn index(&mut self, key: &[u8], before: &Facts, after: &Facts) {
+    fn index(&mut self, key: &[u8], before: &Facts, after: &Facts) {
         count(&mut self.meta.keys, before.live.into(), after.live.into());
         count(
             &mut self.meta.conflicts,
@@ -235,7 +254,7 @@ impl Step<'_, '_, '_> {
 }
 
 /// Counts what was there before and is there after.
-fn count(counter: &mut u64, before: usize, after: usize) {
+pub(super) fn count(counter: &mut u64, before: usize, after: usize) {
     let [before, after] = [before, after].map(|counted| u64::try_from(counted).unwrap_or(u64::MAX));
     let counted = counter.saturating_add(after).checked_sub(before);
     assert!(

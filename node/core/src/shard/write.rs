@@ -12,13 +12,13 @@ use super::versions;
 use crate::api::write::{Crowding, Effect, WriteIntent};
 use crate::error::Error;
 use crate::log::command::{WriteOp, WriteOutcome};
+use crate::store::promises::IntentWrite;
 
 impl Step<'_, '_, '_> {
     /// Applies a write and notes its outcome for whoever waits.
     pub(super) fn write(&mut self, op: &WriteOp) -> Result<(), Error> {
-        let adds = op.content.added().is_some();
-        let counted_anew = adds && self.planted.recount_retries;
-        let known = self.remembered(op.op_id, (&op.key, adds))?;
+        let counted_anew = op.content.adds() && self.planted.recount_retries;
+        let known = self.remembered(op.op_id, (&op.key, &op.content))?;
         let outcome = match known.filter(|_| !counted_anew) {
             Some(outcome) => outcome,
             None if self.meta.is_sealed() => WriteOutcome::Moving,
@@ -35,22 +35,27 @@ impl Step<'_, '_, '_> {
 
     fn write_once(&mut self, op: &WriteOp) -> Result<WriteOutcome, Error> {
         let held = self.hold_in_time(&op.key)?;
-        let replaced = match self.planned(&held.set, (&op.intent, &op.content)) {
+        let replaced = match self.plan_write((&op.key, &held), (&op.intent, &op.content))? {
             Ok(replaced) => replaced,
             Err(refusal) => return Ok(refusal.into()),
         };
-        let effect = Effect {
-            op_id: Some(op.op_id),
-            ..self.effect(
-                &op.key,
-                &held.set,
-                (&op.content, replaced, op.expires_at_ms),
-            )
+        let Done {
+            dot,
+            context,
+            number,
+        } = if held.involves_parts(&op.content) {
+            let write = IntentWrite {
+                key: op.key.clone(),
+                content: op.content.clone(),
+                replaced,
+                expires_at_ms: op.expires_at_ms,
+            };
+            self.write_with_parts(&write, (Some(op.op_id), None))?
+        } else {
+            self.write_plain(op, replaced, held)?
         };
-        let number = number_added(&op.content, &effect.content);
-        let dot = self.next_dot();
-        let context = self.take_effect(dot, effect, held);
-        self.enter_op_id(op.op_id, &op.key, dot, &context);
+        let changed = number.filter(|_| !op.content.adds());
+        self.enter_op_id(op.op_id, (&op.key, changed), dot, &context);
         Ok(WriteOutcome::Written {
             dot,
             context,
@@ -59,7 +64,40 @@ impl Step<'_, '_, '_> {
         })
     }
 
+    fn write_plain(
+        &mut self,
+        op: &WriteOp,
+        replaced: CausalContext,
+        held: Held,
+    ) -> Result<Done, Error> {
+        let asked = (&op.content, replaced, op.expires_at_ms);
+        let effect = Effect {
+            op_id: Some(op.op_id),
+            ..self.effect(&op.key, &held.set, asked)
+        };
+        let number = number_added(&op.content, &effect.content);
+        let dot = self.next_dot();
+        let context = self.take_effect(dot, effect, held)?;
+        Ok(Done {
+            dot,
+            context,
+            number,
+        })
+    }
+
     /// What a write replaces, if it may be done now.
+    pub(super) fn plan_write(
+        &self,
+        (key, held): (&Bytes, &Held),
+        (intent, content): (&WriteIntent, &Content),
+    ) -> Result<Result<CausalContext, Refusal>, Error> {
+        if held.involves_parts(content) {
+            return self.planned_with_parts((key, held), (intent, content));
+        }
+        Ok(self.planned(&held.set, (intent, content)))
+    }
+
+    /// The same of a key without parts.
     pub(super) fn planned(
         &self,
         set: &SiblingSet,
@@ -177,7 +215,7 @@ impl Step<'_, '_, '_> {
         dot: Dot,
         effect: Effect,
         mut held: Held,
-    ) -> CausalContext {
+    ) -> Result<CausalContext, Error> {
         held.set
             .apply(sibling(dot, &effect), &effect.replaced, &self.meta.received);
         let shown = self.meta.shows.shown(&held.set);
@@ -185,14 +223,31 @@ impl Step<'_, '_, '_> {
         if self.planted.lose_sibling_in_merge && dot.incarnation != self.meta.incarnation {
             keep_newest(&mut held.set);
         }
-        self.store(&effect.key, held);
+        self.store(&effect.key, held)?;
         self.ship(dot, effect);
-        context
+        Ok(context)
     }
 }
 
+impl Held {
+    /// Whether the key has parts, or is to get some.
+    pub(super) fn involves_parts(&self, asked: &Content) -> bool {
+        self.parts.is_some() || asked.fields().is_some()
+    }
+}
+
+/// What a write has done.
+pub(super) struct Done {
+    /// Of its last effect.
+    pub(super) dot: Dot,
+    /// What its writer may go on with.
+    pub(super) context: CausalContext,
+    /// The sum after an add; else how many fields came or went, where fields were asked for.
+    pub(super) number: Option<i64>,
+}
+
 /// The sum after an add.
-fn number_added(asked: &Content, left: &Content) -> Option<i64> {
+pub(super) fn number_added(asked: &Content, left: &Content) -> Option<i64> {
     let text = asked.added().and_then(|_| left.shown());
     text.as_deref().and_then(number_of)
 }
@@ -253,10 +308,7 @@ pub(super) fn condition_holds(
             context.is_empty() || context.vector().includes(&meta.dropped)
         }
         WriteIntent::IfValue(value) => versions::holds_value(set, value, meta.sameness()),
-        WriteIntent::IfContext(context) => set
-            .siblings()
-            .iter()
-            .all(|sibling| context.covers(sibling.dot)),
+        WriteIntent::IfContext(context) => set.is_covered_by(context),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::api::fields::{check_fields, check_unreserved};
 use crate::api::transaction::{Action, Compare, Part, Transaction};
 use crate::error::Error;
 use crate::ids::ShardId;
@@ -26,9 +27,11 @@ impl Node {
                 return Err(Error::InvalidArgument { message });
             }
             limit("key bytes", key.len(), KEY_SIZE_BYTES_MAX)?;
+            check_unreserved(key)?;
         }
         for action in actions {
             if let Action::Write { content, .. } = action {
+                check_fields(content)?;
                 let bytes = content.size_bytes();
                 limit("value bytes", bytes, VALUE_SIZE_BYTES_MAX)?;
             }

@@ -23,7 +23,7 @@ function holders() {
 }
 
 function editor({ of, dots }, version) {
-    const key = keyText(atob(of.id)), isWritable = !version || (isText(version.value) && !version.value.cut), source = version?.value.text ?? "";
+    const key = keyText(atob(of.id)), isWritable = !version || (isText(version.value) && !version.value.cut && !version.map), source = version?.value.text ?? "";
     const put = ({ value: box }) => {
         const text = written(box.value, source);
         if (version?.json && !parsed(text) && !confirm("This is no JSON any more. Put it all the same?")) return;
@@ -32,6 +32,7 @@ function editor({ of, dots }, version) {
     const box = () => form(put, make("textarea", { name: "value", "aria-label": `Value of ${key}`, initial: source }),
         make("button", { class: "main", type: "submit" }, "Put"), version?.expires_in_ms != null && quiet("It keeps its time to live."));
     return make("div", { key: `editor ${dots}`, class: "editor" }, isWritable && folded(version ? "Edit" : "Write it", !version, box),
+        version?.map && toType(command("kv", "-k", of.keyspace, "map", "put", ...keyWords(atob(of.id)), "FIELD", "VALUE")),
         version && make("button", { onclick: () => edit({ ...of, dots, value: null }, `${key} was deleted.`) }, "Delete"));
 }
 

@@ -40,10 +40,12 @@ function textView(text, other) {
 const isText = (value) => value.text != null && !/[\0-\x08\x0e-\x1a]/.test(value.text);
 
 // The name of its kind, and how it looks.
-function valueView({ value, json, count }, paths, other) {
+function valueView({ value, json, count, map }, paths, other) {
     if (value.bytes === 0) return ["empty", null];
     const marks = { all: new Set(paths), first: paths.slice(0, PATHS_SHOWN), isSmall: value.bytes < 300 };
-    if (json) return ["JSON", make("div", { class: "json" }, jsonView(json, marks))];
+    const mapKind = map && `map of ${several(map.fields, "field")}${map.lost ? ` (${several(map.lost, "older value")} kept: kv map get --lost)` : ""}`;
+    if (map && !json) return [mapKind, textView(value.text)];
+    if (json) return [mapKind ?? "JSON", make("div", { class: "json" }, jsonView(json, marks))];
     if (/^-?\d{1,20}(\.\d{1,20})?$/.test(value.text)) return [count ? "count" : "number", make("p", { class: "figure" }, value.text)];
     if (isText(value)) return ["text", textView(value.text, other)];
     const bytes = value.text == null ? atob(value.base64) : bytesOf(value.text);

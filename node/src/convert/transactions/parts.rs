@@ -11,6 +11,7 @@ use meridian_core::limits::KEY_SIZE_BYTES_MAX;
 use meridian_proto::kv::v1 as kv;
 
 use super::super::failure::Failure;
+use super::super::maps;
 use super::super::operations::{check_key, check_value, content_of};
 use super::stamps;
 use crate::convert::scope::Scope;
@@ -90,8 +91,24 @@ impl Scope<'_> {
             Some(Wire::Expire(expire)) => {
                 self.blind_action(expire.key, Content::Same, expire.ttl_ms)
             }
+            Some(Wire::ChangeFields(change)) => self.fields_action(change),
             None => Err(Failure::missing("action")),
         }
+    }
+
+    fn fields_action(&self, change: kv::ChangeFields) -> Result<Action, Failure> {
+        check_key(&change.key)?;
+        Ok(Action::Write {
+            intent: self.intent(
+                &change.key,
+                change.intent,
+                &change.context,
+                &change.expected,
+            )?,
+            key: change.key,
+            content: maps::content_of(change.fields, change.renews)?,
+            expires_at_ms: self.expires_at_ms(change.ttl_ms),
+        })
     }
 
     fn put_action(&self, put: kv::Put) -> Result<Action, Failure> {
@@ -174,6 +191,7 @@ fn bytes_of_action(action: &kv::Action) -> usize {
         Some(Wire::Get(get)) => get.key.len(),
         Some(Wire::Add(add)) => add.key.len(),
         Some(Wire::Expire(expire)) => expire.key.len(),
+        Some(Wire::ChangeFields(change)) => prost::Message::encoded_len(change),
         Some(Wire::Put(put)) => sum([&put.key, &put.value, &put.context, &put.expected]),
         Some(Wire::Delete(delete)) => sum([
             &delete.key,

@@ -7,7 +7,7 @@ use super::words::{Keys, Words};
 use crate::redis::arguments::is;
 use crate::redis::refusals;
 use crate::redis::reply::Reply;
-use crate::redis::view::View;
+use crate::redis::view::{Held, View};
 
 fn count<'a>(words: Words<'a>, mut counts: impl FnMut(&'a bytes::Bytes) -> bool) -> Reply {
     let counted = Keys::All.of(words.0).filter(|key| counts(key)).count();
@@ -40,10 +40,10 @@ pub(super) fn delex(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
 }
 
 pub(super) fn kind(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    Ok(Reply::Status(if view.exists(words.key()) {
-        "string"
-    } else {
-        "none"
+    Ok(Reply::Status(match view.held(words.key()) {
+        Held::Nothing => "none",
+        Held::One(found) if found.fields.is_some() => "hash",
+        Held::One(_) | Held::Several(_) => "string",
     }))
 }
 
@@ -63,21 +63,21 @@ pub(super) fn copy(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
         let message = "ERR source and destination objects are the same";
         return Err(Reply::error(message));
     }
-    let found = view.value(from)?.filter(|_| replaces || !view.exists(to));
+    let found = view.any(from)?.filter(|_| replaces || !view.exists(to));
     let copies = found.is_some();
     if let Some(found) = found {
-        view.put(to, found.bytes, found.expires_at_ms);
+        view.put_any(to, found);
     }
     Ok(Reply::flag(copies))
 }
 
 pub(super) fn rename(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
     let (from, to) = (words.key(), words.at(2));
-    let found = view.value(from)?;
+    let found = view.any(from)?;
     let found = found.ok_or_else(|| Reply::error("ERR no such key"))?;
     if from != to {
         view.delete(from);
-        view.put(to, found.bytes, found.expires_at_ms);
+        view.put_any(to, found);
     }
     Ok(Reply::OK)
 }

@@ -4,6 +4,7 @@
 //! many are the same, and tests need no store.
 
 mod expiry;
+mod hashes;
 mod keys;
 mod numbers;
 mod set;
@@ -16,6 +17,7 @@ use super::reply::Reply;
 use super::view::View;
 use crate::channels::Topic;
 
+pub(super) use hashes::pairs;
 pub(super) use set::{Condition, Setting};
 pub(super) use words::{Keys, Words};
 
@@ -169,7 +171,21 @@ pub(super) static ALL: &[Spec] = &[
     data("getex", -2, Keys::First, strings::getex),
     data("getrange", 4, Keys::First, strings::getrange),
     data("getset", 3, Keys::First, strings::getset),
+    data("hdel", -3, Keys::First, hashes::hdel),
     other("hello", -1, Does::Alone(Alone::Hello)),
+    data("hexists", 3, Keys::First, hashes::hexists),
+    data("hget", 3, Keys::First, hashes::hget),
+    data("hgetall", 2, Keys::First, hashes::hgetall),
+    data("hincrby", 4, Keys::First, hashes::hincrby),
+    data("hkeys", 2, Keys::First, hashes::hkeys),
+    data("hlen", 2, Keys::First, hashes::hlen),
+    data("hmget", -3, Keys::First, hashes::hmget),
+    data("hmset", -4, Keys::First, hashes::hmset),
+    data("hscan", -3, Keys::First, hashes::hscan),
+    data("hset", -4, Keys::First, hashes::hset),
+    data("hsetnx", 4, Keys::First, hashes::hsetnx),
+    data("hstrlen", 3, Keys::First, hashes::hstrlen),
+    data("hvals", 2, Keys::First, hashes::hvals),
     data("incr", 2, Keys::First, numbers::incr),
     data("incrby", 3, Keys::First, numbers::incrby),
     other("info", -1, Does::Tells(Tells::Info)),
@@ -233,11 +249,20 @@ pub(super) static ALL: &[Spec] = &[
 ];
 
 /// Commands on data that never change any, in the order of their names.
-const READ_ONLY: [&str; 14] = [
+const READ_ONLY: [&str; 23] = [
     "exists",
     "expiretime",
     "get",
     "getrange",
+    "hexists",
+    "hget",
+    "hgetall",
+    "hkeys",
+    "hlen",
+    "hmget",
+    "hscan",
+    "hstrlen",
+    "hvals",
     "mget",
     "pexpiretime",
     "pttl",

@@ -151,7 +151,15 @@ pub(super) fn set(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
         view.put(key, value.clone(), setting.expires_at_ms);
         return Ok(Reply::OK);
     }
-    let found = view.value(key)?;
+    let compares = matches!(
+        setting.condition,
+        Condition::IfEqual(_) | Condition::IfNotEqual(_)
+    );
+    let found = if setting.tells || compares {
+        view.value(key)?
+    } else {
+        view.any(key)?
+    };
     let holds = setting.holds(found.as_ref());
     let (before, expires_at_ms) = match found {
         Some(found) => (Reply::Bulk(found.bytes), found.expires_at_ms),

@@ -61,7 +61,8 @@ pub(super) fn getex(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
 }
 
 pub(super) fn mget(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    let values = Keys::All.of(words.0).map(|key| view.value(key).map(told));
+    let text = |found: Option<Value>| told(found.filter(|found| found.fields.is_none()));
+    let values = Keys::All.of(words.0).map(|key| view.any(key).map(text));
     values.collect::<Result<_, _>>().map(Reply::List)
 }
 

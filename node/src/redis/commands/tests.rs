@@ -21,10 +21,7 @@ struct Played {
 impl Played {
     fn on(values: &[(&'static str, &'static str)]) -> Self {
         let held = values.iter().map(|(key, value)| {
-            let value = Value {
-                bytes: Bytes::from_static(value.as_bytes()),
-                expires_at_ms: None,
-            };
+            let value = Value::text(Bytes::from_static(value.as_bytes()), None);
             (Bytes::from_static(key.as_bytes()), Held::One(value))
         });
         let held: BTreeMap<Bytes, Held> = held.collect();
@@ -304,4 +301,84 @@ fn a_number_that_is_only_added_to_decides_nothing() {
         played.run(line);
         assert_eq!(played.view.looked_at().len(), 1, "{line}");
     }
+}
+
+#[test]
+fn fields_come_and_go_and_the_last_takes_the_key_with_it() {
+    let number = Reply::Number;
+    let all = Reply::Fields(vec![("a".into(), "3".into()), ("n".into(), "-2".into())]);
+    Played::on(&[]).expect(&[
+        ("HSET h a 1 b 2 a 3", number(2)),
+        ("HSETNX h b 9", number(0)),
+        ("HINCRBY h n -2", number(-2)),
+        ("HDEL h b b none", number(1)),
+        ("HGETALL h", all),
+        ("HMGET h a b", Reply::List(vec![text("3"), Reply::Nothing])),
+        (
+            "HSCAN h 0 MATCH n* NOVALUES",
+            Reply::List(vec![text("0"), Reply::List(vec![text("n")])]),
+        ),
+        ("EXPIRE h 9", number(1)),
+        ("RENAME h moved", Reply::OK),
+        ("TTL moved", number(9)),
+        ("TYPE moved", Reply::Status("hash")),
+        ("HDEL moved a n", number(2)),
+        ("EXISTS moved h", number(0)),
+        ("HSET moved a 1", number(1)),
+        ("TTL moved", number(-1)),
+    ]);
+}
+
+#[test]
+fn a_hash_is_no_text_and_a_text_no_hash() {
+    let wrong = crate::redis::refusals::wrong_type;
+    Played::on(&[("text", "1")]).expect(&[
+        ("HSET h a x", Reply::Number(1)),
+        ("HSET h a 1 b", crate::redis::refusals::arity("hset")),
+        (
+            "HINCRBY h a 1",
+            Reply::error("ERR hash value is not an integer"),
+        ),
+        ("HGET text a", wrong()),
+        ("HSET text a 1", wrong()),
+        ("GET h", wrong()),
+        ("INCR h", wrong()),
+        ("APPEND h x", wrong()),
+        ("MGET h text", Reply::List(vec![Reply::Nothing, text("1")])),
+        ("SET h 1 NX", Reply::Nothing),
+        ("SET h 1 XX", Reply::OK),
+        ("TYPE h", Reply::Status("string")),
+    ]);
+}
+
+#[test]
+fn only_fields_that_changed_are_written_and_an_add_stays_an_add() {
+    use crate::redis::view::{FieldChange, change_of_fields};
+    use meridian_proto::kv::v1 as kv;
+    let fields = [("kept", "1"), ("n", "5")].map(|(name, value)| (name.into(), value.into()));
+    let hash = Value {
+        fields: Some(std::sync::Arc::new(fields.into())),
+        ..Value::text(Bytes::new(), None)
+    };
+    let mut played = Played::on(&[]);
+    played.view = View::new(NOW_MS, [("h".into(), Held::One(hash))].into());
+    for line in [
+        "HINCRBY h n 1",
+        "HSET h a 1",
+        "HINCRBY h n 2",
+        "PEXPIRE h 700",
+    ] {
+        played.run(line);
+    }
+    let changes = [
+        ("a".into(), FieldChange::Put("1".into())),
+        ("n".into(), FieldChange::Add(3)),
+    ];
+    let change = kv::ChangeFields {
+        ttl_ms: 700,
+        renews: true,
+        ..change_of_fields("h".into(), changes)
+    };
+    let action = Some(kv::action::Action::ChangeFields(change));
+    assert_eq!(played.view.actions(), [kv::Action { action }]);
 }

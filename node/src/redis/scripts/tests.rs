@@ -16,10 +16,7 @@ const NOW_MS: u64 = 1_700_000_000_123;
 
 fn held(values: &[(&'static str, &'static str)]) -> BTreeMap<Bytes, Held> {
     let held = |(key, value): &(&'static str, &'static str)| {
-        let value = Value {
-            bytes: Bytes::from_static(value.as_bytes()),
-            expires_at_ms: None,
-        };
+        let value = Value::text(Bytes::from_static(value.as_bytes()), None);
         (Bytes::from_static(key.as_bytes()), Held::One(value))
     };
     values.iter().map(held).collect()

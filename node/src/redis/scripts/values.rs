@@ -39,6 +39,18 @@ pub(super) fn value(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Val
             let values = values.collect::<mlua::Result<Vec<Value>>>()?;
             lua.create_sequence_from(values).map(Value::Table)
         }
+        Reply::Fields(fields) if is_resp3 => {
+            let text = |bytes: &[u8]| lua.create_string(bytes);
+            let pairs = fields
+                .iter()
+                .map(|(name, value)| Ok((text(name)?, text(value)?)));
+            let map = lua.create_table_from(pairs.collect::<mlua::Result<Vec<_>>>()?)?;
+            lua.create_table_from([("map", map)]).map(Value::Table)
+        }
+        Reply::Fields(fields) => {
+            let flat = fields.into_iter().flat_map(<[_; 2]>::from);
+            value(lua, Reply::List(flat.map(Reply::Bulk).collect()), is_resp3)
+        }
         Reply::Map(entries) => {
             let table = lua.create_table()?;
             for (name, reply) in entries {

@@ -183,7 +183,23 @@ fn about_what_is_there() -> Vec<Told> {
             ..kv::Expire::default()
         }),
     };
+    let fields = kv::ChangeFieldsRequest {
+        keyspace: orders(),
+        change_fields: Some(kv::ChangeFields {
+            key: key(),
+            fields: vec![kv::FieldChange {
+                change: Some(kv::field_change::Change::Delete(true)),
+                ..kv::FieldChange::default()
+            }],
+            ..kv::ChangeFields::default()
+        }),
+    };
     vec![
+        (
+            "/kv.v1.Kv/ChangeFields",
+            fields.encode_to_vec(),
+            Needs::ReadAndWrite,
+        ),
         ("/kv.v1.Kv/Add", add.encode_to_vec(), Needs::ReadAndWrite),
         (
             "/kv.v1.Kv/Expire",

@@ -56,7 +56,7 @@ impl<'a> Object<'a> {
         key: Option<&'a str>,
         rules: &Rules,
     ) -> Result<Option<Record>, String> {
-        let dialect = Dialect::of(self.names());
+        let dialect = Dialect::of_object(self.names());
         let mut fields = Fields::new(rules, dialect);
         if let Some(key) = key {
             fields.add(Role::Key, "key", key.into())?;
@@ -166,7 +166,13 @@ mod tests {
             (r#"{"key":"a","flags":42,"value":"MQ=="}"#, "--ignore flags"),
             (r#"{"key":"a","flags":0,"value":"8080"}"#, "--base64"),
             (r#"{"key":"a","flags":0,"value":"a b"}"#, "--base64"),
-            (r#"{"key":"a","type":"hash","value":{}}"#, "hash"),
+            (r#"{"key":"a","type":"list","value":[]}"#, "list"),
+            (
+                r#"{"key":"a","type":"hash","value":{}}"#,
+                "a field at least",
+            ),
+            (r#"{"key":"a","fields":{"b":[1]}}"#, "--json-values"),
+            (r#"{"key":"a","fields_base64":{"b":"1"}}"#, "base64"),
             (r#"{"key":"a","value":{"b":1}}"#, "--json-values"),
             (r#"{"key":"a","value":null}"#, "--json-values"),
             (r#"{"key":"a","key":"b","value":"1"}"#, "again"),
@@ -179,6 +185,19 @@ mod tests {
         }
         let lease = r#"{"key":"YQ==","create_revision":2,"mod_revision":3,"lease":77}"#;
         assert!(plain(lease).unwrap_err().contains("--ignore lease"));
+    }
+
+    #[test]
+    fn maps_of_exports_and_hashes_of_redis_become_maps() {
+        for json in [
+            r#"{"key":"a","fields":{"n":"1.50"}}"#,
+            r#"{"key":"a","fields_base64":{"bg==":"MS41MA=="}}"#,
+            r#"{"key":"a","type":"hash","value":{"n":1.50}}"#,
+        ] {
+            let record = Object::parse(json).unwrap().record(&Rules::default());
+            let fields = record.unwrap().unwrap().fields;
+            assert_eq!(fields, Some([("n".into(), "1.50".into())].into()), "{json}");
+        }
     }
 
     #[test]

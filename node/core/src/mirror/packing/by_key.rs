@@ -7,7 +7,7 @@ use meridian_causal::{Content, Dot, Hlc, Incarnation, OpId, TransactionTag};
 use super::bytes::{Reader, put_len, put_varint};
 use super::plain::Plain;
 use super::{Incarnations, Packed};
-use crate::limits::KEY_SIZE_BYTES_MAX;
+use crate::limits::NAME_SIZE_BYTES_MAX;
 use crate::store::record::{Header, RecordError};
 
 /// The first byte of a record: how much of the key before it begins with too, and what else is new.
@@ -147,7 +147,7 @@ impl KeyReader {
             key_bytes = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
             self.payload_bytes = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
         }
-        if shared > self.key.len().min(key_bytes) || key_bytes > KEY_SIZE_BYTES_MAX {
+        if shared > self.key.len().min(key_bytes) || key_bytes > NAME_SIZE_BYTES_MAX {
             return Err(RecordError::body("a key longer than keys are"));
         }
         self.key.truncate(shared);

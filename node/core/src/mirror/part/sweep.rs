@@ -3,11 +3,13 @@
 
 use std::ops::ControlFlow;
 
+use meridian_causal::key_of;
 use meridian_storage::Read;
 
 use super::Part;
 use crate::error::Error;
 use crate::limits::MIRROR_SWEEP_KEYS;
+use crate::shard::whole::is_counted;
 use crate::store::keys::{MirrorChangeKey, MirrorPart, MirrorVersionKey, Place, VersionKey};
 use crate::store::workspace::Workspace;
 
@@ -100,8 +102,8 @@ fn sweep_key(
     let mut newest: Option<Result<Option<Vec<u8>>, Error>> = None;
     work.scan(&from, &to, &mut |stored, record| {
         if newest.is_none() {
-            let set = VersionKey::decode_visited(stored, record).map(|(_, set)| set);
-            newest = Some(set.map(|set| (!set.has_live()).then(|| stored.to_vec())));
+            let matters = matters(key, (stored, record));
+            newest = Some(matters.map(|matters| (!matters).then(|| stored.to_vec())));
         } else {
             older.push(stored.to_vec());
         }
@@ -111,4 +113,11 @@ fn sweep_key(
         work.delete(stored);
     }
     newest.unwrap_or(Ok(None))
+}
+
+/// Whether readers find something else by a record than without it. An end that has passed hides the fields of its map.
+fn matters(name: &[u8], (stored, record): (&[u8], &[u8])) -> Result<bool, Error> {
+    let (_, set) = VersionKey::decode_visited(stored, record)?;
+    let hides = key_of(name) != name && set.over_before_ms() > 0;
+    Ok(hides || is_counted(stored, record, &set)?)
 }

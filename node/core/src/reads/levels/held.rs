@@ -23,7 +23,7 @@ use crate::desk::pending::LevelWait;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::node::Node;
-use crate::shard::versions;
+use crate::shard::whole::Whole;
 use crate::store::keys::Place;
 
 impl Core {
@@ -102,7 +102,7 @@ impl Group {
             return Some(Err(error));
         }
         (meta.applied >= *through).then(|| {
-            let set = versions::load(&*node.engine, Place::from(self.id), key)?;
+            let set = Whole::logged(&*node.engine, Place::from(self.id)).load(key)?;
             let held = Held {
                 rank: meta.applied,
                 set,

@@ -6,7 +6,10 @@ use std::ops::ControlFlow;
 use meridian_causal::Sameness;
 use meridian_storage::{Batch, Read};
 
+use meridian_causal::{Gathering, Map, Part};
+
 use super::*;
+use crate::shard::whole::Whole;
 use crate::store::keys::{
     self, ChangeKey, ConflictKey, ExpiryKey, Kind, OpIdRecord, OpOrderKey, OutboxKey, ShardMetaKey,
     TombstoneKey, VersionKey,
@@ -45,11 +48,15 @@ pub(super) fn check_indexes(zone: &Zone) {
     for (stored, record) in &versions {
         let (_, set) = VersionKey::decode_record(stored, record).unwrap();
         let key = VersionKey::user_key(stored).unwrap();
-        live += u64::from(set.has_live());
+        let (is_key, is_map) = (
+            Part::named(key).is_none(),
+            check_parts(zone, (stored, record)),
+        );
+        live += u64::from(is_key && (set.has_live() || is_map));
         let alive = set.siblings().iter().filter(|sibling| sibling.is_live());
         let times = alive.filter_map(|sibling| sibling.expires_at_ms);
         expiries.extend(times.map(|time| ExpiryKey::encode(PLACE, time, key)));
-        if set.is_conflict_by(Sameness::Operation) {
+        if is_key && (set.is_conflict_by(Sameness::Operation) || (is_map && set.has_live())) {
             conflicts.push(ConflictKey::encode(PLACE, key));
         }
         if set.all_tombstones() {
@@ -309,4 +316,24 @@ fn an_effect_missing_from_the_outbox_is_corruption() {
     let through = VersionVector::from_iter([(incarnation(1), 1)]);
     let error = zone.try_entry(vec![Op::Trim { through }]).unwrap_err();
     assert!(matches!(error, Error::Corruption { .. }), "{error:?}");
+}
+
+/// What a record says of its key's parts is what they say. Whether they make a map.
+fn check_parts(zone: &Zone, (stored, record): (&[u8], &[u8])) -> bool {
+    let (key, mut records) = (VersionKey::user_key(stored).unwrap(), 0);
+    let (whole, mut gathered) = (Whole::logged(&zone.engine, PLACE), Gathering::default());
+    let visited = whole.parts(key, &mut |label, set| {
+        records += 1;
+        gathered.take(label, &set);
+    });
+    visited.unwrap();
+    let set = gathered.beside(SiblingSet::new());
+    let fields = set.map().map_or(&[][..], Map::fields);
+    let bytes = fields.iter().map(|one| one.name.len() + one.value.len());
+    let found = [records, fields.len(), bytes.sum()].map(|n| u64::try_from(n).unwrap());
+    let said = VersionKey::parts(stored, record)
+        .unwrap()
+        .unwrap_or_default();
+    assert_eq!([said.records, said.fields, said.bytes], found, "{key:?}");
+    !fields.is_empty()
 }

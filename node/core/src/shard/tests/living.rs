@@ -6,7 +6,7 @@ use crate::catalog::level::Level;
 
 impl Zone {
     /// What is there gets this end.
-    fn end_at(&mut self, key: &str, expires_at_ms: u64) {
+    pub(super) fn end_at(&mut self, key: &str, expires_at_ms: u64) {
         let op_id = self.new_op_id();
         let op = WriteOp {
             key: bytes(key),
@@ -20,7 +20,7 @@ impl Zone {
     }
 
     /// Rounds of expiries, as leaders whose clocks show this have them.
-    fn pass(&mut self, now_ms: u64) {
+    pub(super) fn pass(&mut self, now_ms: u64) {
         self.clock_ms = self.clock_ms.max(now_ms);
         for _ in 0..4 {
             let keys = self.shard.due(&self.engine, now_ms, 100).unwrap();

@@ -11,6 +11,7 @@ mod expiry;
 mod incarnations;
 mod leases;
 mod living;
+mod maps;
 mod merges;
 mod newest;
 mod op_ids;
@@ -224,6 +225,8 @@ impl Zone {
             | Content::Add(_)
             | Content::AddAndExpire(_)
             | Content::Same
+            | Content::Fields(_)
+            | Content::Map(_)
             | Content::Nothing => format!("{content:?}"),
         };
         self.set(key)

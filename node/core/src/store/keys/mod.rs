@@ -57,7 +57,7 @@ pub use shard_meta::ShardMetaKey;
 pub use store_offset::StoreOffsetKey;
 pub use tombstone::TombstoneKey;
 pub use users::UsersKey;
-pub use version::VersionKey;
+pub use version::{Parts, VersionKey};
 
 use meridian_storage::prefix_end;
 

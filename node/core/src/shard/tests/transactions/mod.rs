@@ -164,7 +164,7 @@ impl Zone {
     }
 
     fn unchanged(&self, key: &str) -> Compare {
-        let (stamp, _) = versions::examine(&self.engine, PLACE, key.as_bytes()).unwrap();
+        let stamp = versions::stamp(&self.engine, PLACE, key.as_bytes()).unwrap();
         let key = bytes(key);
         Compare::Unchanged { key, stamp }
     }

@@ -3,78 +3,23 @@
 //! Invariants: each key has one change, however many commands have written it; a key is compared if what it held has decided anything. A
 //! number that is only added to decides nothing: its sum comes with the commit.
 
+mod change;
+mod fields;
+mod held;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::number_of;
 use meridian_proto::kv::v1 as kv;
 
+use change::{Change, Lasts, action};
+pub(super) use change::{FieldChange, change_of_fields};
+pub(super) use held::{Held, Value};
+
 use super::messages::Publisher;
 use super::refusals;
 use super::reply::Reply;
-
-/// What a key has.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Value {
-    pub(super) bytes: Bytes,
-    /// By the clock that the nodes agree on.
-    pub(super) expires_at_ms: Option<u64>,
-}
-
-/// What the zone holds of a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Held {
-    Nothing,
-    One(Value),
-    /// Versions in conflict.
-    Several(usize),
-}
-
-impl Held {
-    pub(super) fn read(get: kv::GetResponse) -> Self {
-        let is_due = |one: &kv::Sibling| one.expires_at_ms > 0 && one.expires_in_ms == 0;
-        let live = get.siblings.into_iter();
-        let mut live = live.filter(|one| !one.deleted && !is_due(one));
-        match (live.next(), live.count()) {
-            (None, _) => Self::Nothing,
-            (Some(one), 0) => Self::One(Value {
-                bytes: one.value,
-                expires_at_ms: Some(one.expires_at_ms).filter(|at| *at > 0),
-            }),
-            (Some(_), others) => Self::Several(others + 1),
-        }
-    }
-}
-
-/// How long a number lasts that is added to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Lasts {
-    AsBefore,
-    /// For ever without a time.
-    Until(Option<u64>),
-}
-
-/// What becomes of a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Change {
-    Put(Value),
-    Delete,
-    /// What all zones add sums up, so the sum that was seen is not written.
-    Add {
-        by: i64,
-        lasts: Lasts,
-    },
-    Expire(Option<u64>),
-}
-
-impl Change {
-    fn value_bytes(&self) -> usize {
-        match self {
-            Self::Put(value) => value.bytes.len(),
-            Self::Delete | Self::Add { .. } | Self::Expire(_) => 0,
-        }
-    }
-}
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -121,8 +66,18 @@ impl View {
         *self.held(key) != Held::Nothing
     }
 
-    /// What the key has. A conflict is somebody's to settle.
+    /// The text that the key has.
     pub(super) fn value(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
+        match self.any(key)? {
+            Some(Value {
+                fields: Some(_), ..
+            }) => Err(refusals::wrong_type()),
+            found => Ok(found),
+        }
+    }
+
+    /// What the key has, of whatever type. A conflict is somebody's to settle.
+    pub(super) fn any(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
         match self.held(key) {
             Held::Nothing => Ok(None),
             Held::One(value) => Ok(Some(value.clone())),
@@ -130,15 +85,15 @@ impl View {
         }
     }
 
-    /// One that expires in the past is gone.
     pub(super) fn put(&mut self, key: &Bytes, bytes: Bytes, expires_at_ms: Option<u64>) {
-        if expires_at_ms.is_some_and(|at| at <= self.now_ms) {
+        self.put_any(key, Value::text(bytes, expires_at_ms));
+    }
+
+    /// One that expires in the past is gone.
+    pub(super) fn put_any(&mut self, key: &Bytes, value: Value) {
+        if value.expires_at_ms.is_some_and(|at| at <= self.now_ms) {
             return self.change(key, Held::Nothing, Change::Delete);
         }
-        let value = Value {
-            bytes,
-            expires_at_ms,
-        };
         self.change(key, Held::One(value.clone()), Change::Put(value));
     }
 
@@ -184,10 +139,10 @@ impl View {
             .map_or(Some(0), |found| number_of(&found.bytes));
         let number = number.ok_or_else(refusals::not_a_number)?;
         let sum = number.checked_add(by).ok_or_else(refusals::overflow)?;
-        let value = Value {
-            bytes: sum.to_string().into(),
-            expires_at_ms: found.and_then(|found| found.expires_at_ms),
-        };
+        let value = Value::text(
+            sum.to_string().into(),
+            found.and_then(|found| found.expires_at_ms),
+        );
         let change = match self.changes.get(key) {
             None => Change::Add {
                 by,
@@ -202,7 +157,9 @@ impl View {
                 Some(by) => Change::Add { by, lasts: *lasts },
                 None => return Err(refusals::overflow()),
             },
-            Some(Change::Put(_) | Change::Delete) => Change::Put(value.clone()),
+            Some(Change::Put(_) | Change::Delete | Change::Fields { .. }) => {
+                Change::Put(value.clone())
+            }
         };
         self.change(key, Held::One(value), change);
         Ok(sum)
@@ -221,6 +178,10 @@ impl View {
             None | Some(Change::Expire(_) | Change::Delete) => Change::Expire(expires_at_ms),
             Some(Change::Add { by, .. }) => Change::Add {
                 by: *by,
+                lasts: Lasts::Until(expires_at_ms),
+            },
+            Some(Change::Fields { changes, .. }) => Change::Fields {
+                changes: changes.clone(),
                 lasts: Lasts::Until(expires_at_ms),
             },
             Some(Change::Put(_)) => Change::Put(value.clone()),
@@ -270,42 +231,5 @@ impl View {
                 action: Some(action(key.clone(), change.clone(), self.now_ms)),
             })
             .collect()
-    }
-}
-
-/// How long is left until then; 0: for ever.
-fn ttl_ms(expires_at_ms: Option<u64>, now_ms: u64) -> u64 {
-    expires_at_ms.map_or(0, |at| at.saturating_sub(now_ms).max(1))
-}
-
-fn action(key: Bytes, change: Change, now_ms: u64) -> kv::action::Action {
-    match change {
-        Change::Put(value) => kv::action::Action::Put(kv::Put {
-            key,
-            value: value.bytes,
-            intent: kv::Intent::Overwrite.into(),
-            ttl_ms: ttl_ms(value.expires_at_ms, now_ms),
-            ..kv::Put::default()
-        }),
-        Change::Delete => kv::action::Action::Delete(kv::Delete {
-            key,
-            intent: kv::Intent::Overwrite.into(),
-            ..kv::Delete::default()
-        }),
-        Change::Add { by, lasts } => kv::action::Action::Add(kv::Add {
-            key,
-            by,
-            ttl_ms: match lasts {
-                Lasts::AsBefore => 0,
-                Lasts::Until(at) => ttl_ms(at, now_ms),
-            },
-            renews: lasts != Lasts::AsBefore,
-            ..kv::Add::default()
-        }),
-        Change::Expire(at) => kv::action::Action::Expire(kv::Expire {
-            key,
-            ttl_ms: ttl_ms(at, now_ms),
-            ..kv::Expire::default()
-        }),
     }
 }

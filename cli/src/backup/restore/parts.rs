@@ -1,0 +1,70 @@
+//! A version as it is sent: a map part by part, each as of the zone that wrote it.
+
+use bytes::Bytes;
+use meridian_client::proto::admin::v1::restore_version::Part;
+use meridian_client::proto::admin::v1::{BackupVersion, RestoreVersion};
+
+/// What restores it. A map's end is as young as its newest field, so it is for all of them.
+pub(super) fn of(key: &Bytes, version: &BackupVersion) -> Vec<RestoreVersion> {
+    let sent = |version: BackupVersion, part| RestoreVersion {
+        key: key.clone(),
+        version: Some(version),
+        part,
+    };
+    if version.fields.is_empty() {
+        return vec![sent(version.clone(), None)];
+    }
+    let end = (version.expires_at_ms > 0).then(|| BackupVersion {
+        zone: version.zone.clone(),
+        written_at_ms: version.written_at_ms,
+        expires_at_ms: version.expires_at_ms,
+        ..BackupVersion::default()
+    });
+    let end = end.map(|end| sent(end, Some(Part::End(true))));
+    let fields = version.fields.iter().cloned();
+    let fields = fields.map(|field| {
+        sent(
+            field.version.unwrap_or_default(),
+            Some(Part::Field(field.name)),
+        )
+    });
+    end.into_iter().chain(fields).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_client::proto::admin::v1::BackupField;
+
+    use super::*;
+
+    #[test]
+    fn a_map_is_sent_as_its_end_and_its_fields_and_never_as_its_text() {
+        let value = |value: &'static str| BackupVersion {
+            value: value.into(),
+            ..BackupVersion::default()
+        };
+        let fields = vec![BackupField {
+            name: "a".into(),
+            version: Some(value("1")),
+        }];
+        let map = BackupVersion {
+            fields,
+            expires_at_ms: 9,
+            ..value(r#"{"a":"1"}"#)
+        };
+        let sent = of(&"k".into(), &map).into_iter();
+        let sent: Vec<_> = sent.map(|one| (one.part, one.version.unwrap())).collect();
+        let end = BackupVersion {
+            expires_at_ms: 9,
+            ..value("")
+        };
+        assert_eq!(
+            sent,
+            [
+                (Some(Part::End(true)), end),
+                (Some(Part::Field("a".into())), value("1"))
+            ]
+        );
+        assert_eq!(of(&"k".into(), &value("1"))[0].part, None);
+    }
+}

@@ -1,0 +1,173 @@
+//! `map`: keys with fields that all zones write.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt as _;
+
+use meridian_client::{Fields, FieldsChanged, Intent, Map, ReadLevel, WriteOptions};
+
+use crate::app::{App, Session};
+use crate::args::{FieldsArgs, KeyArgs, MapCommand};
+use crate::exit::{Done, Failure, Outcome};
+use crate::{human, json};
+
+pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> Outcome {
+    match command {
+        MapCommand::Put {
+            key,
+            pairs,
+            if_absent,
+            overwrite,
+            write,
+        } => {
+            let intent = if overwrite {
+                Intent::Overwrite
+            } else {
+                Intent::Blind
+            };
+            let changed = change(app, &key, (puts(&pairs, if_absent)?, intent), write).await?;
+            show(app, &changed, &human::written(&changed.written))
+        }
+        MapCommand::Delete { key, fields, write } => {
+            let fields = fields.iter().map(|name| name.as_bytes());
+            let fields = fields.fold(Fields::new(), Fields::delete);
+            let changed = change(app, &key, (fields, Intent::Blind), write).await?;
+            show(app, &changed, &human::written(&changed.written))
+        }
+        MapCommand::Add {
+            key,
+            field,
+            by,
+            write,
+        } => {
+            let fields = Fields::new().add(field.as_bytes(), by);
+            let changed = change(app, &key, (fields, Intent::Blind), write).await?;
+            show(app, &changed, &changed.number.to_string())
+        }
+        MapCommand::Get {
+            key,
+            field,
+            lost,
+            level,
+        } => get(app, &key, (field, lost), level).await,
+    }
+}
+
+fn puts(words: &[OsString], if_absent: bool) -> Result<Fields, Failure> {
+    let (pairs, []) = words.as_chunks() else {
+        return Err(Failure::usage(
+            "the last field has no value: kv map put KEY FIELD VALUE [FIELD VALUE]...",
+        ));
+    };
+    let put = if if_absent {
+        Fields::put_if_absent
+    } else {
+        Fields::put
+    };
+    let pairs = pairs.iter();
+    Ok(pairs.fold(Fields::new(), |fields, [name, value]| {
+        put(fields, name.as_bytes(), value.as_bytes())
+    }))
+}
+
+async fn change(
+    app: &mut App<'_>,
+    key: &KeyArgs,
+    (fields, intent): (Fields, Intent),
+    write: FieldsArgs,
+) -> Result<FieldsChanged, Failure> {
+    let session = Session::of(&app.settings)?;
+    let options = WriteOptions {
+        intent,
+        level: write.write_level.unwrap_or_default(),
+        op_id: write.op_id,
+        ttl: write.ttl,
+        session: session.token.clone(),
+        ..WriteOptions::default()
+    };
+    let changed = app
+        .client()
+        .await?
+        .change_fields(key.bytes()?, fields, &options)
+        .await?;
+    session.go_on_with(&changed.written.session)?;
+    Ok(changed)
+}
+
+fn show(app: &mut App<'_>, changed: &FieldsChanged, line: &str) -> Outcome {
+    if app.out.json {
+        let mut shown = json::written(&changed.written);
+        if let Some(object) = shown.as_object_mut() {
+            object.insert("number".to_owned(), changed.number.into());
+        }
+        app.out.object(&shown)?;
+    } else {
+        app.out.line(line)?;
+    }
+    Ok(Done::AsAsked)
+}
+
+async fn get(
+    app: &mut App<'_>,
+    key: &KeyArgs,
+    (field, lost): (Option<OsString>, bool),
+    level: Option<ReadLevel>,
+) -> Outcome {
+    let session = Session::of(&app.settings)?;
+    let options = app.read_options(level, &session)?;
+    let entry = app.client().await?.entry(key.bytes()?, &options).await?;
+    session.go_on_with(&entry.session)?;
+    let mut map = entry.only_map()?.cloned().unwrap_or_default();
+    if let Some(field) = &field {
+        map.fields.retain(|name, _| name == field.as_bytes());
+        map.lost.retain(|lost| lost.name == field.as_bytes());
+    }
+    if app.out.json {
+        app.out.object(&json::map(&entry.key, &map))?;
+    } else if map.fields.is_empty() {
+        app.out.hint("not found");
+    } else if lost {
+        lines(app, lost_lines(&map))?;
+    } else {
+        shown(app, &map, field.is_some())?;
+    }
+    Ok(if map.fields.is_empty() {
+        Done::NotFound
+    } else {
+        Done::AsAsked
+    })
+}
+
+fn shown(app: &mut App<'_>, map: &Map, is_one: bool) -> std::io::Result<()> {
+    match map.fields.values().next().filter(|_| is_one) {
+        Some(value) if std::str::from_utf8(value).is_err() && !app.out.is_terminal => {
+            app.out.bytes(value)?;
+        }
+        Some(value) => app.out.line(&human::text(value))?,
+        None => lines(
+            app,
+            map.fields
+                .iter()
+                .map(|(name, value)| format!("{}\t{}", human::line(name), human::line(value))),
+        )?,
+    }
+    if !map.lost.is_empty() {
+        app.out
+            .hint("other zones wrote older values at the same time: --lost prints them");
+    }
+    Ok(())
+}
+
+fn lost_lines(map: &Map) -> impl Iterator<Item = String> {
+    map.lost.iter().map(|lost| {
+        let (name, value) = (human::line(&lost.name), human::line(&lost.value));
+        format!(
+            "{name}\t{value}\t{}\t{}",
+            lost.zone,
+            json::time(lost.written_at_ms)
+        )
+    })
+}
+
+fn lines(app: &mut App<'_>, mut lines: impl Iterator<Item = String>) -> std::io::Result<()> {
+    lines.try_for_each(|line| app.out.line(&line))
+}

@@ -1,0 +1,59 @@
+//! What may be asked of maps, and of keys beside them.
+
+use std::collections::BTreeSet;
+
+use meridian_causal::{Content, MapChange, PARTS_FROM};
+
+use crate::error::Error;
+use crate::limits::{FIELD_SIZE_BYTES_MAX, MAP_BYTES_MAX, MAP_FIELDS_MAX};
+
+/// Refuses a key that is named as parts are.
+pub fn check_unreserved(key: &[u8]) -> Result<(), Error> {
+    if key.starts_with(PARTS_FROM) {
+        let begins = PARTS_FROM.escape_ascii();
+        return Err(invalid(format!(
+            "keys that begin with {begins} are the store's own"
+        )));
+    }
+    Ok(())
+}
+
+/// Refuses changes of fields that no map could take.
+pub fn check_fields(content: &Content) -> Result<(), Error> {
+    content.fields().map_or(Ok(()), check_change)
+}
+
+fn check_change(change: &MapChange) -> Result<(), Error> {
+    if change.fields.is_empty() {
+        return Err(invalid("no field is named".to_owned()));
+    }
+    // All that a map has may go while as many come.
+    within(
+        "fields that change",
+        change.fields.len(),
+        2 * MAP_FIELDS_MAX,
+    )?;
+    within("bytes of a map", change.size_bytes(), 2 * MAP_BYTES_MAX)?;
+    let mut names = BTreeSet::new();
+    for (name, _) in &change.fields {
+        within("bytes of a field's name", name.len(), FIELD_SIZE_BYTES_MAX)?;
+        if !names.insert(name) {
+            return Err(invalid(format!(
+                "the field {} is named twice",
+                name.escape_ascii()
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn within(what: &str, found: usize, limit: usize) -> Result<(), Error> {
+    if found > limit {
+        return Err(Error::too_large(what, found, limit));
+    }
+    Ok(())
+}
+
+const fn invalid(message: String) -> Error {
+    Error::InvalidArgument { message }
+}

@@ -1,0 +1,179 @@
+//! Whether a write may be done where fields are asked for, or are there; and what it replaces.
+//!
+//! A map is one version of its key. A value or a count that another zone wrote at the same time is another, and the keyspace says which
+//! shows. Every write that is not refused for that, and names no context, ends it.
+
+use bytes::Bytes;
+use meridian_causal::{
+    CausalContext, Content, FieldChange, Label, MapChange, NotCounted, SiblingSet, Version,
+};
+
+use super::summary::shown_bytes;
+use crate::api::write::{Crowding, WriteIntent};
+use crate::error::Error;
+use crate::limits::{MAP_BYTES_MAX, MAP_FIELDS_MAX};
+use crate::shard::step::{Held, Step};
+use crate::shard::write::{Refusal, condition_holds};
+use crate::store::keys::Parts;
+
+type Planned = Result<CausalContext, Refusal>;
+
+impl Step<'_, '_, '_> {
+    /// What a write replaces of a key and its parts, if it may be done now.
+    pub(in crate::shard) fn planned_with_parts(
+        &self,
+        (key, held): (&Bytes, &Held),
+        (intent, content): (&WriteIntent, &Content),
+    ) -> Result<Planned, Error> {
+        let is_blind = *intent == WriteIntent::Blind;
+        let is_of_map = content.fields().is_some() || *content == Content::Same;
+        let planned = if is_blind && is_of_map && !held.set.has_live() {
+            let is_absent = *content == Content::Same && !Parts::show(held.parts);
+            (!is_absent)
+                .then(CausalContext::new)
+                .ok_or(Refusal::NotCounted(NotCounted::Absent))
+        } else {
+            let whole = self.whole().with_parts(key, held.set.clone(), held.parts)?;
+            self.planned_by_whole((&held.set, &whole), (intent, content))
+        };
+        match (planned, content.fields()) {
+            (Ok(replaced), Some(change)) => {
+                let parts = held.parts.unwrap_or_default();
+                let refusal = self.refusal_of((key, parts), change, (&replaced, is_blind))?;
+                Ok(refusal.map_or(Ok(replaced), Err))
+            }
+            (planned, _) => Ok(planned),
+        }
+    }
+
+    fn planned_by_whole(
+        &self,
+        (own, whole): (&SiblingSet, &SiblingSet),
+        (intent, content): (&WriteIntent, &Content),
+    ) -> Planned {
+        if whole.map().is_none() && content.fields().is_none() {
+            return self.planned(own, (intent, content));
+        }
+        let compared = self.meta.shows.compared(whole, self.meta.level);
+        if !condition_holds(intent, &compared, self.meta) {
+            let found = compared.read_context();
+            return Err(Refusal::Mismatch { found });
+        }
+        let shows = (compared.map().is_some(), compared.has_plain());
+        match (content, shows) {
+            (Content::Fields(_), (_, true)) if *intent == WriteIntent::Blind => {
+                Err(Refusal::NotCounted(NotCounted::OtherKind))
+            }
+            (Content::Add(_) | Content::AddAndExpire(_), (true, _)) => {
+                Err(Refusal::NotCounted(NotCounted::OtherKind))
+            }
+            (Content::Same, (true, true)) => Err(Refusal::NotCounted(NotCounted::Conflict)),
+            (Content::Same, (true, false)) => Ok(CausalContext::new()),
+            (Content::Fields(_), _) if *intent == WriteIntent::Blind => Ok(dots_of(own)),
+            _ => self.replacing((own, whole), (intent, content)),
+        }
+    }
+
+    /// All of a map, never one part; by a context, what that has seen.
+    fn replacing(
+        &self,
+        (own, whole): (&SiblingSet, &SiblingSet),
+        (intent, content): (&WriteIntent, &Content),
+    ) -> Planned {
+        let shown = self.meta.shows.shown(whole);
+        let replaced = match intent {
+            // A map that has lost must not come back when what has won goes.
+            WriteIntent::Context(context) | WriteIntent::IfContext(context)
+                if shown.map().is_some() || whole.map().is_none() =>
+            {
+                context.clone()
+            }
+            WriteIntent::Blind
+            | WriteIntent::Context(_)
+            | WriteIntent::Overwrite
+            | WriteIntent::IfAbsent
+            | WriteIntent::IfContext(_)
+            | WriteIntent::IfValue(_) => whole.read_context(),
+        };
+        if content.fields().is_some() {
+            return Ok(replaced);
+        }
+        let replaced = self
+            .with_room(own, replaced, content)
+            .map_err(Refusal::Crowded)?;
+        let left = own.left_by(content, &replaced, self.upcoming_dot());
+        left.map(|_| replaced).map_err(Refusal::NotCounted)
+    }
+
+    /// Why fields cannot be changed so, once what is replaced has gone.
+    fn refusal_of(
+        &self,
+        (key, parts): (&Bytes, Parts),
+        change: &MapChange,
+        (replaced, is_blind): (&CausalContext, bool),
+    ) -> Result<Option<Refusal>, Error> {
+        let stays = |set: &SiblingSet| is_blind || !set.is_covered_by(replaced);
+        let size = |parts: Parts| {
+            [parts.fields, parts.bytes].map(|n| usize::try_from(n).unwrap_or(usize::MAX))
+        };
+        let [mut fields, mut bytes] = size(parts);
+        if !is_blind {
+            let live = self
+                .live_fields(key)?
+                .into_iter()
+                .filter(|(_, set)| stays(set));
+            let left =
+                live.filter_map(|(name, set)| shown_bytes(&name, &set, parts.over_before_ms));
+            (fields, bytes) = left.fold((0, 0), |(fields, sum), bytes| (fields + 1, sum + bytes));
+        }
+        for (name, change) in &change.fields {
+            let set = Some(self.part(key, Label::Field(name))?)
+                .filter(stays)
+                .unwrap_or_default();
+            let found = set.field_version(parts.over_before_ms);
+            let left = match left_bytes(change, found.as_ref()) {
+                Ok(left) => left.map(|value| name.len() + value),
+                Err(refusal) => return Ok(Some(refusal)),
+            };
+            let was = shown_bytes(name, &set, parts.over_before_ms);
+            fields = (fields + usize::from(left.is_some())).saturating_sub(was.is_some().into());
+            bytes = (bytes + left.unwrap_or(0)).saturating_sub(was.unwrap_or(0));
+        }
+        Ok(crowding(size(parts), [fields, bytes]).map(Refusal::Crowded))
+    }
+}
+
+/// Other zones may have brought a map past its limits: then whatever does not add to it is done.
+fn crowding([had_fields, had_bytes]: [usize; 2], [fields, bytes]: [usize; 2]) -> Option<Crowding> {
+    if fields > MAP_FIELDS_MAX.max(had_fields) {
+        return Some(Crowding::Fields(fields));
+    }
+    (bytes > MAP_BYTES_MAX.max(had_bytes)).then_some(Crowding::FieldBytes(bytes))
+}
+
+/// Bytes of the value that a change leaves, if it leaves one.
+fn left_bytes(change: &FieldChange, found: Option<&Version<'_>>) -> Result<Option<usize>, Refusal> {
+    match (change, found) {
+        (FieldChange::PutIfAbsent(_), Some(_)) => Err(Refusal::Mismatch {
+            found: CausalContext::new(),
+        }),
+        (FieldChange::Put(value) | FieldChange::PutIfAbsent(value), _) => Ok(Some(value.len())),
+        (FieldChange::Delete, _) => Ok(None),
+        (FieldChange::Add(by), found) => {
+            let number = found.map_or(Some(0), Version::number);
+            let number = number.ok_or(Refusal::NotCounted(NotCounted::NotANumber))?;
+            let sum = number.checked_add(*by);
+            let sum = sum.ok_or(Refusal::NotCounted(NotCounted::OutOfRange))?;
+            Ok(Some(sum.to_string().len()))
+        }
+    }
+}
+
+/// A context that covers the siblings of a set, and no part.
+fn dots_of(set: &SiblingSet) -> CausalContext {
+    let mut context = CausalContext::new();
+    for sibling in set.siblings() {
+        context.insert(sibling.dot);
+    }
+    context
+}

@@ -1,0 +1,65 @@
+//! What a key holds, as commands see it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_proto::kv::v1 as kv;
+
+/// Of a hash, by their names.
+pub(in crate::redis) type Fields = BTreeMap<Bytes, Bytes>;
+
+/// What a key has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::redis) struct Value {
+    pub(in crate::redis) bytes: Bytes,
+    /// Where it is a hash.
+    pub(in crate::redis) fields: Option<Arc<Fields>>,
+    /// By the clock that the nodes agree on.
+    pub(in crate::redis) expires_at_ms: Option<u64>,
+}
+
+/// What the zone holds of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::redis) enum Held {
+    Nothing,
+    One(Value),
+    /// Versions in conflict.
+    Several(usize),
+}
+
+impl Held {
+    pub(in crate::redis) fn read(get: kv::GetResponse) -> Self {
+        let is_due = |one: &kv::Sibling| one.expires_at_ms > 0 && one.expires_in_ms == 0;
+        let live = get.siblings.into_iter();
+        let mut live = live.filter(|one| !one.deleted && !is_due(one));
+        match (live.next(), live.count()) {
+            (None, _) => Self::Nothing,
+            (Some(one), 0) => Self::One(Value {
+                bytes: if one.map.is_some() {
+                    Bytes::new()
+                } else {
+                    one.value
+                },
+                fields: one.map.map(fields_of),
+                expires_at_ms: Some(one.expires_at_ms).filter(|at| *at > 0),
+            }),
+            (Some(_), others) => Self::Several(others + 1),
+        }
+    }
+}
+
+fn fields_of(map: kv::Map) -> Arc<Fields> {
+    let fields = map.fields.into_iter();
+    Arc::new(fields.map(|field| (field.name, field.value)).collect())
+}
+
+impl Value {
+    pub(in crate::redis) const fn text(bytes: Bytes, expires_at_ms: Option<u64>) -> Self {
+        Self {
+            bytes,
+            fields: None,
+            expires_at_ms,
+        }
+    }
+}
