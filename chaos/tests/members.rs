@@ -62,6 +62,12 @@ fn zones_that_grow_and_shrink_keep_every_promise_in_each_mode() {
     }
 }
 
+/// All nodes that it had known as it joined have left (151).
+#[test]
+fn a_node_that_is_emptied_joins_those_who_are_there() {
+    changes(&[151], Mode::Async, Topology::ONE_BY_FIVE);
+}
+
 /// Every replica that was to stay drained as well, and nobody took the lead from one that was to leave (49).
 #[test]
 fn the_lead_goes_to_a_node_that_drains_where_no_other_is_left() {
@@ -193,5 +199,5 @@ fn learners_that_count_in_a_majority_are_found() {
         count_learners: true,
         ..PlantedBugs::default()
     };
-    expect_found(planted, 80);
+    expect_found(planted, 315);
 }

@@ -234,11 +234,12 @@ impl SimNode {
         self.config.seed.nodes = catalog.nodes.iter().map(seed).collect();
     }
 
-    /// The disk is replaced where the cluster is there already. One that founded alone has a cluster file that names nobody else: by that
-    /// it would found another cluster.
+    /// The disk is replaced where the cluster is there already. By a cluster file that names nobody else who is still there it would
+    /// found another cluster, or wait for ever.
     pub fn lose_disk(&mut self, catalog: &Catalog) {
         self.wipe();
-        if self.config.seed.nodes.len() == 1 && catalog.nodes.len() > 1 {
+        let is_other = |seed: &NodeSeed| seed.id != self.id && catalog.nodes.contains_key(&seed.id);
+        if !self.config.seed.nodes.iter().any(is_other) && catalog.nodes.len() > 1 {
             self.join(catalog);
         }
     }
