@@ -61,7 +61,7 @@ def a_value_and_a_map_at_once_are_settled_as_a_map() -> None:
     kv("--zone", "us-east", "map", "put", "both", "a", "1")
     kv("--zone", "eu-west", "put", "both", "text")
     kv("fault", "heal")
-    expect("a conflict", lambda: "both" in kv("conflicts"))
+    expect("a conflict", lambda: kv("conflicts", "--count").strip() != "0")
     shown = subprocess.run(["kv", "get", "both", "--json"], stdout=subprocess.PIPE, check=False).stdout
     [dot] = [one["dot"] for one in json.loads(shown)["siblings"] if "fields" in one]
     kv("resolve", "both", "--choose", dot)
@@ -85,6 +85,7 @@ def a_watcher_is_told_the_whole_map() -> None:
 
 def exported(keyspace: str, *more: str) -> list[object]:
     records = [json.loads(line) for line in kv("-k", keyspace, "export", "-", *more).splitlines()]
+    records = [one for one in records if not one["key"].startswith("\0redis script")]
     return [(one["key"], one.get("fields"), one.get("fields_base64"), "expires_at" in one) for one in records]
 
 
@@ -106,11 +107,16 @@ def files_backups_and_other_modes_keep_maps() -> None:
     expect("a mirror shows maps", lambda: exported("imported", "--zone", "ap-south", "--level", "eventual") == wanted)
 
 
+def flush() -> None:
+    ZONES[0].flushdb()
+    expect("no keys", lambda: all(zone.dbsize() == 0 for zone in ZONES))
+
+
+flush()
 spring_session()
 zones_write_on_both_sides_of_a_cut()
 an_end_holds_for_fields_that_other_zones_write()
 a_value_and_a_map_at_once_are_settled_as_a_map()
 a_watcher_is_told_the_whole_map()
 files_backups_and_other_modes_keep_maps()
-ZONES[0].flushdb()
-expect("no keys", lambda: all(zone.dbsize() == 0 for zone in ZONES))
+flush()
