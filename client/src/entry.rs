@@ -105,6 +105,12 @@ impl Entry {
         live.map(|sibling| &sibling.value)
     }
 
+    /// Gives its key away, with the values of all live siblings.
+    pub fn into_parts(self) -> (Bytes, Vec<Bytes>) {
+        let values = self.values().cloned().collect();
+        (self.versions.key, values)
+    }
+
     /// When a sibling expires, by its place; `None`: never.
     pub fn expiry(&self, sibling: usize) -> Option<Expiry> {
         self.expiries.get(sibling).copied().flatten()

@@ -2,15 +2,17 @@
 //!
 //! Contexts and session tokens are opaque: a client only passes them on. As text they are URL-safe base64.
 
+use std::cell::Cell;
 use std::fmt;
 use std::str::FromStr;
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
 use thiserror::Error;
 
 /// Why a text is not a token or an id.
@@ -100,26 +102,35 @@ impl SessionToken {
 pub struct OpId {
     /// The stamp a node issued, in milliseconds.
     pub stamp_ms: u64,
-    /// Ten bytes that a process has chosen at random, and a number that it counts on; or whatever else a caller likes.
+    /// Ten bytes that a thread has chosen at random, and a number that it counts on; or whatever else a caller likes.
     pub id: u128,
 }
 
 /// Bits of an id that a process counts in: more than it can use up.
 const NUMBER_BITS: u32 = 48;
 
+/// The same for a thread, until its process forks. Not by `rand::random`, whose state a fork copies, nor under a lock, which it may
+/// copy while it is held.
+fn of_thread() -> u128 {
+    thread_local!(static CHOSEN: Cell<Option<(u32, u128)>> = const { Cell::new(None) });
+    let process = std::process::id();
+    let chosen = CHOSEN.get().filter(|(by, _)| *by == process);
+    let chosen = chosen.unwrap_or_else(|| (process, StdRng::from_os_rng().random()));
+    CHOSEN.set(Some(chosen));
+    chosen.1
+}
+
 impl OpId {
     /// A fresh one.
     ///
-    /// Ids of one process differ in their number only, so that records which bear them pack well where they travel
-    /// together; those of two processes differ in eighty random bits. A process that was copied while it ran, with its
-    /// memory, gives ids that its copy gives too: it is to be started anew.
+    /// Ids of one thread differ in their number only, so that records which bear them pack well where they travel
+    /// together; those of two differ in eighty random bits, also after a fork.
     pub fn fresh(stamp_ms: u64) -> Self {
-        static PROCESS: LazyLock<u128> = LazyLock::new(|| rand::random::<u128>() << NUMBER_BITS);
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         Self {
             stamp_ms,
-            id: *PROCESS | u128::from(number),
+            id: (of_thread() << NUMBER_BITS) | u128::from(number),
         }
     }
 

@@ -9,6 +9,7 @@
 `meridian.aio` has the same for asyncio. The manual is docs/python.md of Meridian's repository.
 """
 
+from . import _native
 from .client import Client, Keyspace, Session, connect
 from .errors import (
     AlreadyExists,
@@ -34,9 +35,11 @@ from .errors import (
 from .feeds import Follow, Scan, Watch
 from .levels import Level, ReadLevel, WriteLevel, bounded, zones
 from .locks import Lock
-from .results import Change, Entry, Ready, Reset, Shown, Sibling, Written
+from .results import Change, Entry, Key, Ready, Reset, Shown, Sibling, Written
 from .transactions import Transaction, View
 from .updates import Put
+
+__version__ = _native.VERSION
 
 __all__ = [
     "AlreadyExists",
@@ -50,6 +53,7 @@ __all__ = [
     "Follow",
     "InternalError",
     "InvalidArgument",
+    "Key",
     "KeyInConflict",
     "Keyspace",
     "Level",

@@ -94,7 +94,7 @@ class Keyspace:
         Faster than one after the other, and not as one: see `transact`. Raises `NotAllWritten`.
         """
         pairs = arguments.pairs(values)
-        check_all_written(self._native.put_many(pairs, options.writing(ttl=ttl)).wait(), len(pairs))
+        check_all_written(self._native.write_many(pairs, options.writing(ttl=ttl)).wait(), len(pairs))
 
     def delete(
         self,
@@ -117,6 +117,35 @@ class Keyspace:
             op_id=op_id,
         )
         return written_of(self._native.delete(arguments.key(key), writing).wait())
+
+    def delete_many(self, keys: Iterable[Data]) -> None:
+        """Removes many keys; not as one: see `transact`. Raises `NotAllWritten`."""
+        gone = [(key, None) for key in dict.fromkeys(arguments.keys(keys))]
+        check_all_written(self._native.write_many(gone, options.writing()).wait(), len(gone))
+
+    def expire(self, key: Data, ttl: Optional[Time], *, level: Optional[WriteLevel] = None) -> bool:
+        """Gives what a key holds another time to live; `None`: it stays. Returns whether there was anything."""
+        return self._native.expire(arguments.key(key), options.writing(ttl=ttl, level=level)).wait()
+
+    def add(
+        self,
+        key: Data,
+        by: int = 1,
+        *,
+        ttl: Optional[Time] = None,
+        level: Optional[WriteLevel] = None,
+        op_id: Optional[str] = None,
+    ) -> int:
+        """Adds to a number, and returns the sum. What all zones add sums up.
+
+        ttl: of a number that begins with this add.
+        """
+        writing = options.writing(ttl=ttl, level=level, op_id=op_id)
+        return self._native.add(arguments.key(key), by, writing).wait()
+
+    def count(self, key: Data) -> int:
+        """A number; 0 where the key holds nothing."""
+        return self._native.count(arguments.key(key)).wait()
 
     def fields(self, key: Data, *, level: Optional[ReadLevel] = None) -> Dict[bytes, bytes]:
         """The fields of a map; none where the key holds nothing. `get` shows them as JSON text."""
@@ -276,7 +305,7 @@ class Client(Keyspace):
 
 
 def connect(
-    *endpoints: str,
+    *endpoints: options.Endpoints,
     zone: Optional[str] = None,
     keyspace: str = "default",
     timeout: Time = 5,
@@ -287,7 +316,9 @@ def connect(
     user: Optional[str] = None,
     password: Optional[str] = None,
 ) -> Client:
-    """Finds a cluster by some of its nodes, "HOST:PORT"; without any, by 127.0.0.1:7400. The others are learned.
+    """Finds a cluster by some of its nodes, "HOST:PORT", or a list of them. The others are learned.
+
+    Without any: by those in KV_ENDPOINTS, or else by 127.0.0.1:7400.
 
     zone: whose nodes are asked first; the others only when they do not answer. Without it, that of the nearest node.
     keyspace: the one that the client itself stands for.

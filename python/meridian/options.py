@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import List, NamedTuple, Optional, Tuple, Union
+from typing import List, NamedTuple, Optional, Sequence, Tuple, Union
 
 from .arguments import Data, File, Time, data, key, millis, name, value
 from .levels import Level, WriteLevel, write_level
@@ -11,6 +11,8 @@ from .results import Entry, Written
 
 Seen = Union[Entry, Written, str]
 """What was read or written before, or its context."""
+Endpoints = Union[str, Sequence[str]]
+"""One as "HOST:PORT", several with commas between them, or a list."""
 
 
 class Writing(NamedTuple):
@@ -127,7 +129,7 @@ def login(user: Optional[str], password: Optional[str]) -> Optional[Tuple[str, s
 
 
 def settings(
-    endpoints: Tuple[str, ...],
+    endpoints: Tuple[Endpoints, ...],
     *,
     zone: Optional[str],
     keyspace: str,
@@ -138,12 +140,9 @@ def settings(
     ca: Optional[File],
     login: Optional[Tuple[str, str]],
 ) -> Settings:
-    """How a client is connected. One endpoint may name several, as KV_ENDPOINTS does."""
-    for endpoint in endpoints:
-        if not isinstance(endpoint, str):
-            raise TypeError(f'an endpoint is text like "127.0.0.1:7400", not {endpoint!r}')
+    """How a client is connected."""
     return Settings(
-        endpoints=",".join(endpoints or ("127.0.0.1:7400",)).split(","),
+        endpoints=_endpoints(endpoints),
         zone=None if zone is None else name(zone, "the name of a zone"),
         keyspace=name(keyspace),
         timeout_ms=millis(timeout, "a timeout"),
@@ -153,3 +152,13 @@ def settings(
         ca=None if ca is None else os.fspath(ca),
         login=login,
     )
+
+
+def _endpoints(given: Tuple[Endpoints, ...]) -> List[str]:
+    if not given:
+        given = (name(os.environ.get("KV_ENDPOINTS", "127.0.0.1:7400"), "KV_ENDPOINTS"),)
+    each = [one for some in given for one in (some if isinstance(some, (list, tuple)) else [some])]
+    texts = [one for one in each if isinstance(one, str)]
+    if not each or texts != each:
+        raise TypeError(f'an endpoint is text like "127.0.0.1:7400", not {each!r}')
+    return ",".join(texts).split(",")

@@ -12,6 +12,17 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _LONGEST_MS = timedelta.max // timedelta(milliseconds=1)
 
 
+class Key(bytes):
+    """The bytes of a key."""
+
+    __slots__ = ()
+
+    @property
+    def text(self) -> str:
+        """The key as text."""
+        return self.decode()
+
+
 @dataclass(frozen=True)
 class Sibling:
     """One version of a key."""
@@ -39,7 +50,7 @@ class Sibling:
 class Entry:
     """What a key holds: nothing, one value, or several that were written apart. True if it holds any."""
 
-    key: bytes
+    key: Key
     siblings: Tuple[Sibling, ...]
     """All versions."""
     context: str
@@ -118,7 +129,7 @@ class Written:
 class Change:
     """One change that a watch has shown."""
 
-    key: bytes
+    key: Key
     value: Optional[bytes]
     """`None`: the key was deleted, or has expired."""
     expired: bool
@@ -156,6 +167,7 @@ Shown = Union[Entry, Ready, Change, Reset]
 
 def entry_of(facts: Dict[str, Any]) -> Entry:
     """An entry, as the native module tells it."""
+    facts["key"] = Key(facts["key"])
     facts["siblings"] = tuple(map(_sibling_of, facts["siblings"]))
     facts["staleness"] = _duration(facts.pop("staleness_ms"))
     facts["zones"] = tuple(facts["zones"])
@@ -177,6 +189,7 @@ def written_of(facts: Dict[str, Any]) -> Written:
 
 def change_of(facts: Dict[str, Any]) -> Change:
     """A change, as the native module tells it."""
+    facts["key"] = Key(facts["key"])
     facts["written_at"] = _time(facts.pop("written_at_ms"))
     return Change(**facts)
 

@@ -3,13 +3,15 @@
 //! A thread of its own calls them. Whoever wakes a call may hold a lock of its connection, and must not wait for the interpreter
 //! with it: the thread that has the interpreter may be waiting for that lock.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, OnceLock};
 use std::task::{Wake, Waker};
 use std::thread;
 
 use pyo3::prelude::*;
+
+use crate::runtime::PerProcess;
 
 /// Calls a function of Python's, once.
 struct Alarm {
@@ -19,18 +21,18 @@ struct Alarm {
 }
 
 /// The waker of a task that is woken by calling `wake`, on whatever thread.
-pub(crate) fn waker(wake: Py<PyAny>) -> Waker {
-    static BELL: OnceLock<Sender<Arc<Alarm>>> = OnceLock::new();
-    let bell = BELL.get_or_init(|| {
+pub(crate) fn waker(py: Python<'_>, wake: Py<PyAny>) -> PyResult<Waker> {
+    static BELL: PerProcess<Sender<Arc<Alarm>>> = PerProcess::new();
+    let bell = BELL.get(py, || {
         let (bell, rung) = channel();
         thread::spawn(move || answer(&rung));
-        bell
-    });
-    Waker::from(Arc::new(Alarm {
+        Ok(bell)
+    })?;
+    Ok(Waker::from(Arc::new(Alarm {
         wake,
         has_rung: AtomicBool::new(false),
-        bell: bell.clone(),
-    }))
+        bell,
+    })))
 }
 
 impl Wake for Alarm {

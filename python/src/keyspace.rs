@@ -1,21 +1,18 @@
 //! A keyspace of a client, and its calls for single keys.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_client::{Client, Entry, Fields, Session, SessionToken, Write, WriteOptions};
-use pyo3::exceptions::PyRuntimeError;
+use meridian_client::{Client, Entry, Fields, Session, SessionToken, Write, WriteOptions, reason};
 use pyo3::prelude::*;
 
+use crate::connection::Connection;
 use crate::errors::{Failure, Told};
 use crate::options::{Level, Settings, Writing, reading, refused};
-use crate::pending::{Pending, locked};
+use crate::pending::Pending;
 use crate::results::{EntryFacts, WrittenFacts};
 use crate::runtime::Own;
 use crate::update::update;
-
-/// What all keyspaces of a client share. Without a client it is closed.
-struct Connection(Mutex<Option<Own<Client>>>);
 
 /// A keyspace, perhaps in a session.
 #[pyclass(frozen, module = "meridian._native")]
@@ -31,23 +28,28 @@ pub(crate) fn connect(settings: Settings) -> Pending {
     let name = settings.keyspace.clone();
     let builder = settings.builder();
     Pending::new(async move {
-        let client = builder.connect().await?;
         Ok(Keyspace {
-            connection: Arc::new(Connection(Mutex::new(Some(Own::new(client))))),
+            connection: Arc::new(Connection::open(builder).await?),
             name,
             session: None,
         })
     })
 }
 
+/// The same, which finds the cluster at its first call.
+#[pyfunction]
+pub(crate) fn unconnected(settings: Settings) -> Keyspace {
+    Keyspace {
+        name: settings.keyspace.clone(),
+        connection: Arc::new(Connection::later(settings.builder())),
+        session: None,
+    }
+}
+
 impl Keyspace {
     /// The Rust client of this keyspace and session.
     pub(crate) fn client(&self) -> PyResult<Client> {
-        let connection = locked(&self.connection.0);
-        let Some(client) = connection.as_ref() else {
-            return Err(PyRuntimeError::new_err("the client is closed"));
-        };
-        let client = client.get()?.keyspace(&self.name);
+        let client = Python::attach(|py| self.connection.client(py))?.keyspace(&self.name);
         Ok(match &self.session {
             Some(session) => client.in_session(session.get()?),
             None => client,
@@ -106,8 +108,7 @@ impl Keyspace {
 
     /// Ends the client for all of its keyspaces.
     fn close(&self) {
-        let client = locked(&self.connection.0).take();
-        drop(client);
+        self.connection.close();
     }
 
     fn get(&self, key: Vec<u8>, level: Option<Level>) -> PyResult<Pending> {
@@ -136,11 +137,15 @@ impl Keyspace {
         }))
     }
 
-    /// The answer has the keys that were not written, each with its error.
-    fn put_many(&self, values: Vec<(Vec<u8>, Vec<u8>)>, writing: Writing) -> PyResult<Pending> {
+    /// Keys without a value are deleted. The answer has the keys that were not written, each with its error.
+    fn write_many(
+        &self,
+        values: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+        writing: Writing,
+    ) -> PyResult<Pending> {
         let (client, options) = (self.client()?, writing.options()?);
         let values = values.into_iter();
-        let values = values.map(|(key, value)| (Bytes::from(key), Bytes::from(value)));
+        let values = values.map(|(key, value)| (Bytes::from(key), value.map(Bytes::from)));
         let values: Vec<_> = values.collect();
         Ok(Pending::new(async move {
             Ok(write_all(&client, values, &options).await)
@@ -152,6 +157,31 @@ impl Keyspace {
         Ok(Pending::new(async move {
             let written = client.delete(key, &options).await?;
             Ok(WrittenFacts::from(written))
+        }))
+    }
+
+    /// The answer is the sum.
+    fn add(&self, key: Vec<u8>, by: i64, writing: Writing) -> PyResult<Pending> {
+        let (client, options) = (self.client()?, writing.options()?);
+        Ok(Pending::new(async move {
+            Ok(client.add(key, by, &options).await?.sum)
+        }))
+    }
+
+    fn count(&self, key: Vec<u8>) -> PyResult<Pending> {
+        let keyspace = meridian_client::Keyspace::from(self.client()?);
+        Ok(Pending::new(async move { Ok(keyspace.count(key).await?) }))
+    }
+
+    /// The answer is whether the key was there.
+    fn expire(&self, key: Vec<u8>, writing: Writing) -> PyResult<Pending> {
+        let (client, options) = (self.client()?, writing.options()?);
+        Ok(Pending::new(async move {
+            match client.expire(key, options.ttl, &options).await {
+                Ok(_written) => Ok(true),
+                Err(error) if error.reason() == reason::KEY_NOT_FOUND => Ok(false),
+                Err(error) => Err(error.into()),
+            }
         }))
     }
 
@@ -202,14 +232,20 @@ impl Keyspace {
 
 async fn write_all(
     client: &Client,
-    values: Vec<(Bytes, Bytes)>,
+    values: Vec<(Bytes, Option<Bytes>)>,
     options: &WriteOptions,
 ) -> Vec<(Bytes, Told)> {
     let keys: Vec<Bytes> = values.iter().map(|(key, _value)| key.clone()).collect();
-    let writes = values.into_iter().map(|(key, value)| Write::Put {
-        key,
-        value,
-        options: options.clone(),
+    let writes = values.into_iter().map(|(key, value)| {
+        let options = options.clone();
+        match value {
+            Some(value) => Write::Put {
+                key,
+                value,
+                options,
+            },
+            None => Write::Delete { key, options },
+        }
     });
     let written = client.batch_write(writes.collect()).await;
     let failed = keys.into_iter().zip(written);

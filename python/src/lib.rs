@@ -9,11 +9,12 @@
 //! * Nobody waits for the cluster while he holds the interpreter, nor for the interpreter while he holds a lock.
 //! * What an answer brings is in somebody's hands, or given up: a call that is cancelled leaves no lease and no view behind, and an
 //!   iteration goes on where it was.
-//! * A forked process touches nothing that its parent has made.
+//! * A forked process touches nothing that its parent has made, and connects again.
 //!
 //! **What to read.** `pending`, then `keyspace`.
 
 mod bell;
+mod connection;
 mod errors;
 mod feed;
 mod keyspace;
@@ -31,9 +32,12 @@ use pyo3::pymodule;
 #[pymodule]
 mod _native {
     #[pymodule_export]
+    const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+    #[pymodule_export]
     use super::feed::Feed;
     #[pymodule_export]
-    use super::keyspace::{Keyspace, connect};
+    use super::keyspace::{Keyspace, connect, unconnected};
     #[pymodule_export]
     use super::lease::{Lease, acquire};
     #[pymodule_export]

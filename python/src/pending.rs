@@ -62,16 +62,7 @@ impl Pending {
 impl Pending {
     /// Waits for the answer, or for Ctrl-C.
     fn wait(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        let runtime = runtime(py)?;
-        let _context = runtime.enter();
-        let mut work = self.take()?;
-        loop {
-            let slice = async { timeout(SIGNALS_INTERVAL, work.as_mut()).await };
-            match py.detach(|| runtime.block_on(slice)) {
-                Ok(done) => return answer(py, done),
-                Err(_elapsed) => py.check_signals()?,
-            }
-        }
+        answer(py, wait_for(py, self.take()?)?)
     }
 
     /// Does what can be done at once. The answer, in a tuple; or `None`, and then `wake` is called when there is more to be done, on
@@ -79,7 +70,7 @@ impl Pending {
     fn step(&self, py: Python<'_>, wake: Py<PyAny>) -> PyResult<Option<(Py<PyAny>,)>> {
         let _context = runtime(py)?.enter();
         let mut work = self.take()?;
-        let waker = waker(wake);
+        let waker = waker(py, wake)?;
         match py.detach(|| work.as_mut().poll(&mut Context::from_waker(&waker))) {
             Poll::Ready(done) => Ok(Some((answer(py, done)?,))),
             Poll::Pending => {
@@ -95,6 +86,23 @@ impl Pending {
         let work = locked(&self.0).take();
         drop(work);
         Ok(())
+    }
+}
+
+/// Waits until it is done, or for Ctrl-C.
+pub(crate) fn wait_for<T: Send>(
+    py: Python<'_>,
+    work: impl Future<Output = T> + Send,
+) -> PyResult<T> {
+    let runtime = runtime(py)?;
+    let _context = runtime.enter();
+    let mut work = Box::pin(work);
+    loop {
+        let slice = async { timeout(SIGNALS_INTERVAL, work.as_mut()).await };
+        match py.detach(|| runtime.block_on(slice)) {
+            Ok(done) => return Ok(done),
+            Err(_elapsed) => py.check_signals()?,
+        }
     }
 }
 

@@ -1,14 +1,13 @@
-//! The runtime on which all clients of the process work, and what a forked process may do: nothing.
+//! The runtime on which all clients of the process work, and what a forked process has of its parent's: nothing.
 //!
-//! A fork copies neither the runtime's threads nor the state of the connections, and would give the op ids that its parent gives
-//! too: nodes would take its writes for retries. So it is refused before it does anything.
+//! A fork copies neither the runtime's threads nor the state of the connections. So it makes its own, and leaves the copies alone.
 
 use std::mem;
 use std::process;
+use std::sync::{Mutex, PoisonError};
 
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
-use pyo3::sync::PyOnceLock;
 use tokio::runtime::{Builder, Runtime};
 
 /// They carry messages; the work is Python's.
@@ -29,8 +28,11 @@ impl<T> Own<T> {
     }
 
     pub(crate) fn get(&self) -> PyResult<&T> {
-        let value = self.value.as_ref().filter(|_| self.is_ours());
-        value.ok_or_else(forked)
+        self.ours().ok_or_else(forked)
+    }
+
+    pub(crate) fn ours(&self) -> Option<&T> {
+        self.value.as_ref().filter(|_| self.is_ours())
     }
 
     pub(crate) fn into_inner(mut self) -> PyResult<T> {
@@ -58,18 +60,33 @@ impl<T> Drop for Own<T> {
 
 fn forked() -> PyErr {
     PyRuntimeError::new_err(
-        "this process was forked from one that had connected to Meridian: connect in the new processes only, \
-         or start them with multiprocessing's method \"spawn\" or \"forkserver\"",
+        "a lock, session, transaction, view, scan or watch stays with the process that began it, and this one was forked from that: begin another",
     )
 }
 
-/// Made by the first who asks; it lives as long as the process.
+/// One for each process, made by the first who asks. It is locked only with the interpreter, which a fork has, too: so no fork finds it locked.
+pub(crate) struct PerProcess<T>(Mutex<Option<Own<T>>>);
+
+impl<T: Clone> PerProcess<T> {
+    pub(crate) const fn new() -> Self {
+        Self(Mutex::new(None))
+    }
+
+    pub(crate) fn get(&self, _py: Python<'_>, make: impl FnOnce() -> PyResult<T>) -> PyResult<T> {
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(ours) = kept.as_ref().and_then(Own::ours) {
+            return Ok(ours.clone());
+        }
+        kept.insert(Own::new(make()?)).get().cloned()
+    }
+}
+
+/// It lives as long as the process.
 pub(crate) fn runtime(py: Python<'_>) -> PyResult<&'static Runtime> {
-    static RUNTIME: PyOnceLock<Own<Runtime>> = PyOnceLock::new();
-    let runtime = RUNTIME.get_or_try_init(py, || -> PyResult<_> {
+    static RUNTIME: PerProcess<&Runtime> = PerProcess::new();
+    RUNTIME.get(py, || {
         let mut threads = Builder::new_multi_thread();
         threads.worker_threads(THREADS).thread_name("meridian");
-        Ok(Own::new(threads.enable_all().build()?))
-    });
-    runtime?.get()
+        Ok(Box::leak(Box::new(threads.enable_all().build()?)))
+    })
 }

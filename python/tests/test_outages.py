@@ -1,12 +1,9 @@
-"""Nodes that are down, and processes that are interrupted, forked or done."""
+"""Nodes that are down, and processes that are interrupted or done."""
 
-import multiprocessing
-import os
 import pickle
 import signal
 import subprocess
 import sys
-import warnings
 
 from cluster import ENDPOINTS, NODES, WEST, ClusterTest, address_of_nobody, shell
 
@@ -21,14 +18,6 @@ with kv.watch("nothing/") as watch:
     print("waits", flush=True)
     next(watch)
 """
-
-
-def result_of_a_call(client: meridian.Client, found: "multiprocessing.SimpleQueue[str]") -> None:
-    """Runs in a forked process."""
-    try:
-        client.get("key")
-    except RuntimeError as error:
-        found.put(str(error))
 
 
 class Outages(ClusterTest):
@@ -71,18 +60,6 @@ class Outages(ClusterTest):
             self.assertEqual(waiting.stdout.readline(), "waits\n")
             waiting.send_signal(signal.SIGINT)
             self.assertIn("KeyboardInterrupt", waiting.stderr.read())
-
-    def test_a_forked_process_is_refused_with_the_way_out(self) -> None:
-        context = multiprocessing.get_context("fork")
-        found = context.SimpleQueue()
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore", DeprecationWarning)
-            child = context.Process(target=result_of_a_call, args=(self.kv, found))
-            child.start()
-        self.assertIn("spawn", found.get())
-        child.join()
-        self.assertEqual(child.exitcode, 0)
-        self.kv.put(self.key(), f"{os.getpid()} goes on")
 
     def test_a_client_that_is_closed_says_so_for_all_of_its_keyspaces(self) -> None:
         with meridian.connect(*ENDPOINTS) as client:

@@ -80,7 +80,7 @@ class Keyspace:
     async def put_many(self, values: Mapping[AnyKey, Data], *, ttl: Optional[Time] = None) -> None:
         """Stores many values; not as one: see `transact`. Raises `NotAllWritten`."""
         pairs = arguments.pairs(values)
-        check_all_written(await answered(self._native.put_many(pairs, options.writing(ttl=ttl))), len(pairs))
+        check_all_written(await answered(self._native.write_many(pairs, options.writing(ttl=ttl))), len(pairs))
 
     async def delete(
         self,
@@ -103,6 +103,35 @@ class Keyspace:
             op_id=op_id,
         )
         return written_of(await answered(self._native.delete(arguments.key(key), writing)))
+
+    async def delete_many(self, keys: Iterable[Data]) -> None:
+        """Removes many keys; not as one: see `transact`. Raises `NotAllWritten`."""
+        gone = [(key, None) for key in dict.fromkeys(arguments.keys(keys))]
+        check_all_written(await answered(self._native.write_many(gone, options.writing())), len(gone))
+
+    async def expire(self, key: Data, ttl: Optional[Time], *, level: Optional[WriteLevel] = None) -> bool:
+        """Gives what a key holds another time to live; `None`: it stays. Returns whether there was anything."""
+        return await answered(self._native.expire(arguments.key(key), options.writing(ttl=ttl, level=level)))
+
+    async def add(
+        self,
+        key: Data,
+        by: int = 1,
+        *,
+        ttl: Optional[Time] = None,
+        level: Optional[WriteLevel] = None,
+        op_id: Optional[str] = None,
+    ) -> int:
+        """Adds to a number, and returns the sum. What all zones add sums up.
+
+        ttl: of a number that begins with this add.
+        """
+        writing = options.writing(ttl=ttl, level=level, op_id=op_id)
+        return await answered(self._native.add(arguments.key(key), by, writing))
+
+    async def count(self, key: Data) -> int:
+        """A number; 0 where the key holds nothing."""
+        return await answered(self._native.count(arguments.key(key)))
 
     async def fields(self, key: Data, *, level: Optional[ReadLevel] = None) -> Dict[bytes, bytes]:
         """The fields of a map; none where the key holds nothing. `get` shows them as JSON text."""
@@ -249,10 +278,14 @@ class Client(Keyspace):
         self.close()
 
 
-class Connecting:
-    """A client that is to be: `await` it, or enter it by `async with`."""
+class Connecting(Client):
+    """A client that is to be: `await` it, or enter it by `async with`.
+
+    Used as it is, its first call connects, and holds up the event loop meanwhile.
+    """
 
     def __init__(self, settings: options.Settings) -> None:
+        super().__init__(_native.unconnected(settings))
         self._settings = settings
         self._client: Optional[Client] = None
 
@@ -274,7 +307,7 @@ class Connecting:
 
 
 def connect(
-    *endpoints: str,
+    *endpoints: options.Endpoints,
     zone: Optional[str] = None,
     keyspace: str = "default",
     timeout: Time = 5,

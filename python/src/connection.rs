@@ -1,0 +1,68 @@
+//! What all keyspaces of a client share. A forked process connects again, at its first call.
+
+use std::sync::Mutex;
+
+use meridian_client::{Client, ClientBuilder};
+use pyo3::exceptions::PyRuntimeError;
+use pyo3::prelude::*;
+
+use crate::errors::Failure;
+use crate::pending::{locked, wait_for};
+use crate::runtime::Own;
+
+pub(crate) struct Connection {
+    /// With the zone that was found, so that all processes of a program write in one.
+    again: ClientBuilder,
+    /// Locked only with the interpreter.
+    state: Mutex<State>,
+}
+
+enum State {
+    NotYet,
+    Open(Own<Client>),
+    Closed,
+}
+
+impl Connection {
+    pub(crate) async fn open(builder: ClientBuilder) -> Result<Self, Failure> {
+        let client = builder.clone().connect().await?;
+        Ok(Self {
+            again: builder.zone(client.zone()),
+            state: Mutex::new(State::Open(Own::new(client))),
+        })
+    }
+
+    pub(crate) const fn later(builder: ClientBuilder) -> Self {
+        Self {
+            again: builder,
+            state: Mutex::new(State::NotYet),
+        }
+    }
+
+    pub(crate) fn client(&self, py: Python<'_>) -> PyResult<Client> {
+        if let Some(client) = self.ours()? {
+            return Ok(client);
+        }
+        let connected = wait_for(py, self.again.clone().connect())?;
+        let client = connected.map_err(|error| Failure::from(error).raise(py))?;
+        // Another thread may have been faster, or have closed it.
+        if let Some(client) = self.ours()? {
+            return Ok(client);
+        }
+        *locked(&self.state) = State::Open(Own::new(client.clone()));
+        Ok(client)
+    }
+
+    fn ours(&self) -> PyResult<Option<Client>> {
+        match &*locked(&self.state) {
+            State::NotYet => Ok(None),
+            State::Open(client) => Ok(client.ours().cloned()),
+            State::Closed => Err(PyRuntimeError::new_err("the client is closed")),
+        }
+    }
+
+    pub(crate) fn close(&self) {
+        let before = std::mem::replace(&mut *locked(&self.state), State::Closed);
+        drop(before);
+    }
+}
