@@ -58,6 +58,9 @@ pub(crate) struct App<'a> {
     pub(crate) out: &'a mut Out,
     /// The command is a line of a script: nobody is asked.
     pub(crate) is_scripted: bool,
+    pub(crate) is_in_shell: bool,
+    /// As it was typed, behind the program's name; empty where a word is no text.
+    pub(crate) line: Vec<String>,
 }
 
 impl<'a> App<'a> {
@@ -67,6 +70,8 @@ impl<'a> App<'a> {
             clients,
             out,
             is_scripted: false,
+            is_in_shell: false,
+            line: Vec::new(),
         }
     }
 

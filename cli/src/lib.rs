@@ -43,6 +43,12 @@ use crate::settings::Settings;
 
 /// Runs the program with these arguments, the program's name first.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let args: Vec<OsString> = args.into_iter().collect();
+    let words = args
+        .iter()
+        .skip(1)
+        .map(|word| Some(word.to_str()?.to_owned()));
+    let line = words.collect::<Option<_>>().unwrap_or_default();
     let cli = match Cli::try_parse_from(args) {
         Ok(cli) => cli,
         Err(error) => return usage(&error),
@@ -53,7 +59,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         .build();
     let outcome = match runtime {
         Ok(runtime) => {
-            let outcome = runtime.block_on(run(cli, &mut out));
+            let outcome = runtime.block_on(run(cli, line, &mut out));
             // A reader of the terminal may still be blocked in its thread.
             runtime.shutdown_background();
             outcome
@@ -85,7 +91,7 @@ fn usage(error: &clap::Error) -> ExitCode {
     }
 }
 
-async fn run(cli: Cli, out: &mut Out) -> Outcome {
+async fn run(cli: Cli, line: Vec<String>, out: &mut Out) -> Outcome {
     let settings = || Settings::from_process(&cli.global);
     match cli.command {
         Command::Profile(command) => profile::run(command, &cli.global, out),
@@ -100,6 +106,7 @@ async fn run(cli: Cli, out: &mut Out) -> Outcome {
         Command::OnCluster(command) => {
             let mut clients = Clients::default();
             let mut app = App::new(settings()?, &mut clients, out);
+            app.line = line;
             Box::pin(commands::run(&mut app, *command)).await
         }
     }

@@ -119,6 +119,26 @@ pub(crate) fn encoding(text: &str) -> Result<&'static Encoding, String> {
     found.ok_or_else(|| "no encoding of that name; there are utf-8, utf-16le, windows-1252, shift_jis and others".to_owned())
 }
 
+/// How far a zone is ahead: `UTC`, `+02`, `-0330`, `+02:00`.
+pub(crate) fn utc_offset_ms(text: &str) -> Result<i64, String> {
+    if ["z", "utc", "gmt"].contains(&text.to_ascii_lowercase().as_str()) {
+        return Ok(0);
+    }
+    let (sign, digits) = text.split_at_checked(1).unwrap_or_default();
+    let digits = digits.replacen(':', "", 1);
+    let is_whole = matches!(digits.len(), 2 | 4) && digits.bytes().all(|it| it.is_ascii_digit());
+    let number = format!("{digits:0<4}")
+        .parse::<i64>()
+        .ok()
+        .filter(|_| is_whole);
+    let number = number.filter(|number| *number < 2400 && number % 100 < 60);
+    match (sign, number.map(|it| (it / 100 * 60 + it % 100) * 60_000)) {
+        ("+", Some(ms)) => Ok(ms),
+        ("-", Some(ms)) => Ok(-ms),
+        _ => Err("a zone is UTC, or as +02:00".to_owned()),
+    }
+}
+
 /// Between 0 and 1.
 pub(crate) fn probability(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {

@@ -182,3 +182,28 @@ async fn what_looks_like_an_escape_comes_back_from_an_export() {
     let refused = bench.kv(2, "import theirs.tsv").await;
     assert!(told(&refused).contains("--escapes"));
 }
+
+#[tokio::test]
+async fn the_command_of_a_proposal_stores_what_it_has_shown() {
+    let bench = Bench::new().await;
+    bench.write(
+        "t",
+        "id\toption_name\toption_value\n1\tsite\tx\n2\tnone\t\\N\n",
+    );
+    let refused = bench.kv(2, "import t --preview --if-absent --json").await;
+    let refused: Value = serde_json::from_str(&told(&refused)).unwrap();
+    let proposals = refused["proposals"].as_array().unwrap();
+    assert_eq!((proposals.len(), bench.stored().len()), (3, 0));
+    for proposal in proposals {
+        let command = proposal["command"].as_str().unwrap();
+        assert!(command.contains("--if-absent"), "{command}");
+        bench.kv(0, command.strip_prefix("kv ").unwrap()).await;
+        let text = |record: &Value, name: &str| record[name].as_str().unwrap().to_owned();
+        let records = proposal["records"].as_array().unwrap().iter();
+        let shown = records.map(|one| format!("{}={}", text(one, "key"), text(one, "value")));
+        let mut shown: Vec<_> = shown.collect();
+        shown.sort();
+        assert_eq!(bench.stored(), shown, "{command}");
+        bench.clear();
+    }
+}

@@ -130,6 +130,36 @@ impl Client {
             Some(value) => Operation::Put(put_of(key.clone(), value, options, &borne)),
             None => Operation::Delete(delete_of(key.clone(), options, &borne)),
         };
+        self.written(key, (operation, borne), reach).await
+    }
+
+    /// Stores a value that expires at a moment, in milliseconds since 1970. Nodes of earlier releases go by the time to live in the
+    /// options, so give that, too.
+    pub async fn put_until(
+        &self,
+        (key, value): (Bytes, Bytes),
+        expires_at_ms: u64,
+        options: &WriteOptions,
+    ) -> Result<Written, Error> {
+        if options.ttl.is_none() {
+            return Err(Error::invalid(
+                "a put until a moment has a time to live, too",
+            ));
+        }
+        let borne = self.bear(&options.session);
+        let put = wire::Put {
+            expires_at_ms,
+            ..put_of(key.clone(), value, options, &borne)
+        };
+        self.written(key, (Operation::Put(put), borne), None).await
+    }
+
+    async fn written(
+        &self,
+        key: Bytes,
+        (operation, borne): (Operation, Borne),
+        reach: Option<Reach>,
+    ) -> Result<Written, Error> {
         let reach = reach.unwrap_or_else(|| self.inner().reach(&operation));
         let Outcome::Write(write) = self.execute(operation, reach).await?.outcome else {
             return Err(wrong_kind());
@@ -189,6 +219,7 @@ fn put_of(key: Bytes, value: Bytes, options: &WriteOptions, borne: &Borne) -> wi
         session: borne.token.as_bytes().clone(),
         expected: intent.expected,
         lease: options.lease.as_ref().map(LeaseRef::to_wire),
+        expires_at_ms: 0,
     }
 }
 

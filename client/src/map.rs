@@ -19,7 +19,10 @@ use crate::results::Written;
 /// What is to become of fields of one map, all or none. Of a name that is given twice the last counts.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[must_use]
-pub struct Fields(BTreeMap<Bytes, Change>);
+pub struct Fields {
+    changes: BTreeMap<Bytes, Change>,
+    expires_at_ms: Option<u64>,
+}
 
 impl Fields {
     /// None yet.
@@ -47,8 +50,14 @@ impl Fields {
         self.with(name, Change::Add(by))
     }
 
+    /// The map expires at this moment, in milliseconds since 1970, whatever time to live the options name.
+    pub const fn until(mut self, expires_at_ms: Option<u64>) -> Self {
+        self.expires_at_ms = expires_at_ms;
+        self
+    }
+
     fn with(mut self, name: impl AsRef<[u8]>, change: Change) -> Self {
-        self.0.insert(bytes_of(name), change);
+        self.changes.insert(bytes_of(name), change);
         self
     }
 
@@ -57,7 +66,7 @@ impl Fields {
             name,
             change: Some(change),
         };
-        self.0.into_iter().map(field).collect()
+        self.changes.into_iter().map(field).collect()
     }
 }
 
@@ -103,6 +112,8 @@ impl Client {
             } = options.intent.to_wire();
             let change = Operation::ChangeFields(wire::ChangeFields {
                 key: key.clone(),
+                expires_at_ms: fields.expires_at_ms.unwrap_or(0),
+                renews: options.ttl.is_some() || fields.expires_at_ms.is_some(),
                 fields: fields.into_wire(),
                 intent,
                 context,
@@ -111,7 +122,6 @@ impl Client {
                 ttl_ms: options.ttl.map_or(0, |ttl| millis(ttl).max(1)),
                 session: borne.token.as_bytes().clone(),
                 expected,
-                renews: options.ttl.is_some(),
             });
             let Outcome::Write(write) = self.operate(change).await? else {
                 return Err(wrong_kind());

@@ -54,7 +54,7 @@ pub(crate) use policy::{AlterArgs, PolicyArgs};
 pub(crate) use policy::{Conflicts, Mode};
 pub(crate) use promote::{DivergenceArgs, PromoteArgs};
 pub(crate) use transfer::{
-    ExportArgs, Form, Format, ImportArgs, InBase64, ReadingArgs, SavedIn, TtlUnit,
+    ExportArgs, Form, Format, ImportArgs, InBase64, Nulls, ReadingArgs, SavedIn, TtlUnit,
 };
 pub(crate) use txn::TxnArgs;
 pub(crate) use users::{OnArgs, RightsArgs, RoleCommand, UserCommand};

@@ -69,9 +69,24 @@ pub(crate) struct ReadingArgs {
     /// Pass over these fields; of `deleted`, over the records that are marked so
     #[arg(long, value_name = "FIELD,...", value_delimiter = ',')]
     pub(crate) ignore: Vec<String>,
+    /// Leave out the records in which one of these fields is set, as `deleted_at`
+    #[arg(long, value_name = "FIELD,...", value_delimiter = ',')]
+    pub(crate) drop_marked: Vec<String>,
     /// Leave out the first N lines: a title, a comment
-    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 0,
+        hide_default_value = true,
+        overrides_with = "skip"
+    )]
     pub(crate) skip: u64,
+    /// Leave out all behind this line: a second table, a sum
+    #[arg(long, value_name = "LINE")]
+    pub(crate) until: Option<u64>,
+    /// The field of a JSON document in which its records stand
+    #[arg(long, value_name = "FIELD")]
+    pub(crate) under: Option<String>,
     /// Whether the first line names the columns
     #[arg(long, value_name = "yes|no", value_parser = parse::yes_or_no)]
     pub(crate) header: Option<bool>,
@@ -96,6 +111,15 @@ pub(crate) struct ReadingArgs {
     /// What a field `ttl` counts; told of dumps of Redis
     #[arg(long, value_enum)]
     pub(crate) ttl_unit: Option<TtlUnit>,
+    /// The zone of times that name none: UTC, or as +02:00
+    #[arg(long, value_name = "ZONE", value_parser = parse::utc_offset_ms, allow_hyphen_values = true)]
+    pub(crate) time_zone: Option<i64>,
+    /// What becomes of a record whose value is null, or `\N` as databases write it
+    #[arg(long, value_enum)]
+    pub(crate) nulls: Option<Nulls>,
+    /// Whether `="007"` in a table stands for 007, as written for spreadsheets
+    #[arg(long, value_name = "yes|no", value_parser = parse::yes_or_no)]
+    pub(crate) formulas: Option<bool>,
     /// Store JSON values that are objects, arrays or null as their JSON text
     #[arg(long)]
     pub(crate) json_values: bool,
@@ -127,6 +151,8 @@ pub(crate) enum Form {
     Tsv,
     /// Rows as spreadsheets save them
     Csv,
+    /// A key on one line, its value on the next, as etcdctl prints them
+    Turns,
 }
 
 /// What turns a file's bytes into text.
@@ -153,6 +179,19 @@ pub(crate) enum TtlUnit {
     S,
     /// Milliseconds
     Ms,
+    /// Nothing: it is the moment of the end, as in DynamoDB
+    Moment,
+}
+
+/// What becomes of a record without a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Nulls {
+    /// It is left out
+    Skip,
+    /// Its value is empty
+    Empty,
+    /// Its value is `null` or `\N`, as written
+    Text,
 }
 
 fn saved_in(text: &str) -> Result<SavedIn, String> {

@@ -30,7 +30,7 @@ const LOOK: Timespec = Timespec {
 
 /// Whether somebody has typed the command, reads the question and can answer it. A shell gives each line that is typed a process group of
 /// its own; what a script runs belongs to the group of the script.
-pub(super) fn is_somebody_there() -> bool {
+pub(crate) fn is_somebody_there() -> bool {
     stdin().is_terminal() && stderr().is_terminal() && getpgrp() == getpid()
 }
 

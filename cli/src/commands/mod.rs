@@ -2,7 +2,7 @@
 
 mod alter;
 mod amiss;
-mod ask;
+pub(crate) mod ask;
 mod backup;
 mod cluster;
 mod conflicts;

@@ -217,7 +217,7 @@ impl Shell {
 
     async fn command(&mut self, words: Vec<String>, json: bool) -> Result<After, Failure> {
         self.last.clear();
-        let cli = match Cli::try_parse_from(std::iter::once("kv".to_owned()).chain(words)) {
+        let cli = match Cli::try_parse_from(std::iter::once("kv".to_owned()).chain(words.clone())) {
             Ok(cli) => cli,
             Err(error) => return self.explain(&error, json),
         };
@@ -233,6 +233,7 @@ impl Shell {
         let mut out = Out::keeping(json || cli.global.json, self.last.clone());
         let mut app = App::new(settings, &mut self.clients, &mut out);
         app.is_scripted = !self.is_typed;
+        (app.is_in_shell, app.line) = (true, words);
         let (heeds_signals, heeds_interrupts) = (command.heeds_signals(), command.is_transfer());
         let running = Box::pin(commands::run(&mut app, *command));
         if heeds_signals {

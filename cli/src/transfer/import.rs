@@ -3,7 +3,7 @@
 //! Invariant: whatever an earlier import has stored is not sent again, but for what it had in flight when it was killed.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -15,11 +15,11 @@ use meridian_client::{Client, DEFAULT_KEYSPACE, ErrorKind};
 use super::pace::Pace;
 use super::records::Record;
 use super::resume::{ImportProgress, Input, Place, ResumeFile, is_stream};
-use super::sending::{Sending, Sent, is_trouble, time_left};
+use super::sending::{Outage, Sending, Sent, is_trouble, time_left};
 use super::siblings::Siblings;
-use super::source::{Entries, Entry, Fault, Source, Wanted};
+use super::source::{Entries, Entry, Fault, Source};
 use super::tally::{End, Tally};
-use super::{form_of, preview};
+use super::{choosing, preview};
 use crate::app::App;
 use crate::args::ImportArgs;
 use crate::exit::{Done, Failure, Outcome};
@@ -33,12 +33,7 @@ const FAILURES_SHOWN_MAX: u64 = 50;
 const FAILURES_MAX: u64 = 1000;
 
 pub(crate) async fn run(app: &mut App<'_>, args: ImportArgs) -> Outcome {
-    let wanted = Wanted {
-        reading: args.reading.clone(),
-        named: form_of(&args.file),
-        is_tolerant: args.max_failures.is_some(),
-    };
-    let source = Source::open(&args.file, wanted).await?;
+    let (source, args) = choosing::source(app, args).await?;
     if args.preview {
         return preview::show(app, &source);
     }
@@ -62,6 +57,7 @@ struct Import {
     place: &'static str,
     limits: Limits,
     pace: Pace,
+    outage: Outage,
     input: Input,
     resume: Option<ResumeFile>,
     earlier: ImportProgress,
@@ -119,6 +115,7 @@ impl Import {
                 failures: args.max_failures.unwrap_or(FAILURES_MAX).max(1),
             },
             pace: Pace::new(usize::from(args.in_flight)),
+            outage: Outage::default(),
             input,
             resume,
             unfinished: earlier.left.clone(),
@@ -174,10 +171,10 @@ impl Import {
         if self.earlier.has_done(number) {
             return Ok(None);
         }
-        if let Err(Fault::File(why)) = &entry.record
+        if let Err(Fault::File(doubt)) = &entry.record
             && !self.limits.is_tolerant
         {
-            return Err(format!("{} {number}: {why}", self.place));
+            return Err(format!("{} {number}: {}", self.place, doubt.why));
         }
         self.last = self.last.max(number);
         match entry.record {
@@ -236,7 +233,8 @@ impl Import {
             self.stored(&sending);
             return None;
         };
-        if goes_on && sending.may_go_again(&error) {
+        let outlasts = self.outage.is_outlasted(&error, Instant::now());
+        if goes_on && (outlasts || sending.may_go_again(&error)) {
             return Some(self.send(sending.again(&error)));
         }
         let (number, key) = (sending.number, sending.record.key);
@@ -257,6 +255,7 @@ impl Import {
     }
 
     fn stored(&mut self, sending: &Sending) {
+        self.outage.stored(sending);
         let key = &sending.record.key;
         self.keys.remove(key);
         self.unfinished.remove(&sending.number);

@@ -1,5 +1,6 @@
 //! `import` and `export`: records between a keyspace and a file.
 
+mod choosing;
 mod export;
 mod import;
 mod pace;

@@ -18,17 +18,7 @@ const KEY_CHARS_MAX: usize = 40;
 pub(super) fn show(app: &mut App<'_>, source: &Source) -> Outcome {
     let findings = &source.findings;
     if app.out.json {
-        let records: Vec<_> = findings.first.iter().map(object).collect();
-        app.out.object(&json!({
-            "format": source.shape.form(),
-            "options": source.options(),
-            "records": records,
-            "count": findings.is_whole.then_some(findings.records),
-            "bytes": findings.is_whole.then_some(findings.bytes),
-            "repeated": findings.repeated,
-            "passed_over": findings.passed,
-            "failed": findings.broken,
-        }))?;
+        app.out.object(&Value::Object(summary(source)))?;
         return Ok(Done::AsAsked);
     }
     app.out.line(&format!("read with {}", source.options()))?;
@@ -44,6 +34,34 @@ pub(super) fn show(app: &mut App<'_>, source: &Source) -> Outcome {
         "nothing is stored; without --preview it goes to keyspace {keyspace}"
     ));
     Ok(Done::AsAsked)
+}
+
+/// All that was found, for programs.
+pub(super) fn summary(source: &Source) -> Map<String, Value> {
+    let findings = &source.findings;
+    let of_whole = |number: u64| json!(findings.is_whole.then_some(number));
+    let fields = [
+        ("format", source.shape.form().into()),
+        ("options", source.options().into()),
+        ("records", findings.first.iter().map(object).collect()),
+        ("count", of_whole(findings.records)),
+        ("bytes", of_whole(findings.bytes)),
+        ("repeated", findings.repeated.into()),
+        ("passed_over", findings.passed.into()),
+        ("failed", findings.broken.into()),
+    ];
+    fields
+        .map(|(name, value)| (name.to_owned(), value))
+        .into_iter()
+        .collect()
+}
+
+/// Enough to tell one reading from another.
+pub(super) fn glimpse(findings: &Findings) -> Vec<String> {
+    let first = findings.first.get(..SHOWN_FIRST);
+    let mut lines = table(first.unwrap_or(&findings.first));
+    lines.push(format!("  {}", notes(findings).join("; ")));
+    lines
 }
 
 /// A few lines for whoever sits at a terminal, and what everybody should know.

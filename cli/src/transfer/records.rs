@@ -125,7 +125,8 @@ fn quote(field: &[u8], into: &mut Vec<u8>) {
     let is_plain = |byte: &u8| !b",;\"\t\r\n\x0b\x0c ".contains(byte);
     // A key `key` must not look like the first line, even where files were joined.
     let is_name = field == b"key" || field.starts_with("\u{feff}".as_bytes());
-    if !field.is_empty() && !is_name && field.iter().all(is_plain) {
+    let is_null = field == b"\\N";
+    if !field.is_empty() && !is_name && !is_null && field.iter().all(is_plain) {
         into.extend_from_slice(field);
         return;
     }

@@ -33,7 +33,7 @@ fn imported(file: &[u8], named: Option<Form>) -> Result<Vec<Record>, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     runtime.unwrap().block_on(async {
         let source = Source::open(path.path(), wanted).await;
-        let source = source.map_err(|failure| crate::human::failure(&failure).unwrap())?;
+        let source = source.map_err(|refused| crate::human::failure(&refused.failure).unwrap())?;
         let mut entries = source.entries().map_err(|failure| format!("{failure:?}"))?;
         let mut records = Vec::new();
         while let Some(entry) = entries.next().await.unwrap() {

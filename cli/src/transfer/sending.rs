@@ -13,6 +13,29 @@ use super::records::Record;
 
 const TRIES_MAX: u32 = 6;
 const FIRST_WAIT: Duration = Duration::from_millis(100);
+const WAIT_MAX: Duration = Duration::from_secs(2);
+/// A node that restarts is back by then.
+const OUTAGE_MAX: Duration = Duration::from_secs(45);
+
+/// Since when nobody is there for some records. It is one for all: each with a patience of its own would keep an import waiting for hours.
+#[derive(Default)]
+pub(super) struct Outage(Option<Instant>);
+
+impl Outage {
+    /// Whether this is an outage, and still worth waiting for.
+    pub(super) fn is_outlasted(&mut self, error: &Error, now: Instant) -> bool {
+        let away = [reason::UNREACHABLE, reason::NOT_LEADER, reason::NO_QUORUM];
+        let is_away = is_trouble(error) || away.contains(&error.reason());
+        is_away && now.duration_since(*self.0.get_or_insert(now)) < OUTAGE_MAX
+    }
+
+    /// It is over once a record that had failed is stored.
+    pub(super) const fn stored(&mut self, sending: &Sending) {
+        if sending.tries > 1 {
+            self.0 = None;
+        }
+    }
+}
 
 /// A record, and all that another try needs.
 pub(super) struct Sending {
@@ -62,9 +85,16 @@ impl Sending {
             };
             let (key, value) = (self.record.key.clone(), self.record.value.clone());
             let begun = Instant::now();
-            let result = match &self.record.fields {
-                Some(fields) => put_map(&client, key, fields.iter().collect(), options).await,
-                None => client.put(key, value, &options).await.map(drop),
+            let result = match (&self.record.fields, self.record.expires_at_ms) {
+                (Some(fields), at_ms) => {
+                    let fields: Fields = fields.iter().collect();
+                    put_map(&client, key, fields.until(at_ms), options).await
+                }
+                (None, Some(at_ms)) => {
+                    let put = client.put_until((key, value), at_ms, &options);
+                    put.await.map(drop)
+                }
+                (None, None) => client.put(key, value, &options).await.map(drop),
             };
             Sent {
                 took: begun.elapsed(),
@@ -84,7 +114,8 @@ impl Sending {
     /// The same operation once more, after a while.
     pub(super) fn again(mut self, error: &Error) -> Self {
         self.op_id = error.op_id().or(self.op_id);
-        let wait = FIRST_WAIT * 2_u32.pow(self.tries.saturating_sub(1));
+        let doubled = 2_u32.saturating_pow(self.tries.saturating_sub(1));
+        let wait = FIRST_WAIT.saturating_mul(doubled).min(WAIT_MAX);
         self.wait = error.retry_after().unwrap_or_default().max(wait);
         self
     }
@@ -148,6 +179,22 @@ mod tests {
         assert!(again.op_id.is_some() && again.wait >= FIRST_WAIT);
         let overloaded = error("OVERLOADED", wire::Effect::None);
         assert!(sending().may_go_again(&overloaded));
+    }
+
+    #[test]
+    fn an_outage_is_waited_for_once_and_again_after_it_was_over() {
+        let (mut outage, begun) = (Outage::default(), Instant::now());
+        let away = error("UNREACHABLE", wire::Effect::None);
+        assert!(!outage.is_outlasted(&error("DISK_FULL", wire::Effect::None), begun));
+        assert!(outage.is_outlasted(&away, begun));
+        assert!(outage.is_outlasted(&away, begun + Duration::from_secs(40)));
+        outage.stored(&sending());
+        assert!(!outage.is_outlasted(&away, begun + OUTAGE_MAX));
+        outage.stored(&Sending {
+            tries: 40,
+            ..sending()
+        });
+        assert!(outage.is_outlasted(&away, begun + OUTAGE_MAX));
     }
 
     #[test]

@@ -105,3 +105,16 @@ async fn each_pasted_line_is_a_command_and_none_that_is_typed_ahead_is_lost() {
     assert_eq!(code, Some(0), "{shown}");
     assert_eq!(bench.keys(), ["a", "b", "c"], "{shown}");
 }
+
+#[tokio::test]
+async fn somebody_chooses_how_a_file_is_read_and_any_other_key_stores_nothing() {
+    let bench = Bench::with(&[]).await;
+    std::fs::write(bench.folder.path().join("t"), "host,port\ndb1,80\n").unwrap();
+    let (code, shown) = at_terminal(&bench, &["import", "t"], "3\n").await;
+    assert_eq!(code, Some(2), "{shown}");
+    assert!(bench.keys().is_empty());
+    let (code, shown) = at_terminal(&bench, &["import", "t"], "2\n").await;
+    assert!(shown.contains("2) kv import t --header no"), "{shown}");
+    assert_eq!(code, Some(0), "{shown}");
+    assert_eq!(bench.keys(), ["db1", "host"]);
+}

@@ -79,7 +79,7 @@ impl Scope<'_> {
         fresh: impl FnOnce() -> u128,
     ) -> Result<Prepared, Failure> {
         check_value(&put.value)?;
-        let expires_at_ms = self.expires_at_ms(put.ttl_ms);
+        let expires_at_ms = self.end_ms(put.expires_at_ms, put.ttl_ms);
         let lease = put.lease.map(leases::lease_from_wire).transpose()?;
         if lease.is_some() && self.zones_of(put.level)?.is_some() {
             let level = "zones or all on a write attached to a lease";
@@ -181,7 +181,7 @@ impl Scope<'_> {
             op_id: change.op_id,
             session: change.session,
             expected: change.expected,
-            expires_at_ms: self.expires_at_ms(change.ttl_ms),
+            expires_at_ms: self.end_ms(change.expires_at_ms, change.ttl_ms),
         };
         self.write(parts, fresh)
     }
@@ -223,6 +223,11 @@ impl Scope<'_> {
     /// When a version with this time to live expires, by the clock that the nodes agree on; 0: never.
     pub(super) fn expires_at_ms(&self, ttl_ms: u64) -> Option<u64> {
         (ttl_ms > 0).then(|| self.times.wall_ms.saturating_add(ttl_ms))
+    }
+
+    /// The same where the moment may be given.
+    pub(super) fn end_ms(&self, at_ms: u64, ttl_ms: u64) -> Option<u64> {
+        (at_ms > 0).then_some(at_ms).or(self.expires_at_ms(ttl_ms))
     }
 
     pub(super) fn op_id(

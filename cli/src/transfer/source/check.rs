@@ -1,7 +1,9 @@
 //! Reads every record once, before the first is stored.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::ControlFlow;
 
+use super::doubt::Doubt;
 use super::entry::{Entry, Fault};
 use super::input::is_beyond;
 use super::opened::Opened;
@@ -28,6 +30,9 @@ pub(in crate::transfer) struct Findings {
     pub(in crate::transfer) passed: u64,
     /// Records that cannot be read.
     pub(in crate::transfer) broken: u64,
+    /// The same for two readings that store the same.
+    pub(super) digest: u64,
+    has_value: bool,
 }
 
 impl Findings {
@@ -44,12 +49,16 @@ impl Findings {
             let Some(fault) = found.add(entry, &mut seen) else {
                 return ControlFlow::Continue(());
             };
-            let why = format!("{place} {number}: {}", fault.text());
-            if matches!(fault, Fault::File(_)) && !wanted.is_tolerant {
-                refused = Some(why);
-                return ControlFlow::Break(());
+            let place = format!("{place} {number}");
+            match fault {
+                Fault::File(doubt) if !wanted.is_tolerant => {
+                    refused = Some(doubt.at(place));
+                    return ControlFlow::Break(());
+                }
+                Fault::File(_) | Fault::Record(_) => {
+                    broken.get_or_insert_with(|| Doubt::new(fault.text()).at(place));
+                }
             }
-            broken.get_or_insert(why);
             ControlFlow::Continue(())
         });
         match read {
@@ -59,14 +68,25 @@ impl Findings {
         let has_none = found.records == 0 && !wanted.is_tolerant;
         match refused.or(broken.filter(|_| has_none)) {
             Some(why) => Err(Refusal::Broken(why)),
+            None if found.is_of_keys_only(shape, wanted) => {
+                let why = "no key has a value, as in an answer to --keys-only: ask etcd without that, or say --nulls empty";
+                Err(Refusal::Unclear(Doubt::new(why).or(&["--nulls", "empty"])))
+            }
             None => Ok(found),
         }
+    }
+
+    const fn is_of_keys_only(&self, shape: &Shape, wanted: &Wanted) -> bool {
+        let is_told = wanted.reading.nulls.is_some();
+        shape.is_of_etcd() && self.records > 0 && !self.has_value && !is_told
     }
 
     fn add(&mut self, entry: Entry, seen: &mut Seen) -> Option<Fault> {
         match entry.record {
             Ok(Some(record)) => {
                 self.records += 1;
+                self.has_value |= !record.value.is_empty();
+                self.digest = digest(self.digest, &record);
                 let size = record.key.len() + record.value.len();
                 self.bytes += u64::try_from(size).unwrap_or(0);
                 self.repeated += u64::from(record.sibling.0 <= 1 && seen.is_again(&record.key));
@@ -85,4 +105,12 @@ impl Findings {
             }
         }
     }
+}
+
+/// An end counts by the hour: a time to live is counted from now.
+fn digest(before: u64, record: &Record) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    let hour = record.expires_at_ms.map(|ms| ms / 3_600_000);
+    (before, &record.key, &record.value, hour).hash(&mut hasher);
+    hasher.finish()
 }

@@ -1,7 +1,9 @@
 //! What a text was saved in, told by its bytes or by the caller.
 
+use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
+use super::doubt::Doubt;
 use super::facts::Facts;
 use crate::args::SavedIn;
 
@@ -18,7 +20,7 @@ pub(super) enum Coding {
 
 impl Coding {
     /// What a file was saved in. An error says what decides.
-    pub(super) fn of(facts: &Facts, wanted: Option<SavedIn>) -> Result<Self, String> {
+    pub(super) fn of(facts: &Facts, wanted: Option<SavedIn>) -> Result<Self, Doubt> {
         if facts.ends_as_export && wanted.is_none() {
             return Ok(Self::Export);
         }
@@ -30,7 +32,7 @@ impl Coding {
             Some(SavedIn::Encoding(encoding)) if encoding != UTF_8 => {
                 let is_utf_8 = facts.foreign_line.is_none() && facts.has_wide;
                 if is_utf_8 && encoding.is_single_byte() {
-                    return Err("it is UTF-8: leave --encoding out".to_owned());
+                    return Err("it is UTF-8: leave --encoding out".into());
                 }
                 return Ok(Self::Encoded(encoding));
             }
@@ -66,18 +68,29 @@ fn marked(beginning: &[u8]) -> Result<Option<Coding>, String> {
     })
 }
 
-fn foreign(line: u64, facts: &Facts) -> String {
+fn foreign(line: u64, facts: &Facts) -> Doubt {
     if facts.has_zero {
-        return "it holds bytes that are no text: have the program that made it write CSV or JSON, or say --encoding bytes to take them as they are".to_owned();
+        let why = "it holds bytes that are no text: have the program that made it write CSV or JSON, or say --encoding bytes to take them as they are";
+        return Doubt::new(why).or(&["--encoding", "bytes"]);
     }
+    let likeliest = likeliest(&facts.foreign).name();
     if facts.has_wide {
-        return format!(
-            "line {line} is not UTF-8, though others may be: say --encoding bytes to take all as they are, or what it was saved in, as --encoding windows-1252"
+        let why = format!(
+            "line {line} is not UTF-8, though others may be: say --encoding bytes to take all as they are, or what it was saved in, as --encoding {likeliest}"
         );
+        return Doubt::new(why).either("--encoding", &["bytes", likeliest]);
     }
-    format!(
-        "line {line} is not UTF-8: say what it was saved in, as --encoding windows-1252, or --encoding bytes to take it as it is"
-    )
+    let why = format!(
+        "line {line} is not UTF-8: say what it was saved in, as --encoding {likeliest}, or --encoding bytes to take it as it is"
+    );
+    Doubt::new(why).either("--encoding", &[likeliest, "windows-1252", "bytes"])
+}
+
+/// Only ever proposed.
+fn likeliest(text: &[u8]) -> &'static Encoding {
+    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+    detector.feed(text, false);
+    detector.guess(None, Utf8Detection::Deny)
 }
 
 /// UTF-16 that lacks its mark: plain letters have a zero behind them or before them, and so has every line feed.

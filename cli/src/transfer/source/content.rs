@@ -29,11 +29,28 @@ impl Content<'_> {
         }
     }
 
+    /// Null, as JSON and the exports of databases write it. For what describes a record: a value may be any of these texts.
+    pub(super) fn is_null(&self) -> bool {
+        let nulls = [
+            "null",
+            "\\n",
+            "none",
+            "nil",
+            "nan",
+            "0000-00-00",
+            "0000-00-00 00:00:00",
+        ];
+        *self == Self::Null || self.is_one_of(&nulls)
+    }
+
     /// `false`, 0, nothing.
     pub(super) fn is_no(&self) -> bool {
-        let plain = self.plain().map(|text| text.to_ascii_lowercase());
-        let is_no = |text: String| ["", "0", "false", "no"].contains(&text.as_str());
-        plain.map_or(*self == Self::Null, is_no)
+        self.is_null() || self.is_one_of(&["", "0", "0.0", "false", "f", "no", "n"])
+    }
+
+    fn is_one_of(&self, words: &[&str]) -> bool {
+        let is_one = |text: Cow<'_, str>| words.iter().any(|word| word.eq_ignore_ascii_case(&text));
+        self.plain().is_some_and(is_one)
     }
 }
 

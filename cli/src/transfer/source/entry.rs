@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use super::doubt::Doubt;
 use crate::transfer::records::Record;
 
 /// Longest record: a value of 1 MiB whose every byte is escaped as `\u00xx`, and its key.
@@ -22,12 +23,12 @@ pub(in crate::transfer) enum Fault {
     /// It is broken, and those around it are whole.
     Record(String),
     /// The file is not what it was taken for, or not understood.
-    File(String),
+    File(Doubt),
 }
 
 impl Fault {
     pub(in crate::transfer) fn text(&self) -> &str {
-        let (Self::Record(text) | Self::File(text)) = self;
+        let (Self::Record(text) | Self::File(Doubt { why: text, .. })) = self;
         text
     }
 }

@@ -1,10 +1,14 @@
 //! When a record expires, in the ways that files say it. What could be meant in two ways is an error that names the option.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use super::content::Content;
+use super::doubt::Doubt;
 use crate::args::TtlUnit;
 use crate::json::millis;
+use crate::parse::utc_offset_ms;
+
+type Found = Result<Option<u64>, Doubt>;
 
 /// The last moment that a time of four digits a year can say. Exports of old wrote an empty text for what expires later.
 const LAST_MS: u64 = 253_402_300_799_999;
@@ -13,92 +17,127 @@ const LAST_MS: u64 = 253_402_300_799_999;
 const SECONDS: std::ops::Range<u64> = 1_000_000_000..10_000_000_000;
 const MILLISECONDS: std::ops::Range<u64> = 1_000_000_000_000..10_000_000_000_000;
 
-/// A moment, as milliseconds since 1970. Nothing: never.
-pub(super) fn moment(name: &str, content: &Content<'_>) -> Result<Option<u64>, String> {
+/// A time to live that is a moment within so long of now is one: nobody means 47 to 67 years.
+const NEAR_MS: u64 = 10 * 365 * 24 * 3_600_000;
+
+/// A moment, as milliseconds since 1970. Nothing: never. `zone_ms`: of times that name none.
+pub(super) fn moment(name: &str, content: &Content<'_>, zone_ms: Option<i64>) -> Found {
     let Some(text) = content.plain() else {
         return nothing(name, content);
     };
     let found = match text.parse::<u64>() {
-        Ok(seconds) if SECONDS.contains(&seconds) => Some(seconds * 1000),
-        Ok(ms) if MILLISECONDS.contains(&ms) => Some(ms),
-        Ok(_) => None,
+        Ok(number) => since_1970_ms(number),
         Err(_) if text == "-1" => return Ok(None),
         Err(_) if text.is_empty() => Some(LAST_MS),
-        Err(_) => time(&text),
+        Err(_) => match time(&text) {
+            Some((local_ms, named_ms)) => {
+                let ahead_ms = named_ms.or(zone_ms).ok_or_else(|| no_zone(name, &text))?;
+                Some(local_ms.saturating_add_signed(-ahead_ms))
+            }
+            None => None,
+        },
     };
-    found.map(Some).ok_or_else(|| {
-        format!("{name} {text:?} is no time like 2026-12-31T23:59:59Z: --ignore {name} stores such records for ever")
-    })
+    let why = || format!("{name} {text:?} is no time like 2026-12-31T23:59:59Z");
+    found.map(Some).ok_or_else(|| for_ever(name, &why()))
+}
+
+fn since_1970_ms(number: u64) -> Option<u64> {
+    let of_seconds = SECONDS.contains(&number).then(|| number * 1000);
+    of_seconds.or_else(|| MILLISECONDS.contains(&number).then_some(number))
+}
+
+fn no_zone(name: &str, text: &str) -> Doubt {
+    let why = format!("{name} {text:?} names no zone: say --time-zone UTC, or as +02:00");
+    Doubt::new(why)
+        .or(&["--time-zone", "UTC"])
+        .or(&["--ignore", name])
 }
 
 /// Exactly so many milliseconds since 1970.
-pub(super) fn moment_ms(name: &str, content: &Content<'_>) -> Result<Option<u64>, String> {
+pub(super) fn moment_ms(name: &str, content: &Content<'_>) -> Found {
     let Some(text) = content.plain() else {
         return nothing(name, content);
     };
-    let ms = text.parse();
-    ms.map(Some)
-        .map_err(|_malformed| format!("{name} {text:?} is no number of milliseconds since 1970"))
+    let why = || format!("{name} {text:?} is no number of milliseconds since 1970");
+    text.parse()
+        .map(Some)
+        .map_err(|_malformed| for_ever(name, &why()))
 }
 
 /// A time that is left, counted from now. `unit` is what is sure, or was said.
-pub(super) fn left(
-    name: &str,
-    content: &Content<'_>,
-    unit: Option<TtlUnit>,
-) -> Result<Option<u64>, String> {
+pub(super) fn left(name: &str, content: &Content<'_>, unit: Option<TtlUnit>) -> Found {
     let Some(text) = content.plain() else {
         return nothing(name, content);
     };
     if text.is_empty() || text == "-1" {
         return Ok(None);
     }
-    let number = text.parse::<u64>();
-    let left = match (number, unit) {
-        (Ok(seconds), Some(TtlUnit::S)) => Duration::from_secs(seconds),
-        (Ok(ms), Some(TtlUnit::Ms)) => Duration::from_millis(ms),
-        (Ok(_), None) => {
-            return Err(format!(
-                "{name} is {text}: say --ttl-unit s or ms, or --ignore {name} to store such records for ever"
-            ));
-        }
-        (Err(_), _) => {
-            return Err(format!(
-                "{name} {text:?} is no time to live: --ignore {name} stores such records for ever"
+    let Ok(number) = text.parse::<u64>() else {
+        return Err(for_ever(
+            name,
+            &format!("{name} {text:?} is no time to live"),
+        ));
+    };
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    let now_ms = millis(now.unwrap_or_default());
+    let is_near = |ms: u64| ms.abs_diff(now_ms) < NEAR_MS;
+    let left_ms = match unit {
+        Some(TtlUnit::S) => number.saturating_mul(1000),
+        Some(TtlUnit::Ms) => number,
+        Some(TtlUnit::Moment) | None => {
+            return Err(no_unit(
+                name,
+                number,
+                since_1970_ms(number).is_some_and(is_near),
             ));
         }
     };
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    Ok(Some(millis(now.unwrap_or_default().saturating_add(left))))
+    if is_near(left_ms) {
+        return Err(no_unit(name, number, true));
+    }
+    Ok(Some(now_ms.saturating_add(left_ms)))
 }
 
-fn nothing(name: &str, content: &Content<'_>) -> Result<Option<u64>, String> {
+fn no_unit(name: &str, number: u64, may_be_moment: bool) -> Doubt {
+    let (say, units) = if may_be_moment {
+        (
+            "which looks like the moment of its end: say --ttl-unit moment",
+            ["moment", "ms"],
+        )
+    } else {
+        ("of seconds or not: say --ttl-unit s or ms", ["s", "ms"])
+    };
+    let why =
+        format!("{name} is {number}, {say}, or --ignore {name} to store such records for ever");
+    Doubt::new(why)
+        .either("--ttl-unit", &units)
+        .or(&["--ignore", name])
+}
+
+fn nothing(name: &str, content: &Content<'_>) -> Found {
     match content {
         Content::Null => Ok(None),
-        Content::Text(_) | Content::Bare(_) | Content::Nested(_) => Err(format!(
-            "{name} is no time: --ignore {name} stores such records for ever"
-        )),
+        Content::Text(_) | Content::Bare(_) | Content::Nested(_) => {
+            Err(for_ever(name, &format!("{name} is no time")))
+        }
     }
 }
 
-/// An RFC 3339 time, with any offset.
-fn time(text: &str) -> Option<u64> {
-    let cut = text.len().checked_sub(6)?;
-    let (local, offset) = text.split_at_checked(cut)?;
-    let sign = offset.get(..1)?;
-    let minutes = offset.get(1..).and_then(|offset| {
-        let (hours, minutes) = offset.split_once(':')?;
-        Some(hours.parse::<u64>().ok()? * 60 + minutes.parse::<u64>().ok()?)
-    });
-    let zone = Duration::from_secs(minutes.unwrap_or(0) * 60);
-    let parsed = |text: &str| humantime::parse_rfc3339_weak(text).ok();
-    let time = match (sign, minutes) {
-        ("+", Some(_)) if text.contains(['T', 't']) => parsed(local)?.checked_sub(zone)?,
-        ("-", Some(_)) if text.contains(['T', 't']) => parsed(local)?.checked_add(zone)?,
-        _ => parsed(text)?,
-    };
-    let since = time.duration_since(SystemTime::UNIX_EPOCH);
-    Some(since.map_or(0, millis))
+fn for_ever(name: &str, why: &str) -> Doubt {
+    let why = format!("{why}: --ignore {name} stores such records for ever");
+    Doubt::new(why).or(&["--ignore", name])
+}
+
+/// A time of RFC 3339 or of a database: what its clock shows, and how far its zone is ahead, if it names one.
+fn time(text: &str) -> Option<(u64, Option<i64>)> {
+    let behind_seconds = text.get("2026-12-31T23:59:59".len()..)?;
+    let zone = behind_seconds.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.');
+    let local = humantime::parse_rfc3339_weak(text.strip_suffix(zone)?).ok()?;
+    let local_ms = local
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .map_or(0, millis);
+    let named = (!zone.is_empty()).then(|| utc_offset_ms(zone.trim()));
+    Some((local_ms, named.transpose().ok()?))
 }
 
 #[cfg(test)]
@@ -106,7 +145,7 @@ mod tests {
     use super::*;
 
     fn at(text: &str) -> Result<Option<u64>, String> {
-        moment("expires", &Content::from(text))
+        moment("expires", &Content::from(text), None).map_err(|doubt| doubt.why)
     }
 
     #[test]
@@ -116,6 +155,9 @@ mod tests {
             "2027-01-15T08:00:00.000Z",
             "2027-01-15T10:00:00+02:00",
             "2027-01-15T04:30:00-03:30",
+            "2027-01-15 10:00:00+02",
+            "2027-01-15 09:00:00.000000 +0100",
+            "2027-01-15 08:00:00 UTC",
             "1800000000",
             "1800000000000",
         ] {
@@ -133,9 +175,35 @@ mod tests {
     }
 
     #[test]
+    fn a_time_without_a_zone_needs_one() {
+        let text = "2027-01-15 10:00:00";
+        assert!(at(text).unwrap_err().contains("--time-zone"));
+        let ahead = moment("expires", &text.into(), utc_offset_ms("+02:00").ok());
+        assert_eq!(ahead, Ok(Some(1_800_000_000_000)));
+        for zone in ["", "+2", "02:00", "+25:00", "+02:60", "CET", "+-1:00"] {
+            assert!(utc_offset_ms(zone).is_err(), "{zone}");
+        }
+    }
+
+    #[test]
+    fn a_moment_is_never_taken_for_a_time_that_is_left() {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap();
+        for (number, unit) in [(now.as_secs(), TtlUnit::S), (millis(now), TtlUnit::Ms)] {
+            let doubt = left("ttl", &number.to_string().as_str().into(), Some(unit));
+            assert!(doubt.unwrap_err().why.contains("--ttl-unit moment"));
+        }
+        assert!(left("ttl", &"31536000".into(), Some(TtlUnit::S)).is_ok());
+    }
+
+    #[test]
     fn a_time_that_is_left_needs_its_unit() {
         let hour = Content::from("3600");
-        assert!(left("ttl", &hour, None).unwrap_err().contains("--ttl-unit"));
+        assert!(
+            left("ttl", &hour, None)
+                .unwrap_err()
+                .why
+                .contains("--ttl-unit")
+        );
         let now = left("ttl", &Content::from("0"), Some(TtlUnit::S)).unwrap();
         let later = left("ttl", &hour, Some(TtlUnit::S)).unwrap();
         let ahead = later.unwrap() - now.unwrap();

@@ -21,7 +21,7 @@ pub(super) fn read(mut lines: Lines<Text>, sink: &mut Sink<'_>) -> io::Result<()
         // Files that were joined have the end of one before the next.
         let row = line.strip_prefix(&[END_OF_EXPORT]).unwrap_or(&line);
         if !row.is_empty() {
-            let record = record(row).map(Some).map_err(Fault::File);
+            let record = record(row).map(Some).map_err(|why| Fault::File(why.into()));
             let number = lines.number();
             if sink(Entry { number, record }).is_break() {
                 break;

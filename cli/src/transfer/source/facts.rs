@@ -20,6 +20,8 @@ pub(super) struct Facts {
     pub(super) beginning: Vec<u8>,
     /// The first line that is not UTF-8.
     pub(super) foreign_line: Option<u64>,
+    /// The text from there on, as much as of the beginning.
+    pub(super) foreign: Vec<u8>,
     /// Some letters take several bytes, as UTF-8 has them.
     pub(super) has_wide: bool,
     pub(super) has_zero: bool,
@@ -82,7 +84,15 @@ impl Pass {
                 self.pending = others.to_vec();
                 return;
             };
-            self.facts.foreign_line.get_or_insert(self.lines.number());
+            if self.facts.foreign_line.is_none() {
+                self.facts.foreign_line = Some(self.lines.number());
+                let begun = text
+                    .rsplit(|byte| *byte == b'\n')
+                    .next()
+                    .unwrap_or_default();
+                let from_there = begun.iter().chain(others).take(BEGINNING_BYTES);
+                self.facts.foreign = from_there.copied().collect();
+            }
             let (foreign, others) = others.split_at(length);
             self.lines.take(foreign);
             rest = others;

@@ -10,9 +10,10 @@ use bytes::Bytes;
 
 use super::content::{Content, compact};
 use super::dialect::{Dialect, OTHERS, Role, TEXTS};
+use super::doubt::Doubt;
 use super::rules::Rules;
 use super::{expiry, map};
-use crate::args::{InBase64, TtlUnit};
+use crate::args::{InBase64, Nulls, TtlUnit};
 use crate::transfer::records::Record;
 
 /// The fields of one record.
@@ -57,7 +58,7 @@ impl<'a> Fields<'a> {
         role: Role,
         name: &str,
         content: Content<'a>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Doubt> {
         match role {
             Role::Key => once(&mut self.key, name, (content, false)),
             Role::KeyBase64 => once(&mut self.key, name, (content, true)),
@@ -68,14 +69,14 @@ impl<'a> Fields<'a> {
                 Ok(())
             }
             Role::ExpiresAt | Role::ExpiresAtMs | Role::Ttl | Role::TtlMs => {
-                if content == Content::Null {
+                if content.is_null() {
                     return Ok(());
                 }
                 once(&mut self.expiry, name, (role, name.to_owned(), content))
             }
             Role::Siblings if matches!(content, Content::Nested(_)) => Err(
                 "it is an answer of `kv get` or `kv scan`: `kv export` writes what can be imported"
-                    .to_owned(),
+                    .into(),
             ),
             Role::Sibling => number(name, &content).map(|number| self.sibling.0 = number),
             Role::Siblings => number(name, &content).map(|number| self.sibling.1 = number),
@@ -90,29 +91,32 @@ impl<'a> Fields<'a> {
                 Ok(())
             }
             Role::Zero if content.is_no() => Ok(()),
-            Role::Zero => Err(format!(
+            Role::Zero => Err(Doubt::new(format!(
                 "its {name} is not 0 and cannot be kept: --ignore {name} stores such records without it"
-            )),
+            )).or(&["--ignore", name])),
             Role::Nothing => Ok(()),
         }
     }
 
     /// The record; nothing of one that is to be passed over.
-    pub(super) fn record(self) -> Result<Option<Record>, String> {
+    pub(super) fn record(self) -> Result<Option<Record>, Doubt> {
         if let Some(name) = &self.is_deleted {
-            if self.rules.passes_deleted() {
+            if self.rules.drops(name) {
                 return Ok(None);
             }
-            return Err(format!(
-                "it is marked as {name}: --ignore {name} leaves such records out"
-            ));
+            let why =
+                format!("it is marked as {name}: --drop-marked {name} leaves such records out");
+            return Err(Doubt::new(why).or(&["--drop-marked", name]));
+        }
+        if self.rules.nulls == Some(Nulls::Skip) && matches!(self.value, Some((Content::Null, _))) {
+            return Ok(None);
         }
         let (in_key, in_value) = self.base64();
         let in_value = in_value || self.is_base64;
         let expires_at_ms = self.expires_at_ms()?;
         let key = match &self.key {
             Some((key, is_base64)) => self.bytes("key", key, *is_base64 || in_key)?,
-            None => return Err("it has no key".to_owned()),
+            None => return Err("it has no key".into()),
         };
         let fields = match &self.value {
             Some((Content::Nested(json), is_base64)) if self.is_map() => {
@@ -149,15 +153,15 @@ impl<'a> Fields<'a> {
         }
     }
 
-    fn expires_at_ms(&self) -> Result<Option<u64>, String> {
+    fn expires_at_ms(&self) -> Result<Option<u64>, Doubt> {
         let Some((role, name, content)) = &self.expiry else {
             return Ok(None);
         };
         let of_redis = self.kind.is_some().then_some(TtlUnit::S);
         if *role == Role::ExpiresAtMs {
             expiry::moment_ms(name, content)
-        } else if *role == Role::ExpiresAt {
-            expiry::moment(name, content)
+        } else if *role == Role::ExpiresAt || self.rules.ttl_unit == Some(TtlUnit::Moment) {
+            expiry::moment(name, content, self.rules.time_zone_ms)
         } else if *role == Role::TtlMs {
             expiry::left(name, content, Some(TtlUnit::Ms))
         } else {
@@ -165,19 +169,24 @@ impl<'a> Fields<'a> {
         }
     }
 
-    fn value(&self, value: &Content<'_>, is_base64: bool) -> Result<Bytes, String> {
-        let is_whole = self.rules.json_values;
+    fn value(&self, value: &Content<'_>, is_base64: bool) -> Result<Bytes, Doubt> {
+        let (is_whole, nulls) = (self.rules.json_values, self.rules.nulls);
         if let Some(kind) = &self.kind
             && !TEXTS.contains(&kind.as_ref())
             && !is_whole
         {
-            return Err(format!(
+            let why = format!(
                 "its value is a {kind} of Redis, not a text: --json-values stores it as JSON"
-            ));
+            );
+            return Err(Doubt::new(why).or(&["--json-values"]));
         }
         match value {
-            Content::Null if self.dialect.omits_empty() => Ok(Bytes::new()),
-            Content::Null if is_whole => Ok(Bytes::from_static(b"null")),
+            Content::Null if self.dialect.omits_empty() || nulls == Some(Nulls::Empty) => {
+                Ok(Bytes::new())
+            }
+            Content::Null if is_whole || nulls == Some(Nulls::Text) => {
+                Ok(Bytes::from_static(b"null"))
+            }
             Content::Nested(json) if is_whole => Ok(compact(json).into()),
             Content::Text(_) | Content::Bare(_) | Content::Null | Content::Nested(_) => {
                 self.bytes("value", value, is_base64)
@@ -185,10 +194,14 @@ impl<'a> Fields<'a> {
         }
     }
 
-    fn bytes(&self, name: &str, content: &Content<'_>, is_base64: bool) -> Result<Bytes, String> {
+    fn bytes(&self, name: &str, content: &Content<'_>, is_base64: bool) -> Result<Bytes, Doubt> {
         let text = match content {
             Content::Text(text) => text.as_ref(),
             Content::Bare(text) => text.as_bytes(),
+            Content::Null if name == "value" => {
+                let why = "its value is null: say --nulls skip, empty or text";
+                return Err(Doubt::new(why).either("--nulls", &["skip", "empty", "text"]));
+            }
             Content::Null => return Err(not_text(name, "null")),
             Content::Nested(json) if json.starts_with('[') => {
                 return Err(not_text(name, "an array"));
@@ -200,49 +213,58 @@ impl<'a> Fields<'a> {
         }
         let decoded = BASE64.decode(text);
         let decoded = decoded.map_err(|error| {
-            format!("its {name} is no base64 ({error}): say --base64 none if it is plain text")
+            let why =
+                format!("its {name} is no base64 ({error}): say --base64 none if it is plain text");
+            Doubt::new(why).or(&["--base64", "none"])
         })?;
         // Of Consul there is little to tell it by; short words are base64 by chance, and become no text.
         let is_sure = self.rules.base64.is_some() || self.dialect != Dialect::Consul;
         if !is_sure && std::str::from_utf8(&decoded).is_err() {
-            return Err(format!(
+            let why = format!(
                 "its {name} may be base64 or plain text: say --base64 value, or --base64 none"
-            ));
+            );
+            return Err(Doubt::new(why).either("--base64", &["none", "value"]));
         }
         Ok(decoded.into())
     }
 }
 
-fn not_text(name: &str, what: &str) -> String {
+fn not_text(name: &str, what: &str) -> Doubt {
     if name == "key" {
-        return format!("its key is {what}");
+        return format!("its key is {what}").into();
     }
-    format!("its {name} is {what}, not a text: --json-values stores such values as JSON")
+    let why = format!("its {name} is {what}, not a text: --json-values stores such values as JSON");
+    Doubt::new(why).or(&["--json-values"])
 }
 
-fn once<T>(place: &mut Option<T>, name: &str, content: T) -> Result<(), String> {
+/// A field that is not understood, and can be passed over.
+fn ignorable(name: &str, why: &str) -> Doubt {
+    Doubt::new(format!("{why}: --ignore {name} passes over it")).or(&["--ignore", name])
+}
+
+fn once<T>(place: &mut Option<T>, name: &str, content: T) -> Result<(), Doubt> {
     if place.is_some() {
-        return Err(format!(
-            "{name} says again what another field says: --ignore {name} passes over it"
-        ));
+        let why = format!("{name} says again what another field says");
+        return Err(ignorable(name, &why));
     }
     *place = Some(content);
     Ok(())
 }
 
-fn number(name: &str, content: &Content<'_>) -> Result<u32, String> {
+fn number(name: &str, content: &Content<'_>) -> Result<u32, Doubt> {
     let number = content.plain().and_then(|text| text.parse().ok());
-    number.ok_or_else(|| format!("{name} is no number: --ignore {name} passes over it"))
+    number.ok_or_else(|| ignorable(name, &format!("{name} is no number")))
 }
 
 /// A type of Redis.
-fn kind(name: &str, content: &Content<'_>) -> Result<String, String> {
+fn kind(name: &str, content: &Content<'_>) -> Result<String, Doubt> {
     let kind = content.plain().unwrap_or_default();
     if TEXTS.iter().chain(&OTHERS).any(|known| *known == kind) {
         return Ok(kind.into_owned());
     }
-    Err(format!(
-        "its {name} {kind:?} is not understood: --ignore {name} passes over it"
+    Err(ignorable(
+        name,
+        &format!("its {name} {kind:?} is not understood"),
     ))
 }
 
@@ -256,6 +278,6 @@ mod tests {
         let mut fields = Fields::new(&rules, Dialect::Plain);
         fields.add(Role::Key, "key", "a".into()).unwrap();
         let again = fields.add(Role::KeyBase64, "key_base64", "YQ==".into());
-        assert!(again.unwrap_err().contains("key_base64"));
+        assert!(again.unwrap_err().why.contains("key_base64"));
     }
 }

@@ -8,6 +8,9 @@ const NAMES: &str = "\
     region,role,size,sku,state,status,street,surname,text,time,timestamp,title,token,total,type,uid,unit,url,user,user id,\
     username,uuid,k,v,value,version,zip,zone";
 
+/// And longer names often end so.
+const ENDINGS: &str = "at,body,content,data,hash,json,message,option,param,parameter,payload,rows,setting,slug,tag,val,variable";
+
 /// Compares the first row with those below.
 #[derive(Clone, Debug, Default)]
 pub(in crate::transfer) struct Heading {
@@ -15,10 +18,24 @@ pub(in crate::transfer) struct Heading {
     first: Option<([bool; 2], bool)>,
     /// There is a row below, and all there are numbers.
     numbers: Option<[bool; 2]>,
+    /// Both of its fields could name a column of a database; and do so by their last words.
+    of_database: (bool, bool),
+    /// How many rows are below, and in which columns all have a form that no name has.
+    formed: (u64, [bool; 2]),
 }
 
 impl Heading {
     pub(in crate::transfer) fn add(&mut self, row: [&[u8]; 2]) {
+        if self.first.is_none() {
+            self.of_database = (row.into_iter().all(is_identifier), names_columns(row));
+            self.formed = (0, [true; 2]);
+        } else {
+            let ((rows, [keys, values]), [key, value]) = (self.formed, row);
+            self.formed = (
+                rows + 1,
+                [keys && is_formed(key), values && is_formed(value)],
+            );
+        }
         let numbers = row.map(is_number);
         match (self.first.is_some(), self.numbers) {
             (false, _) => self.first = Some((numbers, row.into_iter().all(is_name))),
@@ -39,13 +56,15 @@ impl Heading {
         )
     }
 
-    /// It has names, or words above numbers.
+    /// It has names, or words above numbers, addresses, dates and the like.
     pub(in crate::transfer) fn is_likely(&self) -> bool {
         let (Some((first, is_named)), Some(below)) = (self.first, self.numbers) else {
             return false;
         };
         let is_word_above = |(first, below): (bool, bool)| !first && below;
-        is_named || first.into_iter().zip(below).any(is_word_above)
+        let ((are_words, are_names), (rows, formed)) = (self.of_database, self.formed);
+        let is_above_forms = are_words && rows > 1 && formed.contains(&true);
+        is_named || are_names || is_above_forms || first.into_iter().zip(below).any(is_word_above)
     }
 }
 
@@ -53,6 +72,40 @@ impl Heading {
 fn is_number(field: &[u8]) -> bool {
     let text = String::from_utf8_lossy(field.trim_ascii()).replace(',', ".");
     text.contains(|letter: char| letter.is_ascii_digit()) && text.parse::<f64>().is_ok()
+}
+
+/// Both are names, or end with one: `option_name`, `metaValue`, `COUNT(*)`.
+pub(super) fn names_columns(row: [&[u8]; 2]) -> bool {
+    let ends_with_name = |field: &[u8]| {
+        let word = last_word(field).to_ascii_lowercase();
+        let is_ending = ENDINGS.split(',').any(|ending| ending.as_bytes() == word);
+        is_identifier(field) && (is_ending || is_name(&word) || field.ends_with(b")"))
+    };
+    row.into_iter()
+        .all(|field| is_name(field) || ends_with_name(field))
+}
+
+fn last_word(field: &[u8]) -> &[u8] {
+    let word = field
+        .rsplit(|byte| *byte == b'_')
+        .next()
+        .unwrap_or_default();
+    let is_hump = |pair: &[u8]| matches!(pair, [b'a'..=b'z', b'A'..=b'Z']);
+    let hump = word.windows(2).rposition(is_hump);
+    hump.and_then(|at| word.get(at + 1..)).unwrap_or(word)
+}
+
+fn is_identifier(field: &[u8]) -> bool {
+    let is_part = |byte: &u8| byte.is_ascii_alphabetic() || b"_(*)".contains(byte);
+    field.first().is_some_and(u8::is_ascii_alphabetic) && field.iter().all(is_part)
+}
+
+/// An address, JSON, a date, a hash, or null.
+fn is_formed(field: &[u8]) -> bool {
+    let is_coded = |byte: &u8| byte.is_ascii_hexdigit() || b"-:. TZ".contains(byte);
+    let is_code = field.iter().all(is_coded) && field.iter().any(u8::is_ascii_digit);
+    let is_address = field.contains(&b'@') || field.windows(3).any(|part| part == b"://");
+    is_code || is_address || field == b"NULL" || matches!(field, [b'{' | b'[', ..])
 }
 
 fn is_name(field: &[u8]) -> bool {

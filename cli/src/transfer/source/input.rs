@@ -6,6 +6,7 @@
 use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ pub(super) enum Input {
     /// A pipe, a device. There is no `rest` when all of it is kept.
     Stream {
         kept: Bytes,
-        rest: Option<Parts>,
+        rest: Option<Mutex<Option<Parts>>>,
     },
 }
 
@@ -57,7 +58,7 @@ impl Input {
         };
         Ok(Self::Stream {
             kept: kept.into(),
-            rest: (!is_whole).then_some(parts),
+            rest: (!is_whole).then(|| Mutex::new(Some(parts))),
         })
     }
 
@@ -73,16 +74,26 @@ impl Input {
         })
     }
 
-    /// All of it, from the start.
-    pub(super) fn take(self) -> io::Result<Raw> {
-        Ok(match self {
-            Self::File(path) => Box::new(File::open(path)?),
-            Self::Stream { kept, rest: None } => Box::new(Cursor::new(kept)),
-            Self::Stream {
-                kept,
-                rest: Some(rest),
-            } => Box::new(Cursor::new(kept).chain(rest)),
-        })
+    /// All of it, from the start; of a stream that goes on, once.
+    pub(super) fn take(&self) -> io::Result<Raw> {
+        let Self::Stream {
+            kept,
+            rest: Some(rest),
+        } = self
+        else {
+            return self.look();
+        };
+        let rest = rest.lock().ok().and_then(|mut rest| rest.take());
+        let rest = rest.expect("one reading of a stream is stored");
+        Ok(Box::new(Cursor::new(kept.clone()).chain(rest)))
+    }
+
+    /// How much a look reads.
+    pub(super) fn bytes(&self) -> u64 {
+        match self {
+            Self::File(path) => std::fs::metadata(path).map_or(0, |file| file.len()),
+            Self::Stream { kept, .. } => u64::try_from(kept.len()).unwrap_or(u64::MAX),
+        }
     }
 }
 

@@ -5,6 +5,8 @@ use super::facts::Facts;
 /// Where it begins, how, what it is, and the way out.
 type Kind = (usize, &'static [u8], &'static str);
 
+const SQL: &str = "a dump of SQL: have the database write CSV or JSON, of SQLite by `sqlite3 -csv -header :memory: '.read FILE' 'select * from TABLE' >table.csv`";
+
 /// Archives of many parts, by the names of the parts.
 const PACKED: [(&[u8], &str); 5] = [
     (b"xl/", "an Excel workbook (xlsx): save it as CSV"),
@@ -130,12 +132,23 @@ pub(super) fn written(beginning: &[u8]) -> Option<&'static str> {
         b"--\n-- postgresql database dump",
     ];
     if dumps.into_iter().any(begins) {
-        return Some("a dump of SQL: have the database write CSV or JSON");
+        return Some(SQL);
+    }
+    let before: [&[u8]; 7] = [
+        b"pragma ", b"begin", b"set ", b"drop ", b"use ", b"--", b"/*",
+    ];
+    if before.into_iter().any(begins) && text.split(|byte| *byte == b'\n').any(is_of_dump) {
+        return Some(SQL);
     }
     if matches!(text, [b'*', b'0'..=b'9', b'\r', b'\n', b'$', ..]) {
         return Some("commands of Redis (aof): `redis-dump` gives JSON");
     }
     begins(b"{\\rtf").then_some("a text document (rtf): save its table as CSV")
+}
+
+fn is_of_dump(line: &[u8]) -> bool {
+    let begins = line.starts_with(b"INSERT INTO ") || line.starts_with(b"CREATE TABLE ");
+    begins && !line.contains(&b'\t')
 }
 
 #[cfg(test)]

@@ -8,11 +8,21 @@ use super::entry::RECORD_BYTES_MAX;
 pub(super) struct Lines<R> {
     text: R,
     number: u64,
+    last: Option<u64>,
 }
 
 impl<R: BufRead> Lines<R> {
     pub(super) const fn new(text: R) -> Self {
-        Self { text, number: 0 }
+        Self {
+            text,
+            number: 0,
+            last: None,
+        }
+    }
+
+    /// Leaves out all behind a line.
+    pub(super) const fn end_at(&mut self, last: Option<u64>) {
+        self.last = last;
     }
 
     /// The number of the last line that was read, from 1.
@@ -38,6 +48,9 @@ impl<R: BufRead> Lines<R> {
 
     /// Appends the next line. Returns what ended it: nothing at the end of a text, and `None` past it.
     pub(super) fn read(&mut self, into: &mut Vec<u8>) -> io::Result<Option<&'static [u8]>> {
+        if self.last.is_some_and(|last| self.number >= last) {
+            return Ok(None);
+        }
         let mut has_begun = false;
         loop {
             let available = self.text.fill_buf()?;

@@ -7,13 +7,16 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
+use super::doubt::Doubt;
+
 /// Names and values; numbers are kept as they are spelled.
-pub(super) fn fields(json: &str, is_base64: bool) -> Result<BTreeMap<Bytes, Bytes>, String> {
+pub(super) fn fields(json: &str, is_base64: bool) -> Result<BTreeMap<Bytes, Bytes>, Doubt> {
     let members: Option<BTreeMap<String, &RawValue>> = serde_json::from_str(json).ok();
     let members = members.filter(|members| !members.is_empty());
     let members = members.ok_or("a map is an object with a field at least")?;
     let field = |(name, value): (String, &RawValue)| {
-        let value = text(&name, value.get())?;
+        let value = text(&name, value.get());
+        let value = value.map_err(|why| Doubt::new(why).or(&["--json-values"]))?;
         Ok((bytes(name, is_base64)?, bytes(value, is_base64)?))
     };
     members.into_iter().map(field).collect()

@@ -8,13 +8,15 @@
 //! kept until it ends (`input`); one pass finds out what they are (`facts`, `kind`), another what the text is (`shape`), and a third
 //! reads every record (`check`). Only then the first one leaves.
 //!
-//! Invariant: what could be read in two ways, or is not understood, is refused as a whole, and the refusal names the option that decides.
+//! Invariant: what could be read in two ways, or is not understood, is refused as a whole, and the refusal names the option that decides
+//! (`doubt`). These options are tried, and what they give is proposed (`propose`).
 //! Of a stream that is too long to keep, the beginning is judged so, and the rest as it comes.
 
 mod check;
 mod coding;
 mod content;
 mod dialect;
+mod doubt;
 mod entry;
 mod escapes;
 mod expiry;
@@ -28,12 +30,14 @@ mod kind;
 mod lines;
 mod map;
 mod opened;
+mod propose;
 mod repeats;
 mod rows;
 mod rules;
 mod shape;
 mod table;
 mod text;
+mod turns;
 mod wanted;
 
 use std::io;
@@ -50,7 +54,9 @@ pub(super) use check::Findings;
 pub(super) use entry::{Entry, Fault};
 pub(super) use exported::Doubts;
 pub(super) use facts::END_OF_EXPORT;
+use input::Input;
 use opened::Opened;
+pub(super) use propose::Proposal;
 pub(super) use shape::Shape;
 use wanted::Refusal;
 pub(super) use wanted::Wanted;
@@ -65,21 +71,53 @@ pub(super) struct Source {
     opened: Opened,
 }
 
-impl Source {
-    /// Finds out what the file is, and reads all of it once.
-    pub(super) async fn open(path: &Path, wanted: Wanted) -> Result<Self, Failure> {
-        let file = path.to_owned();
-        let opening = tokio::task::spawn_blocking(move || {
-            Self::judge(&file, &wanted).map_err(|refusal| refusal.of(&file))
-        });
-        match opening.await {
-            Ok(opened) => opened,
-            Err(error) => Err(Failure::other(error.to_string())),
+/// A file that was not understood.
+pub(super) struct Refused {
+    pub(super) failure: Failure,
+    /// Its bytes, and how they may be read after all.
+    ways: Option<(Arc<Input>, Vec<doubt::Way>)>,
+}
+
+impl Refused {
+    fn plainly(failure: Failure) -> Self {
+        Self {
+            failure,
+            ways: None,
         }
     }
 
-    fn judge(path: &Path, wanted: &Wanted) -> Result<Self, Refusal> {
-        let mut opened = Opened::open(path, wanted)?;
+    pub(super) async fn with_proposals(
+        self,
+        with: impl propose::Asking + Send + 'static,
+    ) -> (Failure, Vec<Proposal>) {
+        let Some((input, ways)) = self.ways else {
+            return (self.failure, Vec::new());
+        };
+        let trying = tokio::task::spawn_blocking(move || propose::proposals(&input, ways, &with));
+        (self.failure, trying.await.unwrap_or_default())
+    }
+}
+
+impl Source {
+    /// Finds out what the file is, and reads all of it once.
+    pub(super) async fn open(path: &Path, wanted: Wanted) -> Result<Self, Refused> {
+        let file = path.to_owned();
+        let opening = tokio::task::spawn_blocking(move || {
+            let input = opened::input(&file, &wanted);
+            let input = input.map_err(|refusal| Refused::plainly(refusal.of(&file)))?;
+            Self::judge(Arc::clone(&input), &wanted).map_err(|refusal| Refused {
+                failure: refusal.of(&file),
+                ways: Some((input, refusal.into_ways())),
+            })
+        });
+        match opening.await {
+            Ok(opened) => opened,
+            Err(error) => Err(Refused::plainly(Failure::other(error.to_string()))),
+        }
+    }
+
+    fn judge(input: Arc<Input>, wanted: &Wanted) -> Result<Self, Refusal> {
+        let mut opened = Opened::open(input, wanted)?;
         let shape = Shape::of(&mut opened, wanted)?;
         let findings = Findings::of(&opened, &shape, wanted)?;
         Ok(Self {
@@ -134,5 +172,7 @@ impl Entries {
     }
 }
 
+#[cfg(test)]
+mod proposed;
 #[cfg(test)]
 mod tests;

@@ -17,29 +17,34 @@ use super::{json, kind};
 const SAMPLE_BYTES: u64 = 64 << 10;
 
 pub(super) struct Opened {
-    input: Input,
+    input: Arc<Input>,
     facts: Facts,
     coding: Coding,
     /// Lines that are no part of it.
     skip: u64,
+    until: Option<u64>,
     sample: Vec<u8>,
 }
 
+/// The bytes of a file or stream.
+pub(super) fn input(path: &Path, wanted: &Wanted) -> Result<Arc<Input>, Refusal> {
+    let rules = Rules::of(&wanted.reading);
+    let is_told = wanted.reading.format.is_some();
+    let may_begin = |kept: &[u8]| {
+        let has_line = kept.contains(&b'\n');
+        has_line && (is_told || json::begins_with_record(kept, &rules))
+    };
+    Ok(Arc::new(Input::open(path, may_begin)?))
+}
+
 impl Opened {
-    pub(super) fn open(path: &Path, wanted: &Wanted) -> Result<Self, Refusal> {
-        let rules = Rules::of(&wanted.reading);
-        let is_told = wanted.reading.format.is_some();
-        let may_begin = |kept: &[u8]| {
-            let has_line = kept.contains(&b'\n');
-            has_line && (is_told || json::begins_with_record(kept, &rules))
-        };
-        let input = Input::open(path, may_begin)?;
+    pub(super) fn open(input: Arc<Input>, wanted: &Wanted) -> Result<Self, Refusal> {
         let facts = Facts::of(unpacked(input.look()?)?)?;
         if !facts.ends_as_export
             && wanted.reading.encoding.is_none()
             && let Some(what) = kind::told(&facts)
         {
-            return Err(Refusal::Unclear(format!("it is {what}")));
+            return Err(Refusal::Unclear(format!("it is {what}").into()));
         }
         let coding = Coding::of(&facts, wanted.reading.encoding).map_err(Refusal::Unclear)?;
         let mut opened = Self {
@@ -47,6 +52,7 @@ impl Opened {
             facts,
             coding,
             skip: wanted.reading.skip,
+            until: wanted.reading.until,
             sample: Vec::new(),
         };
         opened.take_sample()?;
@@ -103,24 +109,14 @@ impl Opened {
 
     /// All of the text. Counts the bytes taken for it.
     pub(super) fn take(self, read: Arc<AtomicU64>) -> io::Result<Lines<Text>> {
-        let Self {
-            input,
-            coding,
-            skip,
-            ..
-        } = self;
-        let bytes = Box::new(Counted {
-            bytes: input.take()?,
-            read,
-        });
-        let mut lines = Lines::new(decoded(unpacked(bytes)?, coding)?);
-        lines.skip(skip)?;
-        Ok(lines)
+        let bytes = self.input.take()?;
+        self.lines(Box::new(Counted { bytes, read }))
     }
 
     fn lines(&self, bytes: Raw) -> io::Result<Lines<Text>> {
         let mut lines = Lines::new(decoded(unpacked(bytes)?, self.coding)?);
         lines.skip(self.skip)?;
+        lines.end_at(self.until);
         Ok(lines)
     }
 
@@ -130,6 +126,7 @@ impl Opened {
         if self.skip > 0 {
             options.push(format!("--skip {}", self.skip));
         }
+        options.extend(self.until.map(|line| format!("--until {line}")));
         options
     }
 }

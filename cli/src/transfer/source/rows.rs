@@ -37,6 +37,8 @@ pub(super) struct Row {
     pub(super) fields: Vec<Field>,
     /// A quote inside quotes was doubled, which nobody does but a program that writes CSV.
     pub(super) has_doubled: bool,
+    /// The first of the blank lines above it.
+    pub(super) gap: Option<u64>,
 }
 
 impl Row {
@@ -57,6 +59,7 @@ impl<R: BufRead> Rows<R> {
 
     /// The next row that is not blank, or the line where one is broken, and how.
     pub(super) fn read(&mut self) -> io::Result<Option<Result<Row, (u64, String)>>> {
+        let mut gap = None;
         loop {
             let mut splitter = Splitter::new(self.writing);
             let mut line = Vec::new();
@@ -83,8 +86,9 @@ impl<R: BufRead> Rows<R> {
             }
             let row = splitter.row(first);
             if !row.is_blank() {
-                return Ok(Some(Ok(row)));
+                return Ok(Some(Ok(Row { gap, ..row })));
             }
+            gap.get_or_insert(first);
         }
     }
 }
@@ -175,6 +179,7 @@ impl Splitter {
             line,
             fields: self.fields,
             has_doubled: self.has_doubled,
+            gap: None,
         }
     }
 }

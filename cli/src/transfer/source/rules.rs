@@ -1,7 +1,7 @@
 //! What the caller says of fields: which are key and value, and what may be passed over.
 
 use super::dialect::{Dialect, Role, usual};
-use crate::args::{InBase64, ReadingArgs, TtlUnit};
+use crate::args::{InBase64, Nulls, ReadingArgs, TtlUnit};
 
 /// What the caller says of fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -9,6 +9,10 @@ pub(super) struct Rules {
     pub(super) key: Option<String>,
     pub(super) value: Option<String>,
     ignore: Vec<String>,
+    drop_marked: Vec<String>,
+    pub(super) under: Option<String>,
+    pub(super) nulls: Option<Nulls>,
+    pub(super) time_zone_ms: Option<i64>,
     pub(super) base64: Option<InBase64>,
     pub(super) ttl_unit: Option<TtlUnit>,
     pub(super) json_values: bool,
@@ -20,6 +24,10 @@ impl Rules {
             key: reading.key.clone(),
             value: reading.value.clone(),
             ignore: reading.ignore.clone(),
+            drop_marked: reading.drop_marked.clone(),
+            under: reading.under.clone(),
+            nulls: reading.nulls,
+            time_zone_ms: reading.time_zone,
             base64: reading.base64,
             ttl_unit: reading.ttl_unit,
             json_values: reading.json_values,
@@ -28,7 +36,11 @@ impl Rules {
 
     /// The options that say so.
     pub(super) fn options(&self) -> Vec<String> {
-        let given = [("--key", &self.key), ("--value", &self.value)];
+        let given = [
+            ("--under", &self.under),
+            ("--key", &self.key),
+            ("--value", &self.value),
+        ];
         let given = given.into_iter();
         let named = given.filter_map(|(option, name)| Some(format!("{option} {}", name.as_ref()?)));
         let mut options: Vec<String> = named.collect();
@@ -45,6 +57,7 @@ impl Rules {
     pub(super) fn of_member(&self) -> Self {
         Self {
             json_values: self.json_values,
+            nulls: self.nulls,
             ..Self::default()
         }
     }
@@ -66,9 +79,12 @@ impl Rules {
         if is(&self.value) {
             return Some(Role::Value);
         }
+        let is_it = |given: &String| given.eq_ignore_ascii_case(name.trim());
+        if self.drop_marked.iter().any(is_it) {
+            return Some(Role::Deleted);
+        }
         let role = dialect.own(name).or_else(|| usual(name));
-        let is_ignored = |ignored: &String| ignored.eq_ignore_ascii_case(name.trim());
-        if self.ignore.iter().any(is_ignored) && role != Some(Role::Deleted) {
+        if self.ignore.iter().any(is_it) && role != Some(Role::Deleted) {
             return Some(Role::Nothing);
         }
         match role {
@@ -79,9 +95,10 @@ impl Rules {
         }
     }
 
-    /// `--ignore deleted`: records that are marked so.
-    pub(super) fn passes_deleted(&self) -> bool {
+    /// Whether records that this field marks are left out. `--ignore deleted` says so of all marks.
+    pub(super) fn drops(&self, mark: &str) -> bool {
+        let is_it = |given: &String| given.eq_ignore_ascii_case(mark.trim());
         let is_mark = |name: &String| usual(name) == Some(Role::Deleted);
-        self.ignore.iter().any(is_mark)
+        self.drop_marked.iter().any(is_it) || self.ignore.iter().any(is_mark)
     }
 }

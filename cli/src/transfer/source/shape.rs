@@ -10,6 +10,7 @@ use super::opened::Opened;
 use super::rules::Rules;
 use super::table::{self, Table};
 use super::text::Text;
+use super::turns;
 use super::wanted::{Refusal, Wanted};
 use crate::args::{Form, ReadingArgs};
 
@@ -20,6 +21,7 @@ pub(in crate::transfer) enum Shape {
     Table(Table),
     /// TSV that says it is an export.
     Export,
+    Turns,
 }
 
 impl Shape {
@@ -30,6 +32,7 @@ impl Shape {
         let is_json = match told {
             Some(Form::Jsonl | Form::Json | Form::Map) => true,
             Some(Form::Tsv | Form::Csv) => false,
+            Some(Form::Turns) => return Ok(Self::Turns),
             None if opened.is_export() => false,
             None => {
                 let is_named = wanted.named == Some(Form::Jsonl);
@@ -39,7 +42,15 @@ impl Shape {
         if is_json {
             let named = wanted.named.filter(|_| !is_table);
             let rules = Rules::of(&wanted.reading);
-            return Ok(Self::Json(json::judge(opened, told.or(named), rules)?));
+            let json = json::judge(opened, told.or(named), rules)?;
+            if wanted.reading.until.is_some() && json.place() != "line" {
+                let why = "it is one document, not lines: leave --until out";
+                return Err(Refusal::Unclear(why.into()));
+            }
+            return Ok(Self::Json(json));
+        }
+        if wanted.reading.under.is_some() {
+            return Err(Refusal::Unclear("it is no JSON: leave --under out".into()));
         }
         if opened.is_export() && is_as_exported(&wanted.reading) {
             return Ok(Self::Export);
@@ -51,8 +62,12 @@ impl Shape {
     pub(in crate::transfer) const fn place(&self) -> &'static str {
         match self {
             Self::Json(json) => json.place(),
-            Self::Table(_) | Self::Export => "line",
+            Self::Table(_) | Self::Export | Self::Turns => "line",
         }
+    }
+
+    pub(super) const fn is_of_etcd(&self) -> bool {
+        matches!(self, Self::Json(json) if json.is_of_etcd())
     }
 
     /// As `--format` takes it.
@@ -61,6 +76,7 @@ impl Shape {
             Self::Json(json) => json.form(),
             Self::Table(table) => table.form(),
             Self::Export => "tsv",
+            Self::Turns => "turns",
         }
     }
 
@@ -69,7 +85,7 @@ impl Shape {
         match self {
             Self::Json(json) => [vec![form], json.options()].concat(),
             Self::Table(table) => [vec![form], table.options()].concat(),
-            Self::Export => vec![form],
+            Self::Export | Self::Turns => vec![form],
         }
     }
 
@@ -78,6 +94,7 @@ impl Shape {
             Self::Json(json) => json.read(text, sink),
             Self::Table(table) => table.read(text, sink),
             Self::Export => exported::read(text, sink),
+            Self::Turns => turns::read(text, sink),
         }
     }
 }

@@ -6,7 +6,7 @@ async fn read(content: &[u8], wanted: Wanted) -> Result<Vec<String>, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), content).unwrap();
     let opened = Source::open(file.path(), wanted).await;
-    let source = opened.map_err(|failure| crate::human::failure(&failure).unwrap())?;
+    let source = opened.map_err(|refused| crate::human::failure(&refused.failure).unwrap())?;
     let mut entries = source.entries().unwrap();
     let mut found = Vec::new();
     while let Some(entry) = entries.next().await.unwrap() {
@@ -137,7 +137,7 @@ async fn a_field_that_is_not_understood_refuses_the_whole_file() {
     let found = read_with(with_ttl.as_bytes(), "--ttl-unit s").await;
     assert_eq!(found.unwrap().len(), 4);
     let deleted = good + "{\"key\":\"b\",\"deleted\":true}\n";
-    refused(&deleted, "", "--ignore deleted").await;
+    refused(&deleted, "", "--drop-marked deleted").await;
     let pairs = ["a=1", "a=1", "a=1", "passed over"];
     expect_with("--ignore deleted", deleted, &pairs).await;
 }

@@ -138,7 +138,7 @@ mod tests {
 
     fn read(bytes: &'static [u8], wanted: Option<&str>) -> Result<String, String> {
         let wanted = wanted.map(|name| SavedIn::Encoding(crate::parse::encoding(name).unwrap()));
-        let coding = Coding::of(&Facts::of(bytes).unwrap(), wanted)?;
+        let coding = Coding::of(&Facts::of(bytes).unwrap(), wanted).map_err(|doubt| doubt.why)?;
         let text = decoded(Box::new(bytes), coding).unwrap();
         io::read_to_string(text).map_err(|error| error.to_string())
     }

@@ -3,8 +3,10 @@
 use std::io;
 use std::path::Path;
 
-use crate::args::{Form, ReadingArgs};
+use super::doubt::{Doubt, Way};
+use crate::args::{Form, ImportArgs, ReadingArgs};
 use crate::exit::Failure;
+use crate::transfer::form_of;
 
 /// What the caller says of a file.
 #[derive(Clone, Debug, Default)]
@@ -16,14 +18,24 @@ pub(in crate::transfer) struct Wanted {
     pub(in crate::transfer) is_tolerant: bool,
 }
 
+impl Wanted {
+    pub(in crate::transfer) fn of(args: &ImportArgs) -> Self {
+        Self {
+            reading: args.reading.clone(),
+            named: form_of(&args.file),
+            is_tolerant: args.max_failures.is_some(),
+        }
+    }
+}
+
 /// Why a file is not taken.
 #[derive(Debug)]
 pub(super) enum Refusal {
     Unreadable(io::Error),
     /// An option decides.
-    Unclear(String),
+    Unclear(Doubt),
     /// A record cannot be read.
-    Broken(String),
+    Broken(Doubt),
 }
 
 impl From<io::Error> for Refusal {
@@ -33,12 +45,19 @@ impl From<io::Error> for Refusal {
 }
 
 impl Refusal {
-    pub(super) fn of(self, path: &Path) -> Failure {
+    pub(super) fn of(&self, path: &Path) -> Failure {
         let path = path.display();
         match self {
             Self::Unreadable(error) => Failure::other(format!("{path}: {error}")),
-            Self::Broken(why) => Failure::other(format!("{path}: {why}")),
-            Self::Unclear(why) => Failure::usage(format!("{path}: {why}")),
+            Self::Broken(Doubt { why, .. }) => Failure::other(format!("{path}: {why}")),
+            Self::Unclear(Doubt { why, .. }) => Failure::usage(format!("{path}: {why}")),
+        }
+    }
+
+    pub(super) fn into_ways(self) -> Vec<Way> {
+        match self {
+            Self::Unreadable(_) => Vec::new(),
+            Self::Unclear(doubt) | Self::Broken(doubt) => doubt.ways,
         }
     }
 }

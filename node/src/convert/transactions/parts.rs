@@ -107,7 +107,7 @@ impl Scope<'_> {
             )?,
             key: change.key,
             content: maps::content_of(change.fields, change.renews)?,
-            expires_at_ms: self.expires_at_ms(change.ttl_ms),
+            expires_at_ms: self.end_ms(change.expires_at_ms, change.ttl_ms),
         })
     }
 
@@ -123,7 +123,7 @@ impl Scope<'_> {
             key: put.key,
             content: Content::Value(put.value),
             intent,
-            expires_at_ms: self.expires_at_ms(put.ttl_ms),
+            expires_at_ms: self.end_ms(put.expires_at_ms, put.ttl_ms),
         })
     }
 

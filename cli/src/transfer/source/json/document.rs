@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use crate::transfer::source::entry::RECORD_BYTES_MAX;
 
 /// Where in a document its records stand.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::transfer) enum Layout {
     /// Objects, in an array or one after the other.
     Values,
@@ -20,6 +20,8 @@ pub(in crate::transfer) enum Layout {
     Kvs,
     /// Each field of an object is one.
     Map,
+    /// In the array or object of this field. Other fields say nothing.
+    Under(String),
 }
 
 /// A part of a document: a value, and its name where it is a field.
@@ -31,7 +33,7 @@ pub(super) struct Element<'a> {
 type Take<'s> = dyn FnMut(Element<'_>) -> ControlFlow<()> + 's;
 
 /// Hands on what `layout` says, until `take` has enough.
-pub(super) fn walk(text: impl BufRead, layout: Layout, take: &mut Take<'_>) -> io::Result<()> {
+pub(super) fn walk(text: impl BufRead, layout: &Layout, take: &mut Take<'_>) -> io::Result<()> {
     let left = Cell::new(RECORD_BYTES_MAX);
     let mut text = Bounded { text, left: &left };
     while let Some(first) = text.next_value()? {
@@ -40,6 +42,7 @@ pub(super) fn walk(text: impl BufRead, layout: Layout, take: &mut Take<'_>) -> i
             take: &mut *take,
             left: &left,
             is_over: false,
+            has_entered: false,
         };
         let mut json = serde_json::Deserializer::from_reader(&mut text);
         let walked = match (first, layout) {
@@ -54,6 +57,9 @@ pub(super) fn walk(text: impl BufRead, layout: Layout, take: &mut Take<'_>) -> i
             return Ok(());
         }
         walked.map_err(broken)?;
+        if let (Layout::Under(name), false) = (layout, walk.has_entered) {
+            return Err(io::Error::other(format!("it has no field {name:?}")));
+        }
     }
     Ok(())
 }
@@ -101,10 +107,12 @@ impl<R: Read> Read for Bounded<'_, R> {
 }
 
 struct Walk<'s, 't> {
-    layout: Layout,
+    layout: &'s Layout,
     take: &'s mut Take<'t>,
     left: &'s Cell<usize>,
     is_over: bool,
+    /// The field in which the records stand was found.
+    has_entered: bool,
 }
 
 impl Walk<'_, '_> {
@@ -137,13 +145,21 @@ impl<'de> Visitor<'de> for &mut Walk<'_, '_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<(), A::Error> {
+        let under = match self.layout {
+            Layout::Kvs => Some("kvs"),
+            Layout::Under(name) if !self.has_entered => Some(name.as_str()),
+            Layout::Under(_) | Layout::Values | Layout::Map => None,
+        };
         while let Some(name) = object.next_key::<String>()? {
-            if self.layout == Layout::Kvs && name == "kvs" {
+            if under == Some(&name) {
+                self.has_entered = true;
                 object.next_value_seed(&mut *self)?;
                 continue;
             }
             let value: Box<RawValue> = object.next_value()?;
-            self.hand_on(Some(&name), &value)?;
+            if under.is_none() || *self.layout == Layout::Kvs {
+                self.hand_on(Some(&name), &value)?;
+            }
         }
         Ok(())
     }
@@ -161,7 +177,7 @@ impl<'de> DeserializeSeed<'de> for &mut Walk<'_, '_> {
 mod tests {
     use super::*;
 
-    fn read(text: &str, layout: Layout) -> Result<String, String> {
+    fn read(text: &str, layout: &Layout) -> Result<String, String> {
         let mut found = Vec::new();
         let walked = walk(text.as_bytes(), layout, &mut |element| {
             let name = element.name.unwrap_or_default();
@@ -175,24 +191,32 @@ mod tests {
     #[test]
     fn elements_are_found_wherever_they_stand() {
         for text in ["[{},{}]", " {}\n{} ", "{},{}", "[{}]\n[{}]"] {
-            assert_eq!(read(text, Layout::Values).as_deref(), Ok("{} {}"), "{text}");
+            assert_eq!(
+                read(text, &Layout::Values).as_deref(),
+                Ok("{} {}"),
+                "{text}"
+            );
         }
         let answer = r#"{"header":1,"kvs":[{},2],"count":2}"#;
-        assert_eq!(read(answer, Layout::Kvs).unwrap(), "header1 {} 2 count2");
+        assert_eq!(read(answer, &Layout::Kvs).unwrap(), "header1 {} 2 count2");
         assert_eq!(
-            read(r#"{"a":1.50,"b":"x"}"#, Layout::Map).unwrap(),
+            read(r#"{"a":1.50,"b":"x"}"#, &Layout::Map).unwrap(),
             "a1.50 b\"x\""
         );
-        assert_eq!(read("", Layout::Values).unwrap(), "");
+        assert_eq!(read("", &Layout::Values).unwrap(), "");
+        let under = Layout::Under("in".to_owned());
+        assert_eq!(read(r#"{"a":1,"in":[2],"b":3}"#, &under).unwrap(), "2");
+        assert_eq!(read(r#"{"in":{"in":2},"b":3}"#, &under).unwrap(), "in2");
+        assert!(read(r#"{"a":1}"#, &under).unwrap_err().contains("no field"));
     }
 
     #[test]
     fn a_document_that_is_broken_is_an_error_with_its_line() {
         for text in ["[{}\n,{}", "[{},\n]", "[{}\n{}]", "[{}]\nx"] {
-            assert!(read(text, Layout::Values).is_err(), "{text}");
+            assert!(read(text, &Layout::Values).is_err(), "{text}");
         }
         assert!(
-            read("[{},\n]", Layout::Values)
+            read("[{},\n]", &Layout::Values)
                 .unwrap_err()
                 .contains("line 2")
         );
@@ -202,7 +226,7 @@ mod tests {
     fn an_element_without_an_end_is_refused_before_it_fills_the_memory() {
         let endless = io::repeat(b'x').take(RECORD_BYTES_MAX as u64 * 2);
         let text = io::BufReader::new(b"[\"".as_slice().chain(endless));
-        let walked = walk(text, Layout::Values, &mut |_| ControlFlow::Continue(()));
+        let walked = walk(text, &Layout::Values, &mut |_| ControlFlow::Continue(()));
         assert!(walked.unwrap_err().to_string().contains("MiB"));
     }
 }

@@ -7,6 +7,7 @@ use super::document::{Layout, walk};
 use super::first::{begins_with_record, first_line, has_key};
 use super::object::Object;
 use crate::args::Form;
+use crate::transfer::source::doubt::Doubt;
 use crate::transfer::source::input::is_beyond;
 use crate::transfer::source::opened::Opened;
 use crate::transfer::source::repeats::Seen;
@@ -23,6 +24,9 @@ pub(in crate::transfer::source) fn judge(
         rules: rules.clone(),
     };
     let line = first_line(opened.sample());
+    if let Some(name) = &rules.under {
+        return Ok(with(Some(Layout::Under(name.clone()))));
+    }
     if form == Some(Form::Map) {
         return Ok(with(Some(Layout::Map)));
     }
@@ -52,6 +56,8 @@ struct Outline {
     is_repeated: bool,
     /// A field that holds an object or an array.
     nested: Option<String>,
+    /// The first that holds an array of objects.
+    listed: Option<String>,
     has_header: bool,
 }
 
@@ -60,7 +66,7 @@ impl Outline {
         let mut outline = Self::default();
         let mut seen = Seen::default();
         let text = opened.text()?.into_text();
-        let walked = walk(text, Layout::Kvs, &mut |element| {
+        let walked = walk(text, &Layout::Kvs, &mut |element| {
             let name = element.name;
             outline.found = match name {
                 // The first element of an array: either of `kvs`, or of the document.
@@ -88,6 +94,10 @@ impl Outline {
             return;
         }
         let is_nested = json.starts_with(['{', '[']);
+        let first = json.strip_prefix('[').map(str::trim_start);
+        if first.is_some_and(|first| first.starts_with('{')) {
+            self.listed.get_or_insert_with(|| name.to_owned());
+        }
         let of_redis = || Object::parse(json).is_ok_and(|object| object.is_of_redis());
         if is_nested && self.nested.is_none() && !of_redis() {
             self.nested = Some(name.to_owned());
@@ -95,8 +105,8 @@ impl Outline {
     }
 
     fn layout(&self, rules: &Rules, opened: &Opened) -> Result<Layout, Refusal> {
-        if let Some(found) = self.found {
-            return Ok(found);
+        if let Some(found) = &self.found {
+            return Ok(found.clone());
         }
         if self.has_header {
             // An answer without a single key.
@@ -107,14 +117,23 @@ impl Outline {
         }
         if !opened.is_whole() {
             let why = "it may be one object whose fields are the keys: say --format map";
-            return Err(Refusal::Unclear(why.to_owned()));
+            return Err(Refusal::Unclear(Doubt::new(why).or(&["--format", "map"])));
         }
         match &self.nested {
-            Some(name) if !rules.json_values => Err(Refusal::Unclear(format!(
-                "its field {name:?} holds more than a text: --json-values stores such values as JSON under the names of the fields; \
-                 --key and --value name the fields of records"
-            ))),
+            Some(name) if !rules.json_values => Err(Refusal::Unclear(self.nested(name))),
             Some(_) | None => Ok(Layout::Map),
         }
+    }
+
+    fn nested(&self, name: &str) -> Doubt {
+        let under = self.listed.as_deref().unwrap_or(name);
+        let doubt = Doubt::new(format!(
+            "its field {name:?} holds more than a text: --json-values stores such values as JSON under the names of the fields; \
+             --under {under} takes the records that stand there; --key and --value name the fields of records"
+        ));
+        if self.listed.is_some() {
+            return doubt.or(&["--under", under]).or(&["--json-values"]);
+        }
+        doubt.or(&["--json-values"]).or(&["--under", under])
     }
 }

@@ -15,6 +15,7 @@ pub(super) use self::first::{begins, begins_with_record};
 pub(super) use self::judge::judge;
 use self::object::{Object, content};
 use super::dialect::{Dialect, Role};
+use super::doubt::Doubt;
 use super::entry::{Entry, Fault, Sink};
 use super::fields::Fields;
 use super::lines::Lines;
@@ -46,9 +47,13 @@ impl Json {
     pub(super) const fn form(&self) -> &'static str {
         match self.layout {
             None => "jsonl",
-            Some(Layout::Values | Layout::Kvs) => "json",
+            Some(Layout::Values | Layout::Kvs | Layout::Under(_)) => "json",
             Some(Layout::Map) => "map",
         }
+    }
+
+    pub(super) const fn is_of_etcd(&self) -> bool {
+        matches!(self.layout, Some(Layout::Kvs))
     }
 
     pub(super) fn options(&self) -> Vec<String> {
@@ -56,7 +61,7 @@ impl Json {
     }
 
     pub(super) fn read(&self, lines: Lines<Text>, sink: &mut Sink<'_>) -> io::Result<()> {
-        match self.layout {
+        match &self.layout {
             None => self.read_lines(lines, sink),
             Some(layout) => self.read_document(layout, lines.into_text(), sink),
         }
@@ -85,12 +90,12 @@ impl Json {
     fn line(&self, line: &[u8]) -> Found {
         let Ok(text) = std::str::from_utf8(line) else {
             let why = "it is not UTF-8: say what it was saved in, as --encoding windows-1252";
-            return Err(Fault::File(why.to_owned()));
+            return Err(Fault::File(why.into()));
         };
         match Object::parse(text) {
             Ok(object) => object.record(&self.rules).map_err(Fault::File),
             Err(_) if serde_json::from_str::<IgnoredAny>(text).is_ok() => {
-                Err(Fault::File(NO_OBJECT.to_owned()))
+                Err(Fault::File(NO_OBJECT.into()))
             }
             Err(error) => {
                 let why = error.to_string();
@@ -101,16 +106,18 @@ impl Json {
         }
     }
 
-    fn read_document(&self, layout: Layout, text: Text, sink: &mut Sink<'_>) -> io::Result<()> {
+    fn read_document(&self, layout: &Layout, text: Text, sink: &mut Sink<'_>) -> io::Result<()> {
         let mut number = 0;
         let mut hand_on = |record: Found| {
             number += 1;
             sink(Entry { number, record })
         };
         walk(text, layout, &mut |element| match (layout, element.name) {
-            (Layout::Map, Some(name)) => hand_on(self.member(name, &element)),
+            (Layout::Map | Layout::Under(_), Some(name)) => hand_on(self.member(name, &element)),
             (Layout::Map, None) => self.members(&element, &mut hand_on),
-            (Layout::Values | Layout::Kvs, None) => hand_on(self.element(&element)),
+            (Layout::Values | Layout::Kvs | Layout::Under(_), None) => {
+                hand_on(self.element(&element))
+            }
             (Layout::Values | Layout::Kvs, Some(name)) => match self.around(name, &element) {
                 Ok(()) => ControlFlow::Continue(()),
                 Err(why) => hand_on(Err(Fault::File(why))),
@@ -120,21 +127,25 @@ impl Json {
 
     fn element(&self, element: &Element<'_>) -> Found {
         let object = Object::parse(element.value.get());
-        let object = object.map_err(|_other| Fault::File(NO_OBJECT.to_owned()))?;
+        let object = object.map_err(|_other| Fault::File(NO_OBJECT.into()))?;
         object.record(&self.rules).map_err(Fault::File)
     }
 
     /// What stands beside the records of an answer.
-    fn around(&self, name: &str, element: &Element<'_>) -> Result<(), String> {
+    fn around(&self, name: &str, element: &Element<'_>) -> Result<(), Doubt> {
         let role = self.rules.role(name, Dialect::Etcd);
         let role = role.filter(|role| matches!(role, Role::Nothing | Role::Zero));
         let role = role.ok_or_else(|| {
-            format!("{name}: not understood beside kvs; --ignore {name} passes over it")
+            let why = format!("{name}: not understood beside kvs; --ignore {name} passes over it");
+            Doubt::new(why).or(&["--ignore", name])
         })?;
         let added =
             Fields::new(&self.rules, Dialect::Etcd).add(role, name, content(element.value)?);
         added.map_err(|_not_zero| {
-            format!("the answer says that there is {name}: --ignore {name} takes this part alone")
+            let why = format!(
+                "the answer says that there is {name}: --ignore {name} takes this part alone"
+            );
+            Doubt::new(why).or(&["--ignore", name])
         })
     }
 
@@ -144,15 +155,17 @@ impl Json {
         let of_redis = Object::parse(json).ok().filter(Object::is_of_redis);
         let record = match of_redis {
             Some(object) => object.with_key(Some(name), &self.rules),
-            None => content(element.value).and_then(|value| {
-                let rules = self.rules.of_member();
-                let mut fields = Fields::new(&rules, Dialect::Plain);
-                fields.add(Role::Key, "key", name.into())?;
-                fields.add(Role::Value, name, value)?;
-                fields.record()
-            }),
+            None => content(element.value)
+                .map_err(Doubt::new)
+                .and_then(|value| {
+                    let rules = self.rules.of_member();
+                    let mut fields = Fields::new(&rules, Dialect::Plain);
+                    fields.add(Role::Key, "key", name.into())?;
+                    fields.add(Role::Value, name, value)?;
+                    fields.record()
+                }),
         };
-        record.map_err(|why| Fault::File(format!("{name:?}: {why}")))
+        record.map_err(|doubt| Fault::File(doubt.at(format!("{name:?}"))))
     }
 
     /// All fields of an object in an array.
@@ -162,7 +175,7 @@ impl Json {
         hand_on: &mut dyn FnMut(Found) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let Ok(object) = Object::parse(element.value.get()) else {
-            return hand_on(Err(Fault::File(NO_OBJECT.to_owned())));
+            return hand_on(Err(Fault::File(NO_OBJECT.into())));
         };
         object.0.iter().try_for_each(|(name, value)| {
             let name = name.as_str();

@@ -6,6 +6,7 @@ use serde_json::value::RawValue;
 use crate::transfer::records::Record;
 use crate::transfer::source::content::Content;
 use crate::transfer::source::dialect::{Dialect, OTHERS, Role, TEXTS};
+use crate::transfer::source::doubt::Doubt;
 use crate::transfer::source::fields::Fields;
 use crate::transfer::source::rules::Rules;
 
@@ -46,7 +47,7 @@ impl<'a> Object<'a> {
     }
 
     /// The record it says; nothing of one that is passed over.
-    pub(super) fn record(&self, rules: &Rules) -> Result<Option<Record>, String> {
+    pub(super) fn record(&self, rules: &Rules) -> Result<Option<Record>, Doubt> {
         self.with_key(None, rules)
     }
 
@@ -55,7 +56,7 @@ impl<'a> Object<'a> {
         &self,
         key: Option<&'a str>,
         rules: &Rules,
-    ) -> Result<Option<Record>, String> {
+    ) -> Result<Option<Record>, Doubt> {
         let dialect = Dialect::of_object(self.names());
         let mut fields = Fields::new(rules, dialect);
         if let Some(key) = key {
@@ -74,14 +75,13 @@ impl<'a> Object<'a> {
         }
         if !unknown.is_empty() {
             let unknown = unknown.join(",");
-            return Err(format!(
-                "{unknown}: not understood; --ignore {unknown} passes over it"
-            ));
+            let why = format!("{unknown}: not understood; --ignore {unknown} passes over it");
+            return Err(Doubt::new(why).or(&["--ignore", &unknown]));
         }
         fields.record()
     }
 
-    fn lacks(&self, what: &str, rules: &Rules) -> String {
+    fn lacks(&self, what: &str, rules: &Rules) -> Doubt {
         let wanted = if what == "key" {
             &rules.key
         } else {
@@ -93,9 +93,10 @@ impl<'a> Object<'a> {
             [] => "it has none at all".to_owned(),
             names => format!("there are {}", names.join(", ")),
         };
-        format!(
+        let why = format!(
             "it has no field {field:?}; {there}: say which with --key and --value, or --format map if each field is a record"
-        )
+        );
+        Doubt::new(why).pairs(&names).or(&["--format", "map"])
     }
 
     /// A value of Redis, as tools write it behind its key: `{"type":"string","value":…,"ttl":…}`.
@@ -128,7 +129,8 @@ mod tests {
     use super::*;
 
     fn read(json: &str, rules: &Rules) -> Result<String, String> {
-        let record = Object::parse(json).unwrap().record(rules)?;
+        let record = Object::parse(json).unwrap().record(rules);
+        let record = record.map_err(|doubt| doubt.why)?;
         Ok(record.map_or_else(String::new, |record| {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
             format!("{}={}", text(&record.key), text(&record.value))
@@ -162,7 +164,7 @@ mod tests {
         for (json, option) in [
             (r#"{"key":"a","value":"1","note":"x"}"#, "--ignore note"),
             (r#"{"key":"a","value":"1","ttl":60}"#, "--ttl-unit"),
-            (r#"{"key":"a","deleted":true}"#, "--ignore deleted"),
+            (r#"{"key":"a","deleted":true}"#, "--drop-marked deleted"),
             (r#"{"key":"a","flags":42,"value":"MQ=="}"#, "--ignore flags"),
             (r#"{"key":"a","flags":0,"value":"8080"}"#, "--base64"),
             (r#"{"key":"a","flags":0,"value":"a b"}"#, "--base64"),
@@ -174,7 +176,7 @@ mod tests {
             (r#"{"key":"a","fields":{"b":[1]}}"#, "--json-values"),
             (r#"{"key":"a","fields_base64":{"b":"1"}}"#, "base64"),
             (r#"{"key":"a","value":{"b":1}}"#, "--json-values"),
-            (r#"{"key":"a","value":null}"#, "--json-values"),
+            (r#"{"key":"a","value":null}"#, "--nulls"),
             (r#"{"key":"a","key":"b","value":"1"}"#, "again"),
             (r#"{"key":"a"}"#, "--value"),
             (r#"{"id":1,"name":"x"}"#, "--key"),

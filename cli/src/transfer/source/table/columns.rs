@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use super::survey::Survey;
 use crate::args::ReadingArgs;
 use crate::transfer::source::dialect::{Dialect, Role};
+use crate::transfer::source::doubt::Doubt;
 use crate::transfer::source::rows::{Field, Row};
 use crate::transfer::source::rules::Rules;
 
@@ -35,7 +36,7 @@ pub(super) fn of(
     survey: &Survey,
     reading: &ReadingArgs,
     has_header: bool,
-) -> Result<Columns, String> {
+) -> Result<Columns, Doubt> {
     let first = survey.first.first();
     let heading = Heading {
         row: first.filter(|_| has_header),
@@ -70,9 +71,9 @@ pub(super) fn of(
         return Ok((columns, rest.map(|_| value)));
     }
     let unknown = unknown.join(",");
-    Err(format!(
-        "there are more columns than key and value: --ignore {unknown:?} passes over them"
-    ))
+    let why =
+        format!("there are more columns than key and value: --ignore {unknown:?} passes over them");
+    Err(Doubt::new(why).or(&["--ignore", &unknown]))
 }
 
 fn width(survey: &Survey, first: Option<&Row>) -> usize {
@@ -107,7 +108,7 @@ impl Heading<'_> {
     }
 
     /// Where keys and values stand.
-    fn pair(&self, reading: &ReadingArgs) -> Result<(usize, usize), String> {
+    fn pair(&self, reading: &ReadingArgs) -> Result<(usize, usize), Doubt> {
         let key = self.find(reading.key.as_deref(), "key")?;
         let value = self.find(reading.value.as_deref(), "value")?;
         let (key, value) = match (key, value) {
@@ -118,9 +119,12 @@ impl Heading<'_> {
             (None, Some(value)) if self.width <= 2 || value == 1 => (1 - value.min(1), value),
             _ => {
                 let width = self.width;
-                return Err(format!(
+                let why = format!(
                     "it has {width} columns: say which with --key and --value, by name or number"
-                ));
+                );
+                let names: Vec<_> = (0..width).map(|at| self.name(at)).collect();
+                let names: Vec<_> = names.iter().map(String::as_str).collect();
+                return Err(Doubt::new(why).pairs(&names));
             }
         };
         let is_chosen = reading.key.is_some() || reading.value.is_some();
@@ -129,11 +133,14 @@ impl Heading<'_> {
                 .is_some_and(|row| row.fields.get(at).is_none_or(Field::is_blank))
         };
         if !is_chosen && (is_unnamed(key) || is_unnamed(value)) {
-            return Err("its first line does not name both columns: say --skip N if the names stand below, or --key 1 --value 2".to_owned());
+            let why = "its first line does not name both columns: say --skip N if the names stand below, or --key 1 --value 2";
+            let below = self.row.map_or(0, |row| row.line).to_string();
+            let doubt = Doubt::new(why).or(&["--skip", &below]);
+            return Err(doubt.or(&["--key", "1"]).and(&["--value", "2"]));
         }
         if key == value {
             return Err(
-                "key and value are the same column: say which with --key and --value".to_owned(),
+                "key and value are the same column: say which with --key and --value".into(),
             );
         }
         Ok((key, value))

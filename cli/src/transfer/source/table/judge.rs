@@ -4,8 +4,9 @@ use super::Table;
 use super::columns::{self, is_rest};
 use super::look::{Look, choose, delimiters, look, named_at};
 use super::survey::{Column, Survey};
-use super::words::uneven;
-use crate::args::{Form, ReadingArgs};
+use super::words::{TOLERANT, uneven, unparted};
+use crate::args::{Form, Nulls, ReadingArgs};
+use crate::transfer::source::doubt::Doubt;
 use crate::transfer::source::escapes::Backslashes;
 use crate::transfer::source::opened::Opened;
 use crate::transfer::source::rules::Rules;
@@ -22,7 +23,7 @@ pub(in crate::transfer::source) fn judge(
     let delimiters = delimiters(opened, reading)?;
     let looks = delimiters.iter().map(|it| look(opened, *it, wanted));
     let looks = looks.collect::<Result<Vec<_>, _>>()?;
-    let chosen = choose(looks, wanted);
+    let chosen = choose(looks, opened, wanted);
     let is_table =
         |look: &Look| look.survey.columns.len() >= 2 || named_at(&look.survey, reading).is_some();
     if !chosen.as_ref().is_ok_and(is_table) {
@@ -32,22 +33,31 @@ pub(in crate::transfer::source) fn judge(
     let named_at = named_at(&look.survey, reading);
     above(&look.survey, named_at, reading).map_err(Refusal::Unclear)?;
     if !wanted.is_tolerant && !look.is_open {
-        even(&look, reading)?;
+        even(&look, opened, reading)?;
+    }
+    if look.survey.second.is_some() && reading.until.is_none() && !wanted.is_tolerant {
+        let why = "a second table may begin below a blank line";
+        return Err(Refusal::Unclear(tables(why.into(), &look.survey)));
     }
     let unclear = Refusal::Unclear;
     if look.is_open {
         let why = "fields begin with quotes: say --quotes yes if they enclose the fields, or --quotes no if they are letters";
-        return Err(unclear(why.to_owned()));
+        return Err(unclear(Doubt::new(why).either("--quotes", &["yes", "no"])));
     }
     if reading.quotes != Some(false) && look.survey.columns.iter().any(Column::is_enclosed) {
         let why = "its fields stand in other quotes than \": replace these, or say --quotes no to store them, too";
-        return Err(unclear(why.to_owned()));
+        return Err(unclear(Doubt::new(why).or(&["--quotes", "no"])));
     }
     let has_header = header(&look, named_at, opened, reading).map_err(unclear)?;
     let (columns, rest) = columns::of(&look.survey, reading, has_header).map_err(unclear)?;
     Ok(Table {
         escapes: escapes(&look, reading).map_err(unclear)?,
         trims: trims(&look.survey, reading, has_header).map_err(unclear)?,
+        // Who says that backslashes are letters means that of `\N`, too.
+        has_nulls: reading
+            .nulls
+            .map_or(reading.escapes != Some(false), |it| it != Nulls::Text),
+        formulas: reading.formulas,
         takes_bytes: opened.takes_bytes(),
         writing: look.writing,
         has_header,
@@ -58,7 +68,7 @@ pub(in crate::transfer::source) fn judge(
 }
 
 /// What is no table may be JSON below a comment.
-fn below(opened: &Opened, reading: &ReadingArgs) -> Result<(), String> {
+fn below(opened: &Opened, reading: &ReadingArgs) -> Result<(), Doubt> {
     let mut lines = opened.sample().split(|byte| *byte == b'\n').take(20);
     let is_json = |line: &[u8]| {
         let is_begun = line.trim_ascii() == b"[" || line.trim_ascii() == b"{";
@@ -67,41 +77,76 @@ fn below(opened: &Opened, reading: &ReadingArgs) -> Result<(), String> {
     match lines.position(is_json) {
         Some(above @ 1..) if reading.format.is_none() && reading.delimiter.is_none() => {
             let skip = reading.skip + u64::try_from(above).unwrap_or(0);
-            Err(format!(
-                "JSON begins below its first lines: say --skip {skip} to begin there"
-            ))
+            let why =
+                format!("JSON begins below its first lines: say --skip {skip} to begin there");
+            Err(Doubt::new(why).or(&["--skip", &skip.to_string()]))
         }
         Some(_) | None => Ok(()),
     }
 }
 
 /// What stands above the names is no part of the table, but may be worth something.
-fn above(survey: &Survey, named_at: Option<usize>, reading: &ReadingArgs) -> Result<(), String> {
+fn above(survey: &Survey, named_at: Option<usize>, reading: &ReadingArgs) -> Result<(), Doubt> {
     let is_told = reading.header == Some(false) || reading.format == Some(Form::Tsv);
     let named = named_at.filter(|at| *at > 0 && !is_told);
     let Some(row) = named.and_then(|at| survey.first.get(at)) else {
         return Ok(());
     };
     let (line, above) = (row.line, row.line - 1);
-    Err(format!(
+    let why = format!(
         "line {line} names the columns: say --skip {above} to begin there, or --header no if it is a record"
+    );
+    Err(Doubt::new(why)
+        .or(&["--skip", &above.to_string()])
+        .or(&["--header", "no"]))
+}
+
+fn even(look: &Look, opened: &Opened, reading: &ReadingArgs) -> Result<(), Refusal> {
+    let survey = &look.survey;
+    if let Some((line, why)) = &survey.broken {
+        let doubt = Doubt::new(why).or(&["--quotes", "no"]).or(TOLERANT);
+        return Err(Refusal::Broken(doubt.at(format!("line {line}"))));
+    }
+    let takes_rest = reading.value.as_deref().is_some_and(is_rest);
+    let Some((line, found)) = survey.uneven.filter(|_| !takes_rest) else {
+        return Ok(());
+    };
+    let width = survey.columns.len();
+    let mut doubt = uneven((found, width), look.writing.delimiter);
+    if width < 2 {
+        let below_title = doubt.or(&["--skip", &(line - 1).to_string()]);
+        doubt = unparted(below_title, opened.sample());
+    }
+    Err(Refusal::Broken(
+        tables(doubt, survey).at(format!("line {line}")),
     ))
 }
 
-fn even(look: &Look, reading: &ReadingArgs) -> Result<(), Refusal> {
-    let survey = &look.survey;
-    if let Some((line, why)) = &survey.broken {
-        return Err(Refusal::Broken(format!("line {line}: {why}")));
-    }
-    let takes_rest = reading.value.as_deref().is_some_and(is_rest);
-    match survey.uneven.filter(|_| !takes_rest) {
-        Some((line, found)) => {
-            let widths = (found, survey.columns.len());
-            let why = uneven(widths, look.writing.delimiter);
-            Err(Refusal::Broken(format!("line {line}: {why}")))
-        }
-        None => Ok(()),
-    }
+/// Either of two tables comes before all other ways.
+fn tables(doubt: Doubt, survey: &Survey) -> Doubt {
+    let Some((gap, second)) = survey.second else {
+        return doubt;
+    };
+    let (until, skip) = ((gap - 1).to_string(), (second - 1).to_string());
+    let why = format!(
+        "{}; --until {until} takes what stands above line {gap}, --skip {skip} what stands below",
+        doubt.why
+    );
+    let mut either = Doubt::new(why)
+        .or(&["--until", &until])
+        .or(&["--skip", &skip]);
+    either.ways.extend(doubt.ways);
+    either
+}
+
+fn no_header(look: &Look) -> Doubt {
+    let is_likely = look.survey.heading.is_likely();
+    let answers = if is_likely {
+        ["yes", "no"]
+    } else {
+        ["no", "yes"]
+    };
+    Doubt::new(HEADER).either("--header", &answers)
 }
 
 fn header(
@@ -109,13 +154,13 @@ fn header(
     named_at: Option<usize>,
     opened: &Opened,
     reading: &ReadingArgs,
-) -> Result<bool, String> {
+) -> Result<bool, Doubt> {
     let is_tsv = reading.format == Some(Form::Tsv);
     let by_name = !columns::names(reading).is_empty();
     let is_proven = named_at == Some(0) || look.survey.heading.is_sure();
     match (reading.header, named_at) {
         (Some(told), _) => Ok(told),
-        (None, _) if is_proven && is_tsv && !by_name => Err(HEADER.to_owned()),
+        (None, _) if is_proven && is_tsv && !by_name => Err(no_header(look)),
         (None, _) if is_proven => Ok(true),
         // Which names there are is told by who looks for them.
         (None, _) if by_name => Ok(true),
@@ -127,13 +172,13 @@ fn header(
             if may_be_export && !look.survey.heading.is_likely() {
                 return Ok(false);
             }
-            Err(HEADER.to_owned())
+            Err(no_header(look))
         }
     }
 }
 
 /// Only of what `kv export` marks it is sure. What others write may hold `CORP\nora`.
-fn escapes(look: &Look, reading: &ReadingArgs) -> Result<bool, String> {
+fn escapes(look: &Look, reading: &ReadingArgs) -> Result<bool, Doubt> {
     let is_tsv = reading.format == Some(Form::Tsv);
     if let Some(told) = reading.escapes.or(is_tsv.then_some(true)) {
         return Ok(told);
@@ -142,16 +187,18 @@ fn escapes(look: &Look, reading: &ReadingArgs) -> Result<bool, String> {
         return Ok(false);
     }
     if look.survey.backslashes == Backslashes::Null {
-        return Err("a field is \\N, as databases write null: leave such rows out of their export, or say --escapes no to store it so".to_owned());
+        let why = "a field is \\N, as databases write null: say --escapes yes and what --nulls become, or --escapes no to store it so";
+        return Err(Doubt::new(why).either("--escapes", &["yes", "no"]));
     }
     if look.survey.backslashes == Backslashes::Either {
-        return Err("its backslashes may be letters, as in CORP\\nora, or begin \\t, \\n, \\r and \\\\ as older releases exported them: say --escapes no, or --escapes yes".to_owned());
+        let why = "its backslashes may be letters, as in CORP\\nora, or begin \\t, \\n, \\r and \\\\ as older releases exported them: say --escapes no, or --escapes yes";
+        return Err(Doubt::new(why).either("--escapes", &["no", "yes"]));
     }
     Ok(false)
 }
 
 /// Blanks behind every delimiter, that before the names as well, belong to it.
-fn trims(survey: &Survey, reading: &ReadingArgs, has_header: bool) -> Result<bool, String> {
+fn trims(survey: &Survey, reading: &ReadingArgs, has_header: bool) -> Result<bool, Doubt> {
     if let Some(told) = reading.trim {
         return Ok(told);
     }
@@ -164,5 +211,6 @@ fn trims(survey: &Survey, reading: &ReadingArgs, has_header: bool) -> Result<boo
     if has_header && names.all(|name| name.is_padded) {
         return Ok(true);
     }
-    Err("a blank stands before every value: say --trim yes to leave it out, or --trim no to keep it".to_owned())
+    let why = "a blank stands before every value: say --trim yes to leave it out, or --trim no to keep it";
+    Err(Doubt::new(why).either("--trim", &["yes", "no"]))
 }

@@ -2,8 +2,9 @@
 
 use super::columns::{self, is_named, is_rest};
 use super::survey::Survey;
-use super::words::delimiter;
+use super::words::{delimiter, unparted, unquoted};
 use crate::args::{Form, ReadingArgs};
+use crate::transfer::source::doubt::Doubt;
 use crate::transfer::source::opened::Opened;
 use crate::transfer::source::rows::{OPEN, Writing};
 use crate::transfer::source::wanted::{Refusal, Wanted};
@@ -80,7 +81,12 @@ pub(super) fn look(opened: &Opened, delimiter: u8, wanted: &Wanted) -> Result<Lo
     Ok(Look { is_open, ..seen })
 }
 
-pub(super) fn choose(mut looks: Vec<Look>, wanted: &Wanted) -> Result<Look, Refusal> {
+pub(super) fn choose(
+    mut looks: Vec<Look>,
+    opened: &Opened,
+    wanted: &Wanted,
+) -> Result<Look, Refusal> {
+    let nothing = || Refusal::Unclear(unparted(NOTHING.into(), opened.sample()));
     if looks.len() == 1 {
         return looks.pop().ok_or_else(nothing);
     }
@@ -96,11 +102,16 @@ pub(super) fn choose(mut looks: Vec<Look>, wanted: &Wanted) -> Result<Look, Refu
         even.retain(is_named);
     }
     if let [first, second, ..] = even.as_slice() {
-        let (one, other) = (first.writing.delimiter, second.writing.delimiter);
-        let (one, other) = (delimiter(one), delimiter(other));
-        return Err(Refusal::Unclear(format!(
+        let both = [first, second].map(|look| look.writing.delimiter);
+        let [one, other] = both.map(delimiter);
+        let why = format!(
             "columns may stand between {one} or {other}: say --delimiter {one}, or --delimiter {other}"
-        )));
+        );
+        // A comma is the likeliest to be a letter.
+        let [one, other] = both.map(unquoted);
+        return Err(Refusal::Unclear(
+            Doubt::new(why).either("--delimiter", &[&other, &one]),
+        ));
     }
     if let Some(even) = even.pop() {
         return Ok(even);
@@ -111,10 +122,7 @@ pub(super) fn choose(mut looks: Vec<Look>, wanted: &Wanted) -> Result<Look, Refu
     closest.ok_or_else(nothing)
 }
 
-/// No line has two columns.
-fn nothing() -> Refusal {
-    Refusal::Unclear("its form is not known, and no line has two columns: say what stands between them, and whether the first line names them, as --delimiter = --header no".to_owned())
-}
+const NOTHING: &str = "its form is not known, and no line has two columns: say what stands between them, and whether the first line names them, as --delimiter = --header no";
 
 /// The row that names the columns, among the first.
 pub(super) fn named_at(survey: &Survey, reading: &ReadingArgs) -> Option<usize> {

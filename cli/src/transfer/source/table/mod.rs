@@ -11,12 +11,13 @@ use std::io;
 
 use super::content::Content;
 use super::dialect::{Dialect, Role};
+use super::doubt::Doubt;
 use super::entry::{Entry, Fault, Sink};
 use super::escapes::unescape;
 use super::facts::END_OF_EXPORT;
 use super::fields::Fields;
 use super::lines::Lines;
-use super::rows::{Row, Rows, Writing};
+use super::rows::{Field, Row, Rows, Writing};
 use super::rules::Rules;
 use super::text::Text;
 use crate::transfer::records::Record;
@@ -24,6 +25,8 @@ use crate::transfer::records::Record;
 use columns::Column;
 pub(super) use judge::judge;
 use words::{delimiter, quoted, uneven};
+
+const NULL: &[u8] = b"\\N";
 
 /// How a table is read.
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
@@ -34,6 +37,10 @@ pub(in crate::transfer) struct Table {
     escapes: bool,
     /// Blanks around fields are no part of them.
     trims: bool,
+    /// A value `\N` is null.
+    has_nulls: bool,
+    /// Whether `="007"` stands for 007, if that was said.
+    formulas: Option<bool>,
     /// Keys and values may be any bytes.
     takes_bytes: bool,
     /// The first row names the columns.
@@ -92,7 +99,7 @@ impl Table {
             }
             let (number, record) = match row {
                 Ok(row) => (row.line, self.record(&row)),
-                Err((line, why)) => (line, Err(why)),
+                Err((line, why)) => (line, Err(why.into())),
             };
             let record = record.map_err(Fault::File);
             if sink(Entry { number, record }).is_break() {
@@ -102,18 +109,12 @@ impl Table {
         Ok(())
     }
 
-    fn record(&self, row: &Row) -> Result<Option<Record>, String> {
+    fn record(&self, row: &Row) -> Result<Option<Record>, Doubt> {
         self.check(row)?;
         let mut fields = Fields::new(&self.rules, Dialect::Plain);
         for (column, field) in self.columns.iter().zip(&row.fields) {
             if column.role != Role::Nothing {
-                let text = if self.trims && !field.is_quoted {
-                    field.text.trim_ascii()
-                } else {
-                    field.text.as_slice()
-                };
-                let content = Content::Text(self.text(text)?);
-                fields.add(column.role, &column.name, content)?;
+                fields.add(column.role, &column.name, self.content(column.role, field)?)?;
             }
         }
         if let Some(from) = self.rest {
@@ -126,8 +127,46 @@ impl Table {
         fields.record()
     }
 
+    fn content<'f>(&self, role: Role, field: &'f Field) -> Result<Content<'f>, Doubt> {
+        let is_trimmed = self.trims && !field.is_quoted;
+        let text = if is_trimmed {
+            field.text.trim_ascii()
+        } else {
+            &field.text
+        };
+        let is_value = matches!(role, Role::Value | Role::ValueBase64);
+        if text == NULL && !field.is_quoted && role != Role::Key {
+            let is_null = self.has_nulls || !is_value;
+            return Ok(if is_null {
+                Content::Null
+            } else {
+                Content::Text(text.into())
+            });
+        }
+        if text.is_empty() && role == Role::ExpiresAt {
+            return Ok(Content::Null);
+        }
+        Ok(Content::Text(self.text(self.plain(text, field)?)?))
+    }
+
+    /// Without what keeps a spreadsheet from taking it for a number.
+    fn plain<'f>(&self, text: &'f [u8], field: &Field) -> Result<&'f [u8], Doubt> {
+        let inner = text
+            .strip_prefix(b"=\"")
+            .and_then(|rest| rest.strip_suffix(b"\""));
+        match (inner.filter(|inner| !inner.contains(&b'"')), self.formulas) {
+            (Some(inner), Some(true)) => Ok(inner),
+            // An export would have put it in quotes.
+            (Some(_), None) if self.writing.quotes && !field.is_quoted => {
+                let why = "a field stands in =\"…\", as written for spreadsheets: say --formulas yes to take what is inside, or --formulas no";
+                Err(Doubt::new(why).either("--formulas", &["yes", "no"]))
+            }
+            _ => Ok(text),
+        }
+    }
+
     /// Whether it is a row of this table at all.
-    fn check(&self, row: &Row) -> Result<(), String> {
+    fn check(&self, row: &Row) -> Result<(), Doubt> {
         let (width, found) = (self.columns.len(), row.fields.len());
         let least = self.rest.map_or(width, |from| from + 1);
         let mut more = row.fields.iter().skip(width);
@@ -136,17 +175,17 @@ impl Table {
         }
         let first = row.fields.first().filter(|field| !field.is_quoted);
         if first.is_some_and(|first| first.text.starts_with(&[END_OF_EXPORT])) {
-            return Err("exports were joined here: import them one by one".to_owned());
+            return Err("exports were joined here: import them one by one".into());
         }
         if self.has_header && self.repeats_header(row) {
-            return Err("it names the columns again: take it out, or put its first field in quotes if it is a record".to_owned());
+            return Err("it names the columns again: take it out, or put its first field in quotes if it is a record".into());
         }
         Ok(())
     }
 
     /// As when files are joined.
     fn repeats_header(&self, row: &Row) -> bool {
-        let is_same = |(column, field): (&Column, &super::rows::Field)| {
+        let is_same = |(column, field): (&Column, &Field)| {
             let text = field.text.strip_prefix("\u{feff}".as_bytes());
             let text = text.unwrap_or(&field.text).trim_ascii();
             !field.is_quoted && text == column.name.as_bytes()
@@ -154,12 +193,13 @@ impl Table {
         self.columns.iter().zip(&row.fields).all(is_same)
     }
 
-    fn text<'f>(&self, text: &'f [u8]) -> Result<Cow<'f, [u8]>, String> {
+    fn text<'f>(&self, text: &'f [u8]) -> Result<Cow<'f, [u8]>, Doubt> {
         if !self.takes_bytes && std::str::from_utf8(text).is_err() {
-            return Err("it is not UTF-8: say what it was saved in, as --encoding windows-1252, or --encoding bytes to take it as it is".to_owned());
+            return Err("it is not UTF-8: say what it was saved in, as --encoding windows-1252, or --encoding bytes to take it as it is".into());
         }
         Ok(if self.escapes {
-            Cow::Owned(unescape(text, false)?)
+            let letters = |why| Doubt::new(why).or(&["--escapes", "no"]);
+            Cow::Owned(unescape(text, false).map_err(letters)?)
         } else {
             Cow::Borrowed(text)
         })

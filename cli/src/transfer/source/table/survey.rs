@@ -3,7 +3,7 @@
 use std::io;
 
 use crate::transfer::source::escapes::Backslashes;
-use crate::transfer::source::heading::Heading;
+use crate::transfer::source::heading::{Heading, names_columns};
 use crate::transfer::source::input::is_beyond;
 use crate::transfer::source::opened::Opened;
 use crate::transfer::source::rows::{Field, Row, Rows, Writing};
@@ -19,6 +19,10 @@ pub(super) struct Survey {
     pub(super) uneven: Option<(u64, usize)>,
     /// The first line whose quotes are out of place, and how.
     pub(super) broken: Option<(u64, String)>,
+    /// Where blank lines begin below which there may be another table, and its first line.
+    pub(super) second: Option<(u64, u64)>,
+    /// The first row names columns.
+    is_named: bool,
     /// A field begins with a quote that was taken for a letter.
     pub(super) has_quote: bool,
     pub(super) has_doubled: bool,
@@ -115,6 +119,7 @@ impl Survey {
         }
         if let [key, value, ..] = row.fields.as_slice() {
             self.heading.add([&key.text, &value.text]);
+            self.is_named |= self.rows == 1 && names_columns([&key.text, &value.text]);
         }
         for field in &row.fields {
             self.has_quote |= !field.is_quoted && field.text.starts_with(b"\"");
@@ -129,9 +134,18 @@ impl Survey {
     fn compare(&mut self, row: &Row) {
         let (width, found) = (self.columns.len(), row.fields.len());
         let mut more = row.fields.iter().skip(width);
-        if found < width || more.any(|field| !field.is_blank()) {
+        let is_uneven = found < width || more.any(|field| !field.is_blank());
+        if is_uneven {
             self.uneven.get_or_insert((row.line, found));
         }
+        let is_heading = || match row.fields.as_slice() {
+            [key, value, ..] => self.is_named && names_columns([&key.text, &value.text]),
+            _ => false,
+        };
+        let gap = row
+            .gap
+            .filter(|_| self.rows > 2 && (is_uneven || is_heading()));
+        self.second = self.second.or(gap.map(|gap| (gap, row.line)));
         for (column, field) in self.columns.iter_mut().zip(&row.fields) {
             column.add(field);
         }

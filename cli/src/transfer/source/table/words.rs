@@ -2,12 +2,22 @@
 
 use std::borrow::Cow;
 
+use crate::transfer::source::doubt::Doubt;
+
+/// Has rows that cannot be read told, and the others stored.
+pub(super) const TOLERANT: &[&str] = &["--max-failures", "1000"];
+
 /// As `--delimiter` takes it.
-pub(super) fn delimiter(delimiter: u8) -> String {
+pub(super) fn unquoted(delimiter: u8) -> String {
     match delimiter {
         b'\t' => "tab".to_owned(),
-        other => quoted(&char::from(other).to_string()),
+        other => char::from(other).to_string(),
     }
+}
+
+/// The same for a shell.
+pub(super) fn delimiter(delimiter: u8) -> String {
+    quoted(&unquoted(delimiter))
 }
 
 /// For a shell.
@@ -16,18 +26,36 @@ pub(super) fn quoted(text: &str) -> String {
 }
 
 /// What to do about a row that has more or fewer fields than there are columns.
-pub(super) fn uneven((found, width): (usize, usize), delimited_by: u8) -> String {
+pub(super) fn uneven((found, width): (usize, usize), delimited_by: u8) -> Doubt {
     let what = format!("it does not have {width} fields as the first line, but {found}");
     let by = delimiter(delimited_by);
     if found > width && width >= 2 {
-        return format!(
+        let why = format!(
             "{what}: put a field that holds {by} in quotes, or say --value 2- if all behind the first one is the value"
         );
+        return Doubt::new(why).or(&["--value", "2-"]).or(TOLERANT);
     }
     if found > width {
-        return format!(
+        return Doubt::new(format!(
             "{what}: say --skip N if the table begins below a title, or --delimiter if something else stands between columns"
-        );
+        ));
     }
-    format!("{what}: mend it, or say --max-failures N to pass over such lines")
+    Doubt::new(format!(
+        "{what}: mend it, or say --max-failures N to pass over such lines"
+    ))
+    .or(TOLERANT)
+}
+
+/// Ways to read lines in which nothing usual parts columns.
+pub(super) fn unparted(doubt: Doubt, sample: &[u8]) -> Doubt {
+    let line = sample
+        .trim_ascii_start()
+        .split(|byte| *byte == b'\n')
+        .next();
+    let line = String::from_utf8_lossy(line.unwrap_or_default());
+    let mut between = vec!["|", "=", ":", " "];
+    between.retain(|letter| line.contains(letter));
+    doubt
+        .either("--delimiter", &between)
+        .or(&["--format", "turns"])
 }

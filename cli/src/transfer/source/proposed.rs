@@ -1,0 +1,152 @@
+//! Files as databases and tools write them: what is proposed for each.
+
+use clap::Parser;
+
+use super::*;
+use crate::args::ImportArgs;
+
+#[derive(Parser)]
+struct Import {
+    #[command(flatten)]
+    args: ImportArgs,
+}
+
+fn wanted(options: &[String]) -> Option<Wanted> {
+    let words = [&["import".to_owned(), "f".to_owned()], options].concat();
+    Some(Wanted::of(&Import::try_parse_from(words).ok()?.args))
+}
+
+fn pairs(source: &Source) -> String {
+    let pair = |record: &crate::transfer::records::Record| {
+        let [key, value] = [&record.key, &record.value].map(|it| String::from_utf8_lossy(it));
+        let ends = if record.expires_at_ms.is_some() {
+            "!"
+        } else {
+            ""
+        };
+        format!("{key}={value}{ends}")
+    };
+    let pairs: Vec<_> = source.findings.first.iter().map(pair).collect();
+    pairs.join(" ")
+}
+
+/// What is stored, or else each proposal. Its options, given anew, store what it shows.
+async fn read(content: &[u8], given: &str) -> Result<String, Vec<String>> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), content).unwrap();
+    let given = shlex::split(given).unwrap();
+    let with = move |more: &[String]| wanted(&[&given, more].concat());
+    let refused = match Source::open(file.path(), with(&[]).unwrap()).await {
+        Ok(source) => return Ok(pairs(&source)),
+        Err(refused) => refused,
+    };
+    let mut shown = Vec::new();
+    for Proposal { options, source } in refused.with_proposals(with.clone()).await.1 {
+        let again = Source::open(file.path(), with(&options).unwrap()).await;
+        assert_eq!(again.ok().as_ref().map(pairs), Some(pairs(&source)));
+        shown.push(format!("{}: {}", options.join(" "), pairs(&source)));
+    }
+    Err(shown)
+}
+
+#[tokio::test]
+async fn what_is_meant_is_proposed_first() {
+    let cases: [(&[u8], &str); 15] = [
+        (
+            b"option_name\toption_value\nsite\tx\n",
+            "--header yes: site=x",
+        ),
+        (
+            b"who\treach\nann\ta@b.example\nbob\tb@b.example\n",
+            "--header yes: ann=a@b.example bob=b@b.example",
+        ),
+        (
+            b"option_id\toption_name\toption_value\n1\tsite\tx\n",
+            "--header yes --key option_name --value option_value: site=x",
+        ),
+        (b"a\t1\\n2\nb\t\\N\n", "--escapes yes --nulls skip: a=1\n2"),
+        (b"key,value\na,1\nb,\\N\n", "--nulls skip: a=1"),
+        (b"key,value\n=\"007\",1\n", "--formulas yes: 007=1"),
+        (
+            b"key,value,expires_at\na,1,2097-01-15 08:00:00\nb,2,NULL\nc,3,\n",
+            "--time-zone UTC: a=1! b=2 c=3",
+        ),
+        (
+            b"key,value,deleted_at\na,1,NULL\nb,2,2026-01-01\n",
+            "--drop-marked deleted_at: a=1",
+        ),
+        (b"key,value\na,1\n\nname,price\nb,2\n", "--until 2: a=1"),
+        (
+            b"key,value\na,1\n\nStock\nkey,value\nb,2\n",
+            "--until 2: a=1",
+        ),
+        (
+            b"/shop/db\ndb1\n/shop/none\n\n",
+            "--format turns: /shop/db=db1 /shop/none=",
+        ),
+        (b"a|1\nb|2\n", "--delimiter | --header no: a=1 b=2"),
+        (
+            br#"{"page":1,"data":[{"id":7,"name":"ann"}]}"#,
+            "--under data --key id --value name: 7=ann",
+        ),
+        (br#"{"db":{"port":1}}"#, r#"--json-values: db={"port":1}"#),
+        (
+            b"key,value\nhi,\xcf\xf0\xe8\xe2\xe5\xf2 \xec\xe8\xf0\n",
+            "--encoding windows-1251: hi=Привет мир",
+        ),
+    ];
+    for (content, meant) in cases {
+        let proposed = read(content, "").await.expect_err(meant);
+        assert_eq!(
+            proposed.first().map(String::as_str),
+            Some(meant),
+            "{proposed:?}"
+        );
+        assert!(proposed.len() <= 3);
+    }
+}
+
+#[tokio::test]
+async fn what_the_caller_has_chosen_is_never_proposed_otherwise() {
+    let proposed = read(b"a\t\\N\nb\tx\n", "--escapes yes").await.unwrap_err();
+    let wanted = [
+        "--nulls skip: b=x",
+        "--nulls empty: a= b=x",
+        "--nulls text: a=\\N b=x",
+    ];
+    assert_eq!(proposed, wanted);
+}
+
+#[tokio::test]
+async fn a_record_whose_mark_is_not_set_is_alive() {
+    let table = b"key,value,deleted_at\na,1,NULL\nb,2,\\N\nc,3,f\nd,4,\ne,5,t\n";
+    for given in ["--ignore deleted_at", "--drop-marked deleted_at"] {
+        assert_eq!(read(table, given).await.unwrap(), "a=1 b=2 c=3 d=4");
+    }
+    let other = b"key,value,gone,removed\na,1,x,\nb,2,,\nc,3,,1\n";
+    let proposed = read(other, "--drop-marked gone").await.unwrap_err();
+    assert_eq!(proposed, ["--drop-marked removed: b=2"]);
+}
+
+#[tokio::test]
+async fn what_holds_no_values_is_not_stored_as_if_it_did() {
+    let dump = b"PRAGMA foreign_keys=OFF;\nINSERT INTO t VALUES('a','1');\n";
+    assert_eq!(read(dump, "--header no").await, Err(Vec::new()));
+    assert_eq!(read(b"a\n1\nb\n", "--format turns").await, Err(Vec::new()));
+    let keys = br#"{"header":{"cluster_id":1},"kvs":[{"key":"YQ==","create_revision":2,"mod_revision":3}]}"#;
+    assert_eq!(read(keys, "").await.unwrap_err(), ["--nulls empty: a="]);
+}
+
+#[tokio::test]
+async fn what_has_one_reading_is_stored_without_a_question() {
+    for (content, stored) in [
+        (
+            "site_name\tLampen\nadmin\ta@b.example\n",
+            "site_name=Lampen admin=a@b.example",
+        ),
+        ("key,value\na,1\n\nb,2\n", "a=1 b=2"),
+        ("key,value\na,\"\\N\"\nb,NULL\n", "a=\\N b=NULL"),
+    ] {
+        assert_eq!(read(content.as_bytes(), "").await.as_deref(), Ok(stored));
+    }
+}

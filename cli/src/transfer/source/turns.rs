@@ -1,0 +1,29 @@
+//! A key on one line and its value on the next, as `etcdctl get --prefix` prints them.
+
+use std::io;
+
+use super::entry::{Entry, Fault, Sink};
+use super::lines::Lines;
+use super::text::Text;
+use crate::transfer::records::Record;
+
+const ODD: &str = "a key without a value: lines by turns cannot hold values of several lines, `etcdctl get -w json` can";
+
+pub(super) fn read(mut lines: Lines<Text>, sink: &mut Sink<'_>) -> io::Result<()> {
+    loop {
+        let (mut key, mut value) = (Vec::new(), Vec::new());
+        if lines.read(&mut key)?.is_none() {
+            return Ok(());
+        }
+        let number = lines.number();
+        let record = match lines.read(&mut value)? {
+            Some(_) => Record::new(key.into(), value.into()),
+            None if key.is_empty() => return Ok(()),
+            None => Err(ODD.to_owned()),
+        };
+        let record = record.map(Some).map_err(|why| Fault::File(why.into()));
+        if sink(Entry { number, record }).is_break() {
+            return Ok(());
+        }
+    }
+}
