@@ -197,7 +197,9 @@ async fn the_command_of_a_proposal_stores_what_it_has_shown() {
     for proposal in proposals {
         let command = proposal["command"].as_str().unwrap();
         assert!(command.contains("--if-absent"), "{command}");
-        bench.kv(0, command.strip_prefix("kv ").unwrap()).await;
+        // The bench names its node itself.
+        let (_, line) = command.split_once(" import ").unwrap();
+        bench.kv(0, &format!("import {line}")).await;
         let text = |record: &Value, name: &str| record[name].as_str().unwrap().to_owned();
         let records = proposal["records"].as_array().unwrap().iter();
         let shown = records.map(|one| format!("{}={}", text(one, "key"), text(one, "value")));

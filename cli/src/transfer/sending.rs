@@ -24,8 +24,7 @@ pub(super) struct Outage(Option<Instant>);
 impl Outage {
     /// Whether this is an outage, and still worth waiting for.
     pub(super) fn is_outlasted(&mut self, error: &Error, now: Instant) -> bool {
-        let away = [reason::UNREACHABLE, reason::NOT_LEADER, reason::NO_QUORUM];
-        let is_away = is_trouble(error) || away.contains(&error.reason());
+        let is_away = is_trouble(error) || error.is_retryable();
         is_away && now.duration_since(*self.0.get_or_insert(now)) < OUTAGE_MAX
     }
 
@@ -184,8 +183,11 @@ mod tests {
     #[test]
     fn an_outage_is_waited_for_once_and_again_after_it_was_over() {
         let (mut outage, begun) = (Outage::default(), Instant::now());
-        let away = error("UNREACHABLE", wire::Effect::None);
-        assert!(!outage.is_outlasted(&error("DISK_FULL", wire::Effect::None), begun));
+        let away = Error::from(wire::Error {
+            retryable: true,
+            ..wire::Error::default()
+        });
+        assert!(!outage.is_outlasted(&error("NOT_HOME_ZONE", wire::Effect::None), begun));
         assert!(outage.is_outlasted(&away, begun));
         assert!(outage.is_outlasted(&away, begun + Duration::from_secs(40)));
         outage.stored(&sending());

@@ -114,7 +114,7 @@ async fn somebody_chooses_how_a_file_is_read_and_any_other_key_stores_nothing() 
     assert_eq!(code, Some(2), "{shown}");
     assert!(bench.keys().is_empty());
     let (code, shown) = at_terminal(&bench, &["import", "t"], "2\n").await;
-    assert!(shown.contains("2) kv import t --header no"), "{shown}");
+    assert!(shown.contains(" import t --header no"), "{shown}");
     assert_eq!(code, Some(0), "{shown}");
     assert_eq!(bench.keys(), ["db1", "host"]);
 }
