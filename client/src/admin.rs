@@ -146,6 +146,8 @@ impl NodeAdmin {
         within node_remove = remove: NodeRemoveRequest => NodeResponse;
         /// Adds a zone.
         within zone_add = add_zone: ZoneAddRequest => ZoneAddResponse;
+        /// Adds a zone whose nodes vote on the catalog, and keep no keys.
+        within witness_add = add_witness: ZoneAddRequest => ZoneAddResponse;
         /// Takes back a zone in which nothing is.
         within zone_remove = remove_zone: ZoneRemoveRequest => ZoneRemoveResponse;
         /// Gives up a zone that is lost for good.

@@ -112,13 +112,16 @@ pub(crate) async fn zone(app: &mut App<'_>, command: ZoneCommand) -> Outcome {
     let (name, line) = match command {
         ZoneCommand::Retire(args) => return Box::pin(retire::run(app, &admin, args)).await,
         ZoneCommand::Add { name, witness } => {
-            let request = wire::ZoneAddRequest {
-                name: name.clone(),
-                witness,
-            };
+            let request = wire::ZoneAddRequest { name: name.clone() };
             let done = admin.any_node(|node| {
                 let request = request.clone();
-                async move { node.zone_add(request).await }
+                async move {
+                    if witness {
+                        node.witness_add(request).await
+                    } else {
+                        node.zone_add(request).await
+                    }
+                }
             });
             done.await?;
             (name, "is there, without nodes")

@@ -106,7 +106,7 @@ const fn change_of<T: About>(service: &'static str, method: &'static str) -> Cha
     }
 }
 
-const CHANGES: [Change; 30] = [
+const CHANGES: [Change; 31] = [
     change::<pb::KeyspaceCreateRequest>("KeyspaceCreate"),
     change::<pb::KeyspaceAlterRequest>("KeyspaceAlter"),
     change::<pb::KeyspaceDeleteRequest>("KeyspaceDelete"),
@@ -121,6 +121,7 @@ const CHANGES: [Change; 30] = [
     change_of::<pb::NodeDrainRequest>(NODES, "Drain"),
     change_of::<pb::NodeRemoveRequest>(NODES, "Remove"),
     change_of::<pb::ZoneAddRequest>(NODES, "AddZone"),
+    change_of::<pb::ZoneAddRequest>(NODES, "AddWitness"),
     change_of::<pb::ZoneRemoveRequest>(NODES, "RemoveZone"),
     change_of::<pb::ZoneRetireRequest>(NODES, "RetireZone"),
     change_of::<pb::NodeRestRequest>(NODES, "Rest"),

@@ -81,6 +81,7 @@ fn version_to_wire(catalog: &Catalog, version: &Version<'_>) -> pb::BackupVersio
         expires_at_ms: version.expires_at_ms().unwrap_or(0),
         written_at_order: newest.map_or(0, |newest| newest.written_at.logical().into()),
         fields: fields.map(|field| field_to_wire(catalog, field)).collect(),
+        part: None,
     }
 }
 
@@ -167,7 +168,7 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, Failure> {
         return Err(invalid("a map is restored part by part".to_owned()));
     }
     Ok(Effect {
-        key: name_of(restored.key, restored.part)?,
+        key: name_of(restored.key, version.part)?,
         content,
         replaced: CausalContext::new(),
         written_at: Hlc::new(version.written_at_ms, order),
@@ -178,8 +179,8 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, Failure> {
 }
 
 /// Of a key, or of a part of it.
-fn name_of(key: Bytes, part: Option<pb::restore_version::Part>) -> Result<Bytes, Failure> {
-    use pb::restore_version::Part as Wire;
+fn name_of(key: Bytes, part: Option<pb::backup_version::Part>) -> Result<Bytes, Failure> {
+    use pb::backup_version::Part as Wire;
     let label = match &part {
         None => return Ok(key),
         Some(Wire::End(_)) => Label::End,

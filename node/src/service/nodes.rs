@@ -139,6 +139,17 @@ fn moved(request: pb::NodeMoveRequest) -> Result<NodeAsk, Failure> {
     })
 }
 
+fn zone_added(
+    answer: Result<CoreResponse, Failure>,
+) -> Result<Response<pb::ZoneAddResponse>, Status> {
+    match answer.map_err(status)? {
+        CoreResponse::ZoneAdded(zone) => Ok(Response::new(pb::ZoneAddResponse {
+            id: u32::from(zone.0),
+        })),
+        _ => Err(status(Failure::unexpected_answer())),
+    }
+}
+
 #[tonic::async_trait]
 impl Nodes for AdminService {
     async fn add(
@@ -200,20 +211,17 @@ impl Nodes for AdminService {
         request: Request<pb::ZoneAddRequest>,
     ) -> Result<Response<pb::ZoneAddResponse>, Status> {
         let by = by_operator(&request)?;
-        let request = request.into_inner();
-        let name = request.name;
-        let ask = if request.witness {
-            NodeAsk::WitnessAdd { name }
-        } else {
-            NodeAsk::ZoneAdd { name }
-        };
-        match self.change_nodes(ask, by).await {
-            Ok(CoreResponse::ZoneAdded(zone)) => Ok(Response::new(pb::ZoneAddResponse {
-                id: u32::from(zone.0),
-            })),
-            Ok(_) => Err(status(Failure::unexpected_answer())),
-            Err(failure) => Err(status(failure)),
-        }
+        let name = request.into_inner().name;
+        zone_added(self.change_nodes(NodeAsk::ZoneAdd { name }, by).await)
+    }
+
+    async fn add_witness(
+        &self,
+        request: Request<pb::ZoneAddRequest>,
+    ) -> Result<Response<pb::ZoneAddResponse>, Status> {
+        let by = by_operator(&request)?;
+        let name = request.into_inner().name;
+        zone_added(self.change_nodes(NodeAsk::WitnessAdd { name }, by).await)
     }
 
     async fn remove_zone(

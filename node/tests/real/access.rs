@@ -44,7 +44,7 @@ const ROWS: &[(&str, &str, &str)] = &[
     ),
     (
         "admin.v1.Nodes",
-        "Add Move Drain Remove AddZone RemoveZone RetireZone Rest",
+        "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone Rest",
         OPERATORS,
     ),
     (

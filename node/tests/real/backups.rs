@@ -38,7 +38,6 @@ async fn restore(cluster: &Cluster, versions: &[(&'static str, u32)]) -> admin::
     });
     let keyspace = made.await.keyspace;
     let versions = versions.iter().map(|(value, order)| admin::RestoreVersion {
-        part: None,
         key: "k".into(),
         version: Some(admin::BackupVersion {
             value: (*value).into(),

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use meridian_client::proto::admin::v1::RestoreVersion;
-use meridian_client::proto::admin::v1::restore_version::Part;
+use meridian_client::proto::admin::v1::backup_version::Part;
 
 /// What a version costs beside its bytes.
 const VERSION_COST: usize = 64;
@@ -39,7 +39,8 @@ impl Default for Lane {
 
 fn cost(version: &RestoreVersion) -> usize {
     let value = version.version.as_ref().map_or(0, |one| one.value.len());
-    let name = version.part.as_ref().map_or(0, Part::encoded_len);
+    let part = version.version.as_ref().and_then(|one| one.part.as_ref());
+    let name = part.map_or(0, Part::encoded_len);
     VERSION_COST + version.key.len() + name + value
 }
 
@@ -111,7 +112,6 @@ mod tests {
         for _ in 0..versions {
             lane.push(RestoreVersion {
                 key: "k".into(),
-                part: None,
                 version: Some(BackupVersion {
                     value: vec![0; 300 << 10].into(),
                     ..BackupVersion::default()

@@ -1,15 +1,14 @@
 //! A version as it is sent: a map part by part, each as of the zone that wrote it.
 
 use bytes::Bytes;
-use meridian_client::proto::admin::v1::restore_version::Part;
+use meridian_client::proto::admin::v1::backup_version::Part;
 use meridian_client::proto::admin::v1::{BackupVersion, RestoreVersion};
 
 /// What restores it. A map's end is as young as its newest field, so it is for all of them.
 pub(super) fn of(key: &Bytes, version: &BackupVersion) -> Vec<RestoreVersion> {
     let sent = |version: BackupVersion, part| RestoreVersion {
         key: key.clone(),
-        version: Some(version),
-        part,
+        version: Some(BackupVersion { part, ..version }),
     };
     if version.fields.is_empty() {
         return vec![sent(version.clone(), None)];
@@ -53,7 +52,11 @@ mod tests {
             ..value(r#"{"a":"1"}"#)
         };
         let sent = of(&"k".into(), &map).into_iter();
-        let sent: Vec<_> = sent.map(|one| (one.part, one.version.unwrap())).collect();
+        let apart = |one: RestoreVersion| {
+            let mut version = one.version.unwrap();
+            (version.part.take(), version)
+        };
+        let sent: Vec<_> = sent.map(apart).collect();
         let end = BackupVersion {
             expires_at_ms: 9,
             ..value("")
@@ -65,6 +68,6 @@ mod tests {
                 (Some(Part::Field("a".into())), value("1"))
             ]
         );
-        assert_eq!(of(&"k".into(), &value("1"))[0].part, None);
+        assert_eq!(of(&"k".into(), &value("1"))[0].version, Some(value("1")));
     }
 }

@@ -300,7 +300,7 @@ const UNTOLD: [(&str, &str, Needs); 11] = [
     ),
     (
         "admin.v1.Nodes",
-        "Add Move Drain Remove AddZone RemoveZone RetireZone",
+        "Add Move Drain Remove AddZone AddWitness RemoveZone RetireZone",
         Needs::Admin,
     ),
     (
