@@ -142,12 +142,11 @@ fn moved(request: pb::NodeMoveRequest) -> Result<NodeAsk, Failure> {
 fn zone_added(
     answer: Result<CoreResponse, Failure>,
 ) -> Result<Response<pb::ZoneAddResponse>, Status> {
-    match answer.map_err(status)? {
-        CoreResponse::ZoneAdded(zone) => Ok(Response::new(pb::ZoneAddResponse {
-            id: u32::from(zone.0),
-        })),
-        _ => Err(status(Failure::unexpected_answer())),
-    }
+    let CoreResponse::ZoneAdded(zone) = answer.map_err(status)? else {
+        return Err(status(Failure::unexpected_answer()));
+    };
+    let id = u32::from(zone.0);
+    Ok(Response::new(pb::ZoneAddResponse { id }))
 }
 
 #[tonic::async_trait]
