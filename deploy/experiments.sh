@@ -29,6 +29,8 @@ try() {
 
 for name in $names; do try "$name" --seeds "$seeds"; done
 for name in $real; do try "$name" --on local; done
+# A cache keeps its bound through a cut and a restart.
+"$bin/kv-chaos" cache --keys 100 --seconds 4 || failed+=(cache)
 if ((${#failed[@]})); then
     echo "failed: ${failed[*]}"
     exit 1

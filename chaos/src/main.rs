@@ -75,6 +75,9 @@ enum Command {
     /// Block a zone under load, heal it, and measure how the backlog drains.
     #[cfg(feature = "local")]
     Drain(meridian_chaos::processes::drain::DrainArgs),
+    /// Read through a cache while others write, through a cut and a restart, and measure how old its answers are.
+    #[cfg(feature = "local")]
+    Cache(meridian_chaos::processes::cache::CacheArgs),
     /// Cut the leaders' zone of a sync keyspace off, and measure when the others go on.
     #[cfg(feature = "local")]
     Leader(meridian_chaos::processes::leader::LeaderArgs),
@@ -118,6 +121,9 @@ struct Common {
     /// Whether a zone is lost for good in a run, and retired: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     retires: Alters,
+    /// Whether clients have caches in a run: by-seed, always or never.
+    #[arg(long, default_value = "by-seed")]
+    caches: Alters,
     /// Plant a bug that the checkers must find.
     #[arg(long)]
     plant: Option<Plant>,
@@ -184,6 +190,7 @@ impl Common {
             members: self.members,
             backups: self.backups,
             retires: self.retires,
+            caches: self.caches,
             planted,
         }
     }
@@ -207,6 +214,8 @@ fn main() -> ExitCode {
         Command::Modes(args) => return meridian_chaos::processes::modes::main(&args),
         #[cfg(feature = "local")]
         Command::Drain(args) => return meridian_chaos::processes::drain::main(&args),
+        #[cfg(feature = "local")]
+        Command::Cache(args) => return meridian_chaos::processes::cache::main(&args),
         #[cfg(feature = "local")]
         Command::Leader(args) => return meridian_chaos::processes::leader::main(&args),
         #[cfg(feature = "local")]

@@ -19,6 +19,7 @@ fn report((seed, mode): (u64, Mode), topology: Topology, planted: PlantedBugs) -
         members: Alters::Never,
         backups: Alters::Never,
         retires: Alters::Never,
+        caches: Alters::Never,
         planted,
     };
     run(options, Trace::default())
@@ -50,6 +51,7 @@ fn what_a_home_learns_to_be_deleted_by_comparing_goes_from_its_mirrors() {
         members: Alters::Never,
         backups: Alters::Never,
         retires: Alters::Never,
+        caches: Alters::Never,
         planted: PlantedBugs::default(),
     };
     let report = run(options, Trace::default());
@@ -69,6 +71,7 @@ fn what_was_read_of_one_log_does_not_fit_the_next() {
         members: Alters::Never,
         backups: Alters::Never,
         retires: Alters::Never,
+        caches: Alters::Never,
         planted: PlantedBugs::default(),
     };
     let report = run(options, Trace::default());
@@ -117,6 +120,7 @@ fn anti_entropy_that_a_move_overtakes_does_not_wait_for_ever() {
             members: Alters::Never,
             backups: Alters::Never,
             retires: Alters::Never,
+            caches: Alters::Never,
             planted: PlantedBugs::default(),
         };
         run(options, Trace::default()).line()
@@ -135,6 +139,7 @@ fn line_of_sync((seed, topology): (u64, Topology)) -> Option<String> {
         members: Alters::Never,
         backups: Alters::Never,
         retires: Alters::Never,
+        caches: Alters::Never,
         planted: PlantedBugs::default(),
     };
     run(options, Trace::default()).line()

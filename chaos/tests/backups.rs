@@ -22,6 +22,7 @@ fn report((seed, mode): (u64, Mode), topology: Topology, planted: PlantedBugs) -
         members: Alters::Never,
         backups: Alters::Always,
         retires: Alters::Never,
+        caches: Alters::Never,
         planted,
     };
     run(options, Trace::default())

@@ -21,6 +21,7 @@ fn report(seed: u64, mode: Mode, planted: PlantedBugs) -> Report {
         members: Alters::Never,
         backups: Alters::Never,
         retires: Alters::Never,
+        caches: Alters::Never,
         planted,
     };
     let scenario = Scenario {

@@ -18,6 +18,7 @@ fn options(seed: u64, mode: Mode, planted: PlantedBugs) -> Options {
         members: Alters::Never,
         backups: Alters::Never,
         retires: Alters::Never,
+        caches: Alters::Never,
         planted,
     }
 }

@@ -22,6 +22,7 @@ fn report((seed, mode): (u64, Mode), topology: Topology, planted: PlantedBugs) -
         members: Alters::Always,
         backups: Alters::Never,
         retires: Alters::Never,
+        caches: Alters::Never,
         planted,
     };
     run(options, Trace::default())

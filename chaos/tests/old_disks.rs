@@ -21,6 +21,7 @@ fn run(seed: u64, topology: Topology, mode: Mode, planted: PlantedBugs) -> Finis
         members: Alters::Never,
         backups: Alters::Never,
         retires: Alters::Never,
+        caches: Alters::Never,
         planted,
     });
     scenario.faults.weights = [0; FaultKind::ALL.len()];

@@ -23,6 +23,7 @@ fn report(seed: u64, planted: PlantedBugs) -> Report {
         members: Alters::Never,
         backups: Alters::Never,
         retires: Alters::Never,
+        caches: Alters::Never,
         planted,
     };
     run(options, Trace::default())
@@ -54,6 +55,7 @@ fn expect_kept(seed: u64, topology: Topology) {
         members: Alters::Never,
         backups: Alters::Never,
         retires: Alters::Never,
+        caches: Alters::Never,
         planted: PlantedBugs::default(),
     };
     assert_eq!(run(options, Trace::default()).line(), None);

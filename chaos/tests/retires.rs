@@ -21,6 +21,7 @@ fn report(seed: u64, topology: Topology, planted: PlantedBugs) -> Report {
         members: Alters::Never,
         backups: Alters::Never,
         retires: Alters::Always,
+        caches: Alters::Never,
         planted,
     };
     run(options, Trace::default())

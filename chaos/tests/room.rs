@@ -18,6 +18,7 @@ fn run(seed: u64, topology: Topology, mode: Mode) -> Finished {
         members: Alters::Never,
         backups: Alters::Never,
         retires: Alters::Never,
+        caches: Alters::Never,
         planted: PlantedBugs::default(),
     });
     scenario.faults.weights = [0; FaultKind::ALL.len()];

@@ -37,6 +37,7 @@ fn trace_of((seed, alters): (u64, Alters), topology: Topology) -> Vec<u8> {
         members: meridian_chaos::sim::scenario::Alters::BySeed,
         backups: meridian_chaos::sim::scenario::Alters::Always,
         retires: meridian_chaos::sim::scenario::Alters::BySeed,
+        caches: meridian_chaos::sim::scenario::Alters::BySeed,
         planted: PlantedBugs::default(),
     };
     let report = run(options, Trace::to(Box::new(shared.clone()), false));

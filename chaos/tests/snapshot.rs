@@ -18,6 +18,7 @@ fn report(seed: u64, topology: Topology, planted: PlantedBugs) -> Report {
         members: Alters::Never,
         backups: Alters::Never,
         retires: Alters::Never,
+        caches: Alters::Never,
         planted,
     };
     run(options, Trace::default())
@@ -62,6 +63,7 @@ fn a_number_that_a_part_has_used_for_another_cut_holds_no_mirror_up() {
         members: Alters::Never,
         backups: Alters::Never,
         retires: Alters::Never,
+        caches: Alters::Never,
         planted: PlantedBugs::default(),
     };
     assert_eq!(run(options, Trace::default()).line(), None);

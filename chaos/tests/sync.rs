@@ -28,6 +28,7 @@ fn report_of((seed, seconds): (u64, u64), topology: Topology, planted: PlantedBu
             members: Alters::Never,
             backups: Alters::Never,
             retires: Alters::Never,
+            caches: Alters::Never,
             planted,
         },
         Trace::default(),

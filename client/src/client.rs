@@ -10,6 +10,7 @@ use wire::operation::Operation;
 use wire::outcome::Outcome;
 
 use crate::builder::ClientBuilder;
+use crate::cache::own::Caches;
 use crate::discover::discover;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
@@ -33,6 +34,7 @@ pub(crate) struct Inner {
     pub(crate) forward: bool,
     pub(crate) timeout: Duration,
     pub(crate) budget: Budget,
+    pub(crate) caches: Caches,
     routes: RwLock<Arc<Routes>>,
     links: Arc<Links>,
     refreshed: Mutex<Instant>,
@@ -89,6 +91,7 @@ impl Inner {
             forward: builder.forward,
             timeout: builder.timeout,
             budget: Budget::new(),
+            caches: Caches::default(),
             routes: RwLock::new(Arc::new(routes)),
             links: Arc::new(links),
             refreshed: Mutex::new(Instant::now()),
@@ -250,9 +253,12 @@ impl Client {
     }
 
     pub(crate) async fn execute(&self, operation: Operation, reach: Reach) -> Result<Reply, Error> {
-        Execution::new(&self.inner, &self.keyspace, operation, reach)
+        let written = self.inner.caches.written_by(&operation);
+        let reply = Execution::new(&self.inner, &self.keyspace, operation, reach)
             .run()
-            .await
+            .await;
+        self.inner.caches.forget(&self.keyspace, &written);
+        reply
     }
 
     /// One page, from `zone` if given. Who served it is always filled in.

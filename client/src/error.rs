@@ -272,6 +272,14 @@ impl Error {
         self
     }
 
+    /// Of a call without effect: a connection that has broken under it has many names, and is worth another attempt.
+    pub(crate) fn again_if_broken(mut self) -> Self {
+        if self.0.reason == reason::TRANSPORT && self.0.kind == ErrorKind::Internal {
+            (self.0.kind, self.0.retryable) = (ErrorKind::Unavailable, true);
+        }
+        self
+    }
+
     /// Whether it is worth to wait, and to ask the same node again.
     pub(crate) fn may_pass(&self) -> bool {
         self.0.retryable && !self.0.lasts

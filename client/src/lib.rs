@@ -21,6 +21,8 @@
 //! | read, write, scan, expire, merge, count | [`Keyspace`] |
 //! | change several keys as one | [`Keyspace::txn`], [`Transaction`] |
 //! | read many keys as of one moment | [`View`] |
+//! | read the same keys often | [`Keyspace::cached`] |
+//! | read very many, side by side | [`Keyspace::parts`] |
 //! | be told of changes | [`Keyspace::follow`], [`Keyspace::watch`] |
 //! | have one process at a time do something | [`Lease`] |
 //! | choose how fresh reads and how safe writes are | [`ReadOptions`], [`WriteOptions`] |
@@ -33,7 +35,7 @@
 //!
 //! A [`Client`] learns the cluster from any endpoint, keeps one multiplexed stream per node, sends each operation to the node that leads its
 //! shard in the wanted zone, and retries within the deadline: at other nodes of the zone, then in other zones. It is cheap to clone; hundreds
-//! of operations may be in flight at once. It caches no values, resolves no conflicts, and reads no environment.
+//! of operations may be in flight at once. It caches no values unless asked to, resolves no conflicts, and reads no environment.
 //!
 //! * Every call has a deadline; every queue and every number of retries is bounded.
 //! * One operation keeps one op id through all of its attempts, so it takes effect at most once inside a zone.
@@ -45,6 +47,7 @@
 
 mod admin;
 mod builder;
+mod cache;
 mod change;
 mod client;
 mod count;
@@ -61,6 +64,7 @@ mod link;
 mod login;
 mod map;
 mod options;
+mod parts;
 mod place;
 pub mod reason;
 mod results;
@@ -69,12 +73,15 @@ mod routes;
 mod scan;
 mod session;
 mod streams;
+mod task;
 mod transaction;
+mod unary;
 mod update;
 mod watch;
 
 pub use admin::{Admin, Failed, Health, NodeAdmin};
 pub use builder::ClientBuilder;
+pub use cache::{Cache, CacheOptions, CacheStats};
 pub use change::Change;
 pub use client::Client;
 pub use count::Added;
@@ -86,6 +93,7 @@ pub use keyspace::Keyspace;
 pub use lease::{Lease, LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 pub use map::{Fields, FieldsChanged};
 pub use options::{Intent, OnBehind, ReadLevel, ReadOptions, ScanQuery, WriteLevel, WriteOptions};
+pub use parts::{Moment, Part, PartRows, Parts, PartsQuery, RowPage};
 pub use results::{MirrorStamp, Page, Receipt, ServedBy, Sibling, Versions, Written, ZoneMirrored};
 pub use scan::Scan;
 pub use session::Session;

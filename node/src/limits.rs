@@ -189,3 +189,24 @@ pub(crate) const WATCH_SKIPPED_MAX: u64 = 16_384;
 
 /// Entries in a page of a scan whose client does not say.
 pub(crate) const SCAN_LIMIT_DEFAULT: u32 = 100;
+
+/// Bytes a second that all readers of parts take of a node whose operator does not say: about half of a processor.
+pub(crate) const PARTS_BYTES_PER_S_DEFAULT: u64 = 32 << 20;
+
+/// What a key counts for beside its bytes, as small ones are no less work.
+pub(crate) const PART_ROW_BYTES: usize = 64;
+
+/// Pages of parts that a node reads at a time: one while another waits for the disk, or for another node.
+pub(crate) const PART_PAGES_MAX: usize = 2;
+
+/// Longest time that a cache's question waits for a change.
+pub(crate) const TOUCHED_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Least time for each shard: however much is written, a cache costs a node a thousand reads a second.
+pub(crate) const TOUCHED_PAUSE_PER_SHARD: Duration = Duration::from_millis(1);
+
+/// How long it waits where no change would wake it: the node lacks a shard, or has too many who wait.
+pub(crate) const TOUCHED_UNWOKEN: Duration = Duration::from_millis(200);
+
+/// Caches are woken while a node has fewer watchers than this, themselves among them: watchers have no other way.
+pub(crate) const CACHES_WOKEN_MAX: usize = WATCHERS_MAX / 2;

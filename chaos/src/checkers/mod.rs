@@ -15,6 +15,7 @@
 mod apply;
 mod backups;
 mod bits;
+mod caches;
 mod convergence;
 mod counts;
 mod cuts;
@@ -61,6 +62,7 @@ use crate::sim::transact::program::is_transactional;
 use crate::sim::violation::Checked;
 
 pub use backups::check_restored;
+pub use caches::Cached;
 pub use counts::Act;
 pub use locks::{Holder, Lock};
 pub use placement::misplaced;

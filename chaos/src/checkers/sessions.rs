@@ -180,6 +180,7 @@ fn dots_of(operation: &Operation) -> Vec<Dot> {
             Answer::Page { .. }
             | Answer::Digest(_)
             | Answer::Count(_)
+            | Answer::Touched(_)
             | Answer::Examined { .. }
             | Answer::Range { .. }
             | Answer::Holds(_)

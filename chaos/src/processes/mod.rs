@@ -12,7 +12,7 @@
 //!
 //! `modes` measures what each mode of a keyspace promises, with slow links and a zone cut off and lost.
 //!
-//! `lag`, `drain`, `leader` and `mirrors` measure single promises on three zones that are far apart.
+//! `cache`, `lag`, `drain`, `leader` and `mirrors` measure single promises on three zones that are far apart.
 //!
 //! Read `ledger` (the promise), `workload` (the writers), `run` (the order of events), `lossy` (the disk).
 
@@ -20,6 +20,7 @@ mod args;
 mod ask;
 mod backlog;
 mod bank;
+pub mod cache;
 mod certified;
 pub mod cluster;
 pub(crate) mod converge;

@@ -99,6 +99,7 @@ mod tests {
             members: crate::sim::scenario::Alters::Never,
             backups: crate::sim::scenario::Alters::Never,
             retires: crate::sim::scenario::Alters::Never,
+            caches: crate::sim::scenario::Alters::Never,
             planted: PlantedBugs::default(),
         };
         NodeClock::new(

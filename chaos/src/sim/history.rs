@@ -294,6 +294,7 @@ fn output(operation: &Operation) -> Option<String> {
         Outcome::Read(
             Answer::Digest(_)
             | Answer::Count(_)
+            | Answer::Touched(_)
             | Answer::Examined { .. }
             | Answer::Range { .. }
             | Answer::Holds(_)

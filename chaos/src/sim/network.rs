@@ -176,6 +176,7 @@ mod tests {
             members: Alters::Never,
             backups: Alters::Never,
             retires: Alters::Never,
+            caches: Alters::Never,
             planted: PlantedBugs::default(),
         });
         scenario.network = NetworkProfile::CALM;

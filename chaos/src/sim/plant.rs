@@ -92,6 +92,8 @@ pub enum Plant {
     JoinDropsParts,
     /// The delete of a field takes with it what it had not seen.
     DeletesUnseen,
+    /// Caches are not told that keys have changed by comparing with another zone.
+    CompareInSilence,
 }
 
 impl Plant {
@@ -142,6 +144,7 @@ impl Plant {
             Self::CollectWhatIsNamed => &mut bugs.collect_what_is_named,
             Self::JoinDropsParts => &mut bugs.join_drops_parts,
             Self::DeletesUnseen => &mut bugs.deletes_unseen,
+            Self::CompareInSilence => &mut bugs.compare_in_silence,
         };
         *bug = true;
         bugs

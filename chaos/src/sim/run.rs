@@ -86,7 +86,7 @@ impl Report {
             .map_or_else(String::new, |plant| format!(" --plant {}", plant.name()));
         Some(format!(
             "FAIL seed={seed} topology={topology} check={check} at_ms={at} commit={commit} reproduce: kv-chaos sim --seed \
-             {seed} --seconds {seconds} --topology {topology} --mode {mode}{alters}{members}{backups}{retires}{planted}",
+             {seed} --seconds {seconds} --topology {topology} --mode {mode}{alters}{members}{backups}{retires}{caches}{planted}",
             seed = self.options.seed,
             topology = self.topology,
             check = violation.check,
@@ -98,6 +98,7 @@ impl Report {
             members = flag("members", self.options.members),
             backups = flag("backups", self.options.backups),
             retires = flag("retires", self.options.retires),
+            caches = flag("caches", self.options.caches),
         ))
     }
 }

@@ -34,3 +34,4 @@ pub use outcome::{ActionOutcome, Committed, TransactionOutcome};
 pub use range::KeyRange;
 pub use txn::Txn;
 pub use view::View;
+pub(crate) use view::close as close_view;

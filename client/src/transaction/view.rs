@@ -4,12 +4,11 @@
 //! goes, or when its time is over; what was read before stays true.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 use meridian_proto::kv::v1::kv_client::KvClient;
-use tonic::Request;
 use wire::operation::Operation;
 use wire::outcome::Outcome;
 
@@ -19,9 +18,8 @@ use crate::error::Error;
 use crate::keys::bytes_of;
 use crate::options::{ScanQuery, millis};
 use crate::results::Versions;
-use crate::retry::{attempt_time, backoff, wait_after_refusal};
-use crate::routes::Reach;
 use crate::scan::Scan;
+use crate::unary::{self, Attempt, Whom};
 
 /// A keyspace at one point in time, for reads that must add up. It blocks nobody, and closes itself when it is dropped.
 pub struct View {
@@ -111,67 +109,30 @@ impl Drop for View {
     }
 }
 
-/// A node of the zone, another one with each attempt, that did not fail a moment ago if there is one.
-fn kv_of(inner: &Inner, turn: usize) -> Result<KvClient<crate::login::Channel>, Error> {
-    let routes = inner.routes();
-    let order = routes.order("", None, &Reach::Home, turn);
-    let fit = order.iter().find(|node| !node.link.is_shunned());
-    let node = fit.or(order.first()).ok_or_else(|| {
-        Error::unreachable(format!("no node within reach of zone {:?}", routes.home))
-    })?;
-    Ok(KvClient::new(node.link.channel()))
-}
-
-/// Opening has no effect that matters, so it is tried until it succeeds or no time is left.
 async fn open(inner: &Arc<Inner>, keyspace: &str) -> Result<wire::ViewOpenResponse, Error> {
-    let deadline = Instant::now() + inner.timeout;
-    let first = inner.next_turn();
-    let mut attempts = 0;
-    loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let turn = first.wrapping_add(usize::try_from(attempts).unwrap_or(0));
-        let error = match open_once(inner, keyspace, turn, attempt_time(left)).await {
-            Ok(opened) => return Ok(opened),
-            Err(error) => error.without_effect(),
-        };
-        attempts += 1;
-        let left = deadline.saturating_duration_since(Instant::now());
-        let waited = inner.timeout.saturating_sub(left);
-        let wait = match error.retry_after() {
-            Some(asked_for) => wait_after_refusal(asked_for, waited),
-            None => backoff(attempts, rand::random()),
-        };
-        if wait >= left || !error.is_retryable() || !inner.budget.try_retry() {
-            return Err(error);
-        }
-        inner.refresh_soon();
-        tokio::time::sleep(wait).await;
-    }
-}
-
-async fn open_once(
-    inner: &Inner,
-    keyspace: &str,
-    turn: usize,
-    time: Duration,
-) -> Result<wire::ViewOpenResponse, Error> {
-    let mut request = Request::new(wire::ViewOpenRequest {
-        keyspace: keyspace.to_owned(),
-        deadline_ms: u32::try_from(millis(time)).unwrap_or(u32::MAX).max(1),
-    });
-    request.set_timeout(time);
-    let answer = kv_of(inner, turn)?.view_open(request).await;
-    answer
-        .map(tonic::Response::into_inner)
-        .map_err(|status| Error::from_status(&status))
+    let call = |attempt: Attempt| async move {
+        let request = attempt.request(wire::ViewOpenRequest {
+            keyspace: keyspace.to_owned(),
+            deadline_ms: u32::try_from(millis(attempt.time))
+                .unwrap_or(u32::MAX)
+                .max(1),
+        });
+        KvClient::new(attempt.channel).view_open(request).await
+    };
+    unary::until_answered(inner, "", call).await
 }
 
 /// Once: a view that is not closed is closed after its time.
-async fn close(inner: &Inner, token: Bytes) -> Result<(), Error> {
-    let mut request = Request::new(wire::ViewCloseRequest { view: token });
-    request.set_timeout(inner.timeout);
-    match kv_of(inner, inner.next_turn())?.view_close(request).await {
-        Ok(_closed) => Ok(()),
-        Err(status) => Err(Error::from_status(&status).without_effect()),
-    }
+pub(crate) async fn close(inner: &Inner, view: Bytes) -> Result<(), Error> {
+    let call = |attempt: Attempt| async move {
+        let request = attempt.request(wire::ViewCloseRequest { view });
+        KvClient::new(attempt.channel).view_close(request).await
+    };
+    let whom = Whom {
+        name: "",
+        turn: inner.next_turn(),
+    };
+    unary::once(inner, (whom, inner.timeout), call)
+        .await
+        .map(drop)
 }

@@ -184,6 +184,8 @@ pub struct PlantedBugs {
     pub join_drops_parts: bool,
     /// The delete of a field takes with it what it had not seen.
     pub deletes_unseen: bool,
+    /// Caches are not told that keys have changed by comparing with another zone.
+    pub compare_in_silence: bool,
     /// Copies of shards are said to be there as soon as the catalog places them.
     pub copies_by_plan: bool,
     /// What is for a node that is not heard goes to that node alone.

@@ -341,6 +341,15 @@ pub const CHANGED_PAGE_BYTES: usize = 2 << 20;
 /// Records looked at for one page of a backup: bounds how long it takes.
 pub const CHANGED_PAGE_VISITS: usize = 65_536;
 
+/// Changes of a shard that are looked at for a cache. One that is further behind forgets everything, which costs nodes less.
+pub const TOUCHED_CHANGES_MAX: u64 = 4096;
+
+/// Bytes of those changes; one always fits.
+pub const TOUCHED_READ_BYTES_MAX: usize = 4 << 20;
+
+/// Bytes of the keys that a shard names to a cache.
+pub const TOUCHED_KEY_BYTES_MAX: usize = 256 << 10;
+
 /// Groups of the cluster whose members change at once because of nodes that come or go: each sends all it has to a new replica, beside
 /// what its clients ask for.
 pub const GROUPS_MOVING_MAX: usize = 4;

@@ -7,6 +7,7 @@ use meridian_proto::admin::v1::admin_server::SERVICE_NAME as ADMIN;
 use meridian_proto::admin::v1::backups_server::SERVICE_NAME as BACKUPS;
 use meridian_proto::admin::v1::users_server::SERVICE_NAME as USERS;
 use meridian_proto::kv::v1::kv_server::SERVICE_NAME as KV;
+use meridian_proto::kv::v1::readers_server::SERVICE_NAME as READERS;
 use meridian_proto::peer::v1::peer_server::SERVICE_NAME as PEER;
 use meridian_tls::Role;
 
@@ -77,7 +78,7 @@ impl Needs {
         match parts(path) {
             (HEALTH, _) => Self::Nothing,
             (PEER, _) => Self::Node,
-            (KV, _) | (USERS, WHOAMI) => Self::User,
+            (KV | READERS, _) | (USERS, WHOAMI) => Self::User,
             (ADMIN, method) if FOR_USERS.contains(&method) => Self::User,
             (service, _) if service.starts_with(REFLECTION) => Self::User,
             _ => Self::Operator,
@@ -108,7 +109,7 @@ impl Asks {
         match parts(path) {
             (USERS, WHOAMI) => Self::Name,
             (PEER, _) => Self::Node,
-            (KV, _) => Self::Something,
+            (KV | READERS, _) => Self::Something,
             (ADMIN | BACKUPS, method)
                 if FOR_USERS.contains(&method) || OF_KEYSPACES.contains(&method) =>
             {

@@ -71,6 +71,8 @@ pub struct ConfigFile {
     pub redis_databases: Vec<String>,
     /// How long the node tries a command of theirs before it says why not, in milliseconds.
     pub redis_answer_ms: u64,
+    /// What all readers of parts together may take of this node, in bytes a second.
+    pub parts_bytes_per_s: u64,
     /// Shards of a keyspace that does not say.
     pub default_shards: Option<u16>,
     /// How long open requests may take to finish when the node is told to stop, in milliseconds.
@@ -111,6 +113,7 @@ impl Default for ConfigFile {
             rehearse_command: Vec::new(),
             redis_databases: vec!["default".to_owned()],
             redis_answer_ms: 1_800,
+            parts_bytes_per_s: crate::limits::PARTS_BYTES_PER_S_DEFAULT,
             default_shards: None,
             drain_ms: 10_000,
             log_format: LogFormat::Text,

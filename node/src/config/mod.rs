@@ -46,6 +46,9 @@ const CORE_THREADS_MAX: u32 = 256;
 /// Most keyspaces that clients of Redis select by number: more than a cluster has.
 const REDIS_DATABASES_MAX: u64 = 4096;
 
+/// With less, readers would wait for minutes after one page of large values.
+const PARTS_BYTES_PER_S_MIN: u64 = 64 << 10;
+
 /// Longest time a node may take to drain, in milliseconds: longer than the longest request.
 const DRAIN_MS_MAX: u64 = 120_000;
 
@@ -82,6 +85,8 @@ pub struct NodeConfig {
     pub redis_databases: Vec<String>,
     /// How long a command of theirs is tried.
     pub redis_patience: Duration,
+    /// What all readers of parts together may take, in bytes a second.
+    pub parts_bytes_per_s: u64,
     /// What the console runs to rehearse a backup.
     pub rehearse_command: Vec<String>,
     /// The data directory.
@@ -176,6 +181,12 @@ impl NodeConfig {
                 100,
                 u64::try_from(DEADLINE_MAX.as_millis()).unwrap_or(u64::MAX),
             )?),
+            parts_bytes_per_s: in_range(
+                "parts_bytes_per_s",
+                file.parts_bytes_per_s,
+                PARTS_BYTES_PER_S_MIN,
+                u64::MAX >> 8,
+            )?,
             data,
             core_threads,
             fault_injection: args.allow_fault_injection || file.allow_fault_injection,

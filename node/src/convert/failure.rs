@@ -264,6 +264,26 @@ impl Failure {
             .with("shard", shard.0)
     }
 
+    /// The point in time at which parts are read cannot be had any more.
+    pub(crate) fn moment_lost(why: &str) -> Self {
+        let message = format!("the point in time of these parts is gone: {why}");
+        Self::refused(Error::ViewLost.reason(), code(&Error::ViewLost), message)
+    }
+
+    /// A cache is made when its program starts, which an upgrade is not to keep from that: it asks the store meanwhile.
+    pub(crate) fn caches_wait() -> Self {
+        let message = "caches keep nothing until the upgrade is finished: kv upgrade finish";
+        Self::refused("NODES_BEHIND", Code::FailedPrecondition, message).retryable()
+    }
+
+    /// Readers of parts take all that they may.
+    pub(crate) fn readers_wait(bytes_per_s: u64) -> Self {
+        let message = format!(
+            "readers of parts take {bytes_per_s} bytes a second of this node, which is its parts_bytes_per_s"
+        );
+        Self::refused("RATE_LIMITED", Code::ResourceExhausted, message).retryable()
+    }
+
     pub(crate) fn faults_disabled() -> Self {
         let message = "the node was started without --allow-fault-injection";
         Self::refused("FAULTS_DISABLED", Code::FailedPrecondition, message)

@@ -118,7 +118,7 @@ impl<'a> Scope<'a> {
 }
 
 impl Scope<'_> {
-    pub(super) fn zone_name(&self, zone: meridian_causal::ZoneId) -> String {
+    pub(crate) fn zone_name(&self, zone: meridian_causal::ZoneId) -> String {
         self.catalog
             .zones
             .get(&zone)

@@ -256,6 +256,7 @@ fn is_short(query: &Query) -> bool {
         | Query::Count { .. }
         | Query::Range { .. }
         | Query::Changed(_)
+        | Query::Touched(_)
         | Query::Returned { .. } => false,
     }
 }

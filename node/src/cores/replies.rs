@@ -41,6 +41,8 @@ pub(crate) enum Kind {
     Page,
     /// One shard's part of a digest.
     Digest,
+    /// One shard's part of what a cache asks.
+    Touched,
     /// Anything of admin.v1.
     Admin,
 }

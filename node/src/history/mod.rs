@@ -68,7 +68,12 @@ impl History {
             Kind::Put | Kind::Delete | Kind::Add | Kind::Expire | Kind::Fields | Kind::Transact => {
                 true
             }
-            Kind::Validate | Kind::View | Kind::Lease | Kind::Digest | Kind::Admin => return,
+            Kind::Validate
+            | Kind::View
+            | Kind::Lease
+            | Kind::Digest
+            | Kind::Touched
+            | Kind::Admin => return,
         };
         let mut open = held(&self.open);
         let open = open.entry(keyspace).or_default();

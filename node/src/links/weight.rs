@@ -88,6 +88,7 @@ fn request_weight(request: &Request) -> usize {
             Query::Returned { from, .. } | Query::Changed(Changed { from, .. }) => {
                 from.len() + BASE
             }
+            Query::Touched(asked) => asked.prefix.len() + BASE,
             Query::Leases { names, .. } => names.iter().map(Bytes::len).sum::<usize>() + BASE,
         },
         Request::KeyspaceCreate(_)
@@ -216,6 +217,10 @@ fn answer_weight(answer: &Answer) -> usize {
             let keys = page.keys.iter();
             keys.map(|key| key.key.len() + siblings(&key.set) + BASE)
                 .sum()
+        }
+        Answer::Touched(touched) => {
+            let keys = touched.keys.iter().flatten();
+            keys.map(Bytes::len).sum::<usize>() + BASE
         }
         Answer::Mirrored(answer, _) => answer_weight(answer) + BASE,
     }

@@ -452,6 +452,7 @@ const fn kind_name(kind: Kind) -> &'static str {
         Kind::Lease => "lease",
         Kind::Page => "scan",
         Kind::Digest => "digest",
+        Kind::Touched => "touched",
         Kind::Admin => "admin",
     }
 }

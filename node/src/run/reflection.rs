@@ -6,15 +6,17 @@ use meridian_proto::admin::v1::backups_server::BackupsServer;
 use meridian_proto::admin::v1::nodes_server::NodesServer;
 use meridian_proto::admin::v1::users_server::UsersServer;
 use meridian_proto::kv::v1::kv_server::KvServer;
+use meridian_proto::kv::v1::readers_server::ReadersServer;
 use tonic::server::NamedService as _;
 use tonic::transport::server::Router;
 use tonic_reflection::server::{Builder, Error};
 
-use crate::service::{AdminService, KvService};
+use crate::service::{AdminService, KvService, ReadersService};
 
 /// The descriptors have peer.v1 as well, which is served to nodes, at another address.
-const LISTED: [&str; 8] = [
+const LISTED: [&str; 9] = [
     <KvServer<KvService>>::NAME,
+    <ReadersServer<ReadersService>>::NAME,
     <AdminServer<AdminService>>::NAME,
     <NodesServer<AdminService>>::NAME,
     <BackupsServer<AdminService>>::NAME,

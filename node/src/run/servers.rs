@@ -8,6 +8,7 @@ use meridian_proto::admin::v1::backups_server::BackupsServer;
 use meridian_proto::admin::v1::nodes_server::NodesServer;
 use meridian_proto::admin::v1::users_server::UsersServer;
 use meridian_proto::kv::v1::kv_server::KvServer;
+use meridian_proto::kv::v1::readers_server::ReadersServer;
 use meridian_proto::peer::v1::peer_server::PeerServer;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -28,7 +29,7 @@ use crate::limits::{ANSWER_BYTES_MAX, LINK_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX,
 use crate::links::{Incoming, Telling};
 use crate::metrics::{self, Scraper};
 use crate::redis::Redis;
-use crate::service::{AdminService, Engine, KvService};
+use crate::service::{AdminService, Engine, KvService, ReadersService};
 
 /// The node as a whole, in the words of grpc.health.v1.
 const NODE: &str = "";
@@ -94,7 +95,7 @@ pub(super) async fn start(
     let sessions = ports.console.as_ref().map(|_| Sessions::of(config));
     let admin = admin(config, node, (&access, sessions.clone()));
     let redis = redis_server(config, node, (&access, ports.redis), clients_end.clone())?;
-    let (health, services) = services(node, &admin);
+    let (health, services) = services(config, node, &admin);
     let clients = client_server((&access, ports.clients), services.clone(), clients_end)?;
     let clients = tokio::spawn(async move {
         tokio::join!(clients, redis);
@@ -165,15 +166,18 @@ fn kv_service(node: &Node) -> KvService {
 }
 
 /// All that clients and operators may call.
-fn services(node: &Node, admin: &AdminService) -> (HealthReporter, Routes) {
+fn services(config: &NodeConfig, node: &Node, admin: &AdminService) -> (HealthReporter, Routes) {
     let kv = KvServer::new(kv_service(node))
         .max_decoding_message_size(REQUEST_BYTES_MAX)
         .max_encoding_message_size(ANSWER_BYTES_MAX);
+    let readers = ReadersService::new(kv_service(node), config.parts_bytes_per_s);
+    let readers = ReadersServer::new(readers).max_encoding_message_size(ANSWER_BYTES_MAX);
     let (health, health_service) = tonic_health::server::health_reporter();
     let backups = BackupsServer::new(admin.clone())
         .max_decoding_message_size(REQUEST_BYTES_MAX)
         .max_encoding_message_size(ANSWER_BYTES_MAX);
     let services = Routes::new(InterceptedService::new(kv, within_limit))
+        .add_service(InterceptedService::new(readers, within_limit))
         .add_service(AdminServer::new(admin.clone()))
         .add_service(NodesServer::new(admin.clone()))
         .add_service(backups)

@@ -21,6 +21,7 @@ mod mirrors;
 mod nodes;
 mod operate;
 mod page_token;
+mod readers;
 mod returned;
 mod scan;
 mod serving;
@@ -42,6 +43,7 @@ use crate::access::{Bearer, Passwords, People, Rights};
 use crate::calls::Calls;
 use crate::console::Sessions;
 
+pub(crate) use readers::ReadersService;
 pub(crate) use serving::{Single, Worded, fresh_id};
 
 /// What whoever has made a request may do now.

@@ -384,6 +384,7 @@ impl KvService {
                 Answer::Key(_)
                 | Answer::Digest(_)
                 | Answer::Count(_)
+                | Answer::Touched(_)
                 | Answer::Examined { .. }
                 | Answer::Holds(_)
                 | Answer::Leases(_)
@@ -408,7 +409,7 @@ impl KvService {
 }
 
 /// The end of a range and of a prefix, whichever comes first; `None`: to the end.
-fn end_of(prefix: &[u8], to: &Bytes) -> Option<Bytes> {
+pub(super) fn end_of(prefix: &[u8], to: &Bytes) -> Option<Bytes> {
     let asked = (!to.is_empty()).then(|| to.clone());
     match (prefix_end(prefix), asked) {
         (Some(end), Some(to)) => Some(end.min(to)),

@@ -221,15 +221,15 @@ impl KvService {
                 let response = scope.transact_response(&transacted, &keys, served);
                 response.map(Worded::Transact)
             }
-            Response::Written(receipt) => Ok(Worded::Write(scope.write_response(
-                &ticket.key,
-                &receipt,
-                served,
-            ))),
+            Response::Written(receipt) => {
+                let written = scope.write_response(&ticket.key, &receipt, served);
+                Ok(Worded::Write(written))
+            }
             Response::Read(
                 Answer::Page { .. }
                 | Answer::Digest(_)
                 | Answer::Count(_)
+                | Answer::Touched(_)
                 | Answer::Range { .. }
                 | Answer::Leases(_)
                 | Answer::Returned { .. }

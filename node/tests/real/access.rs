@@ -33,6 +33,11 @@ const ROWS: &[(&str, &str, &str)] = &[
         USERS,
     ),
     (
+        "kv.v1.Readers",
+        "PartsOpen PartsKeep PartRead Touched",
+        USERS,
+    ),
+    (
         "admin.v1.Admin",
         "Topology Status KeyspaceShow KeyspaceList ConsoleOpen",
         USERS,

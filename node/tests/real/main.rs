@@ -44,6 +44,8 @@ mod one_zone;
 #[cfg(test)]
 mod promotion;
 #[cfg(test)]
+mod readers;
+#[cfg(test)]
 mod redis;
 #[cfg(test)]
 mod reflection;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_client::{
-    Change, Client, Effect, Error, Followed, Intent, Keyspace, Lease, LeaseOptions, OpId, Revision,
-    Session, WatchEvent, WatchQuery, WriteOptions, reason,
+    Cache, Change, Client, Effect, Error, Followed, Intent, Keyspace, Lease, LeaseOptions, OpId,
+    Revision, Session, WatchEvent, WatchQuery, WriteOptions, reason,
 };
 use tokio::sync::{mpsc, watch};
 
@@ -310,4 +310,27 @@ async fn locks(client: &Client, jobs: &Keyspace) {
         other => Err(other),
     });
     gone.await.unwrap();
+}
+
+/// Made once, and cloned for whoever reads: no answer is more than a second older than the store's.
+async fn prices(shop: &Keyspace) -> Result<Cache, Error> {
+    let prices = shop.cached(64 << 20, Duration::from_secs(1)).await?;
+    prices.get("price/lamp").await?; // asks the store; the next one does not
+    Ok(prices)
+}
+
+#[tokio::test]
+async fn a_price_that_was_read_is_in_memory() {
+    let cluster = Cluster::start(&[1], &[]);
+    let endpoint = format!("{}:7400", cluster.nodes[0].ip);
+    let client = eventually(async || connected([endpoint.clone(), endpoint.clone()]).await);
+    let shop = client.await.unwrap().open("default");
+    let held = eventually(async || {
+        prices(&shop)
+            .await
+            .ok()
+            .and_then(|prices| prices.in_memory("price/lamp"))
+            .ok_or(())
+    });
+    assert!(!held.await.unwrap().found);
 }

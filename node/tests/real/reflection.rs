@@ -63,6 +63,7 @@ async fn tools_of_either_version_are_told_of_what_is_served_to_clients_and_of_no
         "grpc.reflection.v1.ServerReflection",
         "grpc.reflection.v1alpha.ServerReflection",
         "kv.v1.Kv",
+        "kv.v1.Readers",
     ];
     assert_eq!(listed!(&cluster, v1), expected);
     assert_eq!(listed!(&cluster, v1alpha), expected);

@@ -56,6 +56,7 @@ impl Trial<'_> {
             members: Alters::Never,
             backups: Alters::Never,
             retires: Alters::Never,
+            caches: Alters::Never,
             planted: self.planted,
         };
         let report = play(options, self.scenario(&options), trace);

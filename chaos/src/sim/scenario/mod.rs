@@ -37,6 +37,10 @@ use surroundings::{
 const MIXED_RELEASES_SHARE: f64 = 0.3;
 /// Of the chance that single disks are lost where nodes come and go: one that leaves the seeds of `tests/members.rs` as they were.
 const WIPE_STREAM: u64 = 28;
+/// Share of seeds in which clients have caches.
+const CACHES_SHARE: f64 = 0.2;
+/// With nothing kept for them, they would be told little but to forget everything.
+const CACHED_WATCH_BYTES: u64 = 4 << 10;
 /// Share of seeds in which a client makes backups.
 const BACKUPS_SHARE: f64 = 0.5;
 /// Several backups in every run, most of them increments.
@@ -98,6 +102,8 @@ pub struct Scenario {
     pub absent: BTreeSet<usize>,
     /// A client makes backups, and the newest is restored at the end: how long it pauses at most between two, in nanoseconds.
     pub backup_pause_ns: Option<u64>,
+    /// A client of each zone keeps what it has read until it is told of a change.
+    pub has_caches: bool,
     /// A node is cut off from other zones until the world has settled with that.
     pub ends_cut_off: bool,
     /// Hours pass after the world has settled, and it is written to once more.
@@ -123,7 +129,13 @@ impl Scenario {
         let mut members = streams.stream("scenario.members", 0);
         let topology = options.topology.unwrap_or(drawn);
         let (changes_members, topology) = draw_members(options, topology, &mut members);
-        let bounds = draw_bounds(&mut streams.stream("scenario.bounds", 0));
+        let mut bounds = draw_bounds(&mut streams.stream("scenario.bounds", 0));
+        let has_caches = options
+            .caches
+            .or(streams.stream("scenario.caches", 0).chance(CACHES_SHARE));
+        if has_caches {
+            bounds.watch_bytes = bounds.watch_bytes.max(CACHED_WATCH_BYTES);
+        }
         let mut faults = draw_faults(&mut streams.stream("scenario.faults", 0), topology);
         if changes_members {
             let loses_disks = streams.stream("scenario.members", WIPE_STREAM).chance(0.2);
@@ -208,6 +220,7 @@ impl Scenario {
                 .backups
                 .or(streams.stream("scenario.backups", 0).chance(BACKUPS_SHARE))
                 .then_some(BACKUP_PAUSE_NS),
+            has_caches,
             ends_cut_off: ends_cut_off && retires.is_none(),
             hours_pass,
             delays_ns: delays_ns(topology),
@@ -230,6 +243,7 @@ mod tests {
             members: Alters::Never,
             backups: Alters::Never,
             retires: Alters::Never,
+            caches: Alters::Never,
             planted: PlantedBugs::default(),
         }
     }

@@ -371,6 +371,7 @@ impl Attempt {
             }
             Answer::Digest(_)
             | Answer::Count(_)
+            | Answer::Touched(_)
             | Answer::Holds(_)
             | Answer::Leases(_)
             | Answer::Changed(_)

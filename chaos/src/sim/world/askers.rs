@@ -12,6 +12,8 @@ pub(super) const PEOPLE: u64 = 0xfffc;
 pub(super) const COUNTING: u64 = 0xfffb;
 /// Clients that hold locks.
 pub(super) const LOCKING: u64 = 0xfffa;
+/// Clients that have caches.
+pub(super) const CACHING: u64 = 0xfff9;
 /// The first client that makes transactions.
 const FIRST: u64 = 0x4000;
 
@@ -38,6 +40,6 @@ pub(super) fn transactor_of(id: u64) -> Option<(usize, u32)> {
     let sent = u32::try_from(id & 0xffff_ffff).unwrap_or(0);
     usize::try_from(index)
         .ok()
-        .filter(|_| id >> 32 < COUNTING)
+        .filter(|_| id >> 32 < CACHING)
         .map(|index| (index, sent))
 }

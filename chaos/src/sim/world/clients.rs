@@ -8,7 +8,7 @@ use meridian_core::ids::KeyspaceId;
 
 use super::World;
 use super::askers::{
-    BACKUPS, COUNTING, LOCKING, OPERATOR, PEOPLE, WORLD_CLIENT, attempt_id, client_of,
+    BACKUPS, CACHING, COUNTING, LOCKING, OPERATOR, PEOPLE, WORLD_CLIENT, attempt_id, client_of,
     transactor_of,
 };
 use super::queued::Event;
@@ -155,6 +155,10 @@ impl World {
             self.lock_answer(id, Some(result));
             return;
         }
+        if id >> 32 == CACHING {
+            self.cache_answer(id, Some(result));
+            return;
+        }
         if let Some(place) = transactor_of(id) {
             self.transactor_answer(place, Some(result));
             return;
@@ -203,6 +207,10 @@ impl World {
         }
         if id >> 32 == LOCKING {
             self.lock_answer(id, None);
+            return;
+        }
+        if id >> 32 == CACHING {
+            self.cache_answer(id, None);
             return;
         }
         if id >> 32 == BACKUPS {

@@ -38,6 +38,7 @@ impl World {
         self.plan_backups();
         self.plan_counting();
         self.plan_locking();
+        self.plan_caching();
         self.plan_loss_of_only_disk();
         self.plan_retiring();
         self.queue.at(self.nemesis.first_at(), Event::Strike);
@@ -74,6 +75,7 @@ impl World {
             Event::Transact { client } => self.wake_transactor(client),
             Event::Count { counter } => self.count(counter),
             Event::Lock { locker } => self.lock(locker),
+            Event::Cache { cache } => self.ask_for_cache(cache),
             Event::BackUp => self.back_up(),
             Event::Restore => return self.restore(),
             Event::Operate { errand, attempt } => self.operate(errand, attempt),
@@ -311,6 +313,7 @@ impl World {
             | Event::BackUp
             | Event::Count { .. }
             | Event::Lock { .. }
+            | Event::Cache { .. }
             | Event::Restore
             | Event::Operate { .. }
             | Event::Release { .. }

@@ -12,6 +12,7 @@
 mod applied;
 mod askers;
 mod backups;
+mod caching;
 mod clients;
 mod clocks;
 mod counting;
@@ -102,6 +103,8 @@ pub struct Stats {
     pub backups: BackupCounts,
     /// Locks that clients have got.
     pub locks: u64,
+    /// Keys that caches have found changed, and had to be told of by name.
+    pub keys_touched: u64,
     /// Requests answered `DISK_FULL`.
     pub refused_for_room: u64,
     /// Leaders that a group got.
@@ -158,6 +161,7 @@ pub struct World {
     people: people::People,
     counting: counting::Counting,
     locking: locking::Locking,
+    caching: caching::Caching,
     restoring: Option<restoring::Restoring>,
     /// Nodes that stand still, each until some time.
     paused: BTreeMap<usize, u64>,
@@ -259,6 +263,7 @@ impl World {
             people: people::People::new(streams),
             counting: counting::Counting::new(usize::from(topology.zones), streams),
             locking: locking::Locking::new(usize::from(topology.zones), streams),
+            caching: caching::Caching::new(&scenario, streams),
             backups: scenario
                 .backup_pause_ns
                 .map(|pause_ns| backups::Backups::new((scenario.shards, pause_ns), streams)),

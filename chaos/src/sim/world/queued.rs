@@ -99,6 +99,11 @@ pub(super) enum Event {
         /// Which.
         locker: usize,
     },
+    /// A client with a cache asks again.
+    Cache {
+        /// Which.
+        cache: usize,
+    },
     /// The client that makes backups begins one, or goes on with it.
     BackUp,
     /// How far is the restore of the newest backup?

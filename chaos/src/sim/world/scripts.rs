@@ -81,6 +81,7 @@ impl Event {
             | Self::BackUp
             | Self::Count { .. }
             | Self::Lock { .. }
+            | Self::Cache { .. }
             | Self::Restore
             | Self::Operate { .. }
             | Self::Release { .. }

@@ -371,7 +371,9 @@ impl World {
             let whole =
                 status.leader.is_some() && status.commit == status.applied && !status.comparing;
             let data = status.group.keyspace != KeyspaceId::CONTROL;
-            if !whole || (data && status.outbox_bytes > 0) {
+            // What is kept for caches stays.
+            let owes = data && status.outbox_bytes > 0 && !self.scenario.has_caches;
+            if !whole || owes {
                 return Some(format!("n{}: {status:?}", node + 1));
             }
             if self.settle.phase == Phase::Forgetting && status.op_ids > 0 {

@@ -18,6 +18,7 @@ pub(crate) mod origin;
 pub mod output;
 pub mod request;
 pub mod returned;
+pub mod touched;
 pub mod transaction;
 pub mod users;
 pub mod write;

@@ -13,6 +13,7 @@ use crate::api::levels::{Session, Shown};
 use crate::api::mirror::{MirrorStamp, MirrorStatus, MirrorWant};
 use crate::api::node::NodeAsk;
 use crate::api::returned::{ReturnedCounts, ReturnedWrite};
+use crate::api::touched::{Touched, TouchedKeys};
 use crate::api::transaction::{Action, Compare, OpenView, Stamp, Transacted, Transaction};
 use crate::api::users::UsersAsk;
 use crate::api::write::WriteIntent;
@@ -482,6 +483,8 @@ pub enum Query {
         /// Of what.
         of: Counted,
     },
+    /// Which keys of one shard may have changed: answered with [`Answer::Touched`].
+    Touched(Touched),
 }
 
 impl Query {
@@ -494,6 +497,7 @@ impl Query {
                 ..
             } => Level::SURVEYS,
             Self::Changed(_) => Level::BACKUPS,
+            Self::Touched(_) => Level::CACHES,
             Self::Get { .. }
             | Self::Scan { .. }
             | Self::Digest { .. }
@@ -517,6 +521,7 @@ impl Query {
             | Self::Leases { shard, .. }
             | Self::Returned { shard, .. } => *shard,
             Self::Changed(asked) => asked.shard,
+            Self::Touched(asked) => asked.shard,
         }
     }
 }
@@ -591,6 +596,8 @@ pub enum Answer {
     Changed(Box<ChangedPage>),
     /// How many there are.
     Count(Count),
+    /// Keys that may have changed.
+    Touched(TouchedKeys),
 }
 
 /// A key to which writes of a deposed home zone came back.
@@ -611,6 +618,7 @@ impl Answer {
             | Self::Page { .. }
             | Self::Digest(_)
             | Self::Count(_)
+            | Self::Touched(_)
             | Self::Examined { .. }
             | Self::Range { .. }
             | Self::Holds(_)

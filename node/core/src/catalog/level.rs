@@ -66,6 +66,9 @@ impl Level {
     /// Keys have parts. Of the same release.
     pub const MAPS: Self = Self::AGREED_TIME;
 
+    /// Shards tell caches which keys have changed. Of the same release.
+    pub const CACHES: Self = Self::AGREED_TIME;
+
     /// The newest that this release knows.
     pub const NEWEST: Self = Self::AGREED_TIME;
 

@@ -138,6 +138,7 @@ pub(crate) const fn shown_by(query: &Query) -> bool {
         | Query::Validate { .. }
         | Query::Leases { .. }
         | Query::Changed(_)
+        | Query::Touched(_)
         | Query::Returned { .. } => false,
     }
 }

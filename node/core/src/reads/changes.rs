@@ -20,6 +20,7 @@ use meridian_storage::Read;
 
 pub use super::change::Change;
 use super::change::of_keys;
+pub use crate::api::touched::Position;
 use crate::catalog::conflicts::Conflicts;
 use crate::consensus::log::GroupLog;
 use crate::error::Error;
@@ -28,15 +29,6 @@ use crate::shard::whole::Whole;
 use crate::shard::{load_meta, outbox, versions};
 use crate::store::keys::{ChangeKey, OutboxKey, Place, ShardMetaKey, corrupt};
 use crate::store::meta::ShardMeta;
-
-/// Up to where a watcher has seen the changes of a shard.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
-    /// Lower half of the incarnation of the group whose number it is: a group that takes another one numbers other changes.
-    pub incarnation: u32,
-    /// Number of the last change seen.
-    pub change: u64,
-}
 
 /// Which keys are watched.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,10 +92,14 @@ fn whole(read: &dyn Read, group: GroupId) -> Result<Option<ShardMeta>, Error> {
 /// The position after everything that has happened; `None` when no whole replica is here.
 pub fn present(read: &dyn Read, group: GroupId) -> Result<Option<Position>, Error> {
     let meta = whole(read, group)?;
-    Ok(meta.map(|meta| Position {
+    Ok(meta.as_ref().map(position_of))
+}
+
+pub(super) fn position_of(meta: &ShardMeta) -> Position {
+    Position {
         incarnation: low_bits(meta.incarnation),
         change: meta.changes,
-    }))
+    }
 }
 
 /// Changes after `after`. `read` must be one state that does not change: a view. A replica that lags behind the one

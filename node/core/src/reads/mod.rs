@@ -14,6 +14,7 @@ pub(crate) mod levels;
 pub mod merge;
 
 mod scan;
+mod touched;
 
 pub use merge::merge_pages;
 pub use scan::folder_of;
@@ -101,6 +102,9 @@ pub(crate) fn serve_at(
             count::of(read, place(*shard), of, ended_by_ms).map(Answer::Count)
         }
         Query::Changed(asked) => changed::page(read, place(asked.shard), asked),
+        Query::Touched(asked) => {
+            touched::since(read, place(asked.shard), asked).map(Answer::Touched)
+        }
     }
 }
 

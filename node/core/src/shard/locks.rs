@@ -47,7 +47,7 @@ pub struct Locks {
 
 impl Locks {
     /// What the store says.
-    pub(super) fn load(read: &dyn Read, place: Place) -> Result<Self, Error> {
+    pub(crate) fn load(read: &dyn Read, place: Place) -> Result<Self, Error> {
         let mut locks = Self::default();
         each(read, IntentKey::all(place), &mut |stored, record| {
             let (_, intent) = IntentKey::decode_record(stored, record)?;

@@ -117,7 +117,7 @@ impl KvService {
     }
 
     /// This zone's groups of some shards.
-    fn groups_of(
+    pub(super) fn groups_of(
         &self,
         catalog: &Catalog,
         keyspace: KeyspaceId,
@@ -133,7 +133,10 @@ impl KvService {
     }
 
     /// Where each shard stands.
-    async fn present(&self, groups: BTreeMap<ShardId, GroupId>) -> Result<Positions, Failure> {
+    pub(super) async fn present(
+        &self,
+        groups: BTreeMap<ShardId, GroupId>,
+    ) -> Result<Positions, Failure> {
         let engine = self.engine.clone();
         let read = move || -> Result<Positions, Failure> {
             let view = engine.0.view().map_err(from_store)?;

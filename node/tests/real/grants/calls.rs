@@ -329,8 +329,46 @@ const UNTOLD: [(&str, &str, Needs); 11] = [
     ("admin.v1.Nodes", "Rest", Needs::Admin),
 ];
 
+fn of_readers() -> Vec<(&'static str, Vec<u8>, Needs)> {
+    let named = pb::LagRequest { keyspace: orders() }.encode_to_vec();
+    let part = |prefix: &'static str| kv::PartReadRequest {
+        keyspace: orders(),
+        prefix: prefix.into(),
+        ..kv::PartReadRequest::default()
+    };
+    let touched = |prefix: &'static str| kv::TouchedRequest {
+        keyspace: orders(),
+        prefix: prefix.into(),
+        ..kv::TouchedRequest::default()
+    };
+    vec![
+        ("/kv.v1.Readers/PartsOpen", named.clone(), Needs::Part),
+        ("/kv.v1.Readers/PartsKeep", named, Needs::Part),
+        (
+            "/kv.v1.Readers/PartRead",
+            part("eu/").encode_to_vec(),
+            Needs::Read,
+        ),
+        (
+            "/kv.v1.Readers/PartRead",
+            part("").encode_to_vec(),
+            Needs::ReadAll,
+        ),
+        (
+            "/kv.v1.Readers/Touched",
+            touched("eu/").encode_to_vec(),
+            Needs::Read,
+        ),
+        (
+            "/kv.v1.Readers/Touched",
+            touched("").encode_to_vec(),
+            Needs::ReadAll,
+        ),
+    ]
+}
+
 pub(super) fn calls() -> Vec<(String, Bytes, Needs)> {
-    let told = [told(), about_what_is_there(), about_leases()];
+    let told = [told(), about_what_is_there(), about_leases(), of_readers()];
     let told = told.into_iter().flatten();
     let told = told.map(|(path, message, needs)| (path.to_owned(), message.into(), needs));
     let untold = UNTOLD.iter().flat_map(|(service, methods, needs)| {

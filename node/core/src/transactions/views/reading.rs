@@ -46,7 +46,7 @@ pub(super) fn touches(query: &Query, key: &Bytes) -> bool {
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => within(from, to.as_deref()),
         Query::Digest { .. } | Query::Count { .. } => true,
         Query::Changed(asked) => asked.want != Want::Nothing,
-        Query::Leases { .. } | Query::Returned { .. } => false,
+        Query::Leases { .. } | Query::Returned { .. } | Query::Touched(_) => false,
         Query::Validate { compare, .. } => compare.iter().any(|compare| match compare {
             Compare::RangeUnchanged { from, to, .. } => {
                 within(from, (!to.is_empty()).then_some(to.as_ref()))
@@ -73,7 +73,7 @@ fn blockers(locks: &Locks, query: &Query) -> BTreeSet<TransactionId> {
         Query::Digest { .. } | Query::Count { .. } | Query::Changed(_) => {
             locks.writers_in(&[], None)
         }
-        Query::Leases { .. } | Query::Returned { .. } => BTreeSet::new(),
+        Query::Leases { .. } | Query::Returned { .. } | Query::Touched(_) => BTreeSet::new(),
         Query::Validate { .. } => locks
             .prepared()
             .iter()
@@ -90,6 +90,7 @@ fn is_wide(query: &Query) -> bool {
         | Query::Range { .. }
         | Query::Digest { .. }
         | Query::Count { .. }
+        | Query::Touched(_)
         | Query::Changed(_) => true,
         // Keys that are unchanged at some later time were so, together, when the read was released.
         Query::Validate { compare, .. } => !compare

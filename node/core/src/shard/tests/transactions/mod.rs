@@ -2,6 +2,7 @@
 
 mod in_time;
 mod prepared;
+mod touched;
 
 use meridian_storage::Read as _;
 

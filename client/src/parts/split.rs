@@ -1,0 +1,108 @@
+//! Several parts for each shard. Keys fall on shards by their hash, so those that divide one shard evenly divide all.
+
+use bytes::Bytes;
+
+use super::part::Part;
+use crate::client::Client;
+use crate::error::Error;
+
+/// Keys kept for each part that is wanted: parts then differ by a sixteenth at most.
+const SAMPLES_PER_PART: usize = 32;
+
+/// Divides each shard. Parts that follow one another are of different shards, so whoever reads a few at a time asks many nodes.
+pub(super) async fn each(
+    client: &Client,
+    shards: Vec<Part>,
+    per_shard: u32,
+) -> Result<Vec<Part>, Error> {
+    let Some(first) = shards.first().filter(|_| per_shard > 1) else {
+        return Ok(shards);
+    };
+    let mut sample = Sample::new(usize::try_from(per_shard).unwrap_or(1));
+    let mut keys = first.clone();
+    keys.0.request.keys_only = true;
+    let mut rows = client.read_part(&keys);
+    while let Some(page) = rows.next_page().await? {
+        page.rows.iter().for_each(|row| sample.take(&row.key));
+    }
+    let (inner, whole) = (sample.borders(), &first.0.request);
+    let starts = std::iter::once(&whole.from).chain(&inner);
+    let ranges = starts.zip(inner.iter().chain([&whole.to]));
+    let parts = ranges.flat_map(|(from, to)| {
+        shards.iter().cloned().map(|mut part| {
+            (part.0.request.from, part.0.request.to) = (from.clone(), to.clone());
+            part
+        })
+    });
+    Ok(parts.collect())
+}
+
+/// Every n-th of keys in order, however many they turn out to be.
+struct Sample {
+    parts: usize,
+    keys: Vec<Bytes>,
+    stride: u64,
+    seen: u64,
+}
+
+impl Sample {
+    const fn new(parts: usize) -> Self {
+        Self {
+            parts,
+            keys: Vec::new(),
+            stride: 1,
+            seen: 0,
+        }
+    }
+
+    fn take(&mut self, key: &[u8]) {
+        if self.seen.is_multiple_of(self.stride) {
+            self.keys.push(Bytes::copy_from_slice(key));
+        }
+        self.seen += 1;
+        if self.keys.len() == self.parts * SAMPLES_PER_PART {
+            self.keys = self.keys.iter().step_by(2).cloned().collect();
+            self.stride *= 2;
+        }
+    }
+
+    /// Where all parts but the first begin, ascending.
+    fn borders(&self) -> Vec<Bytes> {
+        let places = (1..self.parts).map(|part| part * self.keys.len() / self.parts);
+        let borders = places.filter_map(|place| self.keys.get(place));
+        let mut borders: Vec<Bytes> = borders
+            .filter(|key| Some(*key) != self.keys.first())
+            .cloned()
+            .collect();
+        borders.dedup();
+        borders
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn borders(keys: u32, parts: usize) -> Vec<u32> {
+        let mut sample = Sample::new(parts);
+        (0..keys).for_each(|key| sample.take(&key.to_be_bytes()));
+        assert!(sample.keys.len() < parts * SAMPLES_PER_PART);
+        let number = |key: &Bytes| u32::from_be_bytes(key.as_ref().try_into().unwrap());
+        sample.borders().iter().map(number).collect()
+    }
+
+    #[test]
+    fn many_keys_are_divided_evenly() {
+        let borders = borders(100_000, 4);
+        assert_eq!(borders.len(), 3);
+        for (border, even) in borders.into_iter().zip([25_000, 50_000, 75_000]) {
+            assert!(border.abs_diff(even) < 25_000 / 16, "{border}");
+        }
+    }
+
+    #[test]
+    fn few_keys_make_fewer_parts() {
+        assert_eq!(borders(3, 8), [1, 2]);
+        assert!(borders(1, 8).is_empty() && borders(0, 8).is_empty());
+    }
+}

@@ -1,0 +1,98 @@
+//! Calls that are no operation of the stream and have no effect that matters: they go to the nodes of the home zone in turn.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tonic::{Request, Response, Status};
+
+use crate::client::Inner;
+use crate::error::Error;
+use crate::link::{explain, taking_large_answers};
+use crate::login::Channel;
+use crate::retry::{attempt_time, backoff, wait_after_refusal};
+use crate::routes::Reach;
+
+/// One attempt, as whoever makes the call is given it.
+pub(crate) struct Attempt {
+    pub(crate) node: String,
+    pub(crate) channel: Channel,
+    pub(crate) time: Duration,
+}
+
+impl Attempt {
+    pub(crate) fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = taking_large_answers(message);
+        request.set_timeout(self.time);
+        request
+    }
+}
+
+/// Which node is asked: the one of this name, else the one whose turn it is; none that has failed a moment ago, if there is another.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Whom<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) turn: usize,
+}
+
+/// Asks one node.
+pub(crate) async fn once<T, F>(
+    inner: &Inner,
+    (whom, time): (Whom<'_>, Duration),
+    call: impl FnOnce(Attempt) -> F,
+) -> Result<T, Error>
+where
+    F: Future<Output = Result<Response<T>, Status>>,
+{
+    let routes = inner.routes();
+    let mut order = routes.order("", None, &Reach::Home, whom.turn);
+    order.sort_by_key(|node| (node.link.is_shunned(), node.name != whom.name));
+    let nobody = || Error::unreachable(format!("no node within reach of zone {:?}", routes.home));
+    let node = order.first().ok_or_else(nobody)?;
+    let attempt = Attempt {
+        node: node.name.clone(),
+        channel: node.link.channel(),
+        time,
+    };
+    let answer = call(attempt).await;
+    let answer = answer.map_err(|status| {
+        explain(&node.addr, &status)
+            .without_effect()
+            .again_if_broken()
+    });
+    answer.map(Response::into_inner)
+}
+
+/// Asks until there is an answer, a final error, or no time left. The node of this name is asked first.
+pub(crate) async fn until_answered<T, F>(
+    inner: &Arc<Inner>,
+    mut name: &str,
+    call: impl Fn(Attempt) -> F,
+) -> Result<T, Error>
+where
+    F: Future<Output = Result<Response<T>, Status>>,
+{
+    let deadline = Instant::now() + inner.timeout;
+    let left = || deadline.saturating_duration_since(Instant::now());
+    let (mut turn, mut attempts) = (inner.next_turn(), 0);
+    loop {
+        let error = match once(inner, (Whom { name, turn }, attempt_time(left())), &call).await {
+            Ok(answer) => {
+                inner.budget.succeeded();
+                return Ok(answer);
+            }
+            Err(error) => error,
+        };
+        (name, turn, attempts) = ("", turn.wrapping_add(1), attempts + 1);
+        let wait = match error.retry_after() {
+            Some(asked_for) => wait_after_refusal(asked_for, inner.timeout.saturating_sub(left())),
+            None => backoff(attempts, rand::random()),
+        };
+        // Another node would only pass it on to the one that has no room for it.
+        let is_final = !error.is_retryable() || error.reason() == crate::reason::RATE_LIMITED;
+        if is_final || wait >= left() || !inner.budget.try_retry() {
+            return Err(error);
+        }
+        inner.refresh_soon();
+        tokio::time::sleep(wait).await;
+    }
+}

@@ -1,0 +1,170 @@
+//! What all parts of a keyspace are read of: a view, a generation of a mirror, or whatever is at hand.
+//!
+//! Invariant: a page is of the point in time that was named, or it is refused with `VIEW_LOST`.
+
+use bytes::Bytes;
+use meridian_core::api::backup::{Changed, Want};
+use meridian_core::api::request::{Query, Read, ReadLevel, Request};
+use meridian_core::catalog::mirrors::mirror_node;
+use meridian_core::catalog::users::Right;
+use meridian_core::ids::{NodeId, ShardId};
+use meridian_proto::kv::v1 as kv;
+
+use super::caller::Caller;
+use crate::access::What;
+use crate::calls::Ask;
+use crate::convert::scope::Scope;
+use crate::convert::{Failure, views};
+use crate::cores::Kind;
+use crate::service::KvService;
+
+pub(super) async fn open(
+    service: &KvService,
+    caller: &Caller,
+    asked: &kv::PartsOpenRequest,
+) -> Result<kv::PartsOpenResponse, Failure> {
+    let catalog = service.calls.shared.catalog();
+    let scope = caller.scope(service, (&catalog, &asked.keyspace))?;
+    scope
+        .rights
+        .judge(Right::Read, What::Part(scope.keyspace))?;
+    let mut moment = kv::Moment {
+        zone: scope.zone_name(scope.zone),
+        lineage: scope.keyspace.lineage.0,
+        keyspace: scope.keyspace.id.0,
+        shards: u32::from(scope.keyspace.shards),
+        ..kv::Moment::default()
+    };
+    if !asked.any_time {
+        fix(service, (caller, &scope), &mut moment).await?;
+    }
+    let pins = scope
+        .view(&moment.view)
+        .map(|view| view.pins)
+        .unwrap_or_default();
+    let nearest = |shard: u16| {
+        let pinned = pins.get(usize::from(shard)).copied();
+        nearest(service, &scope, (ShardId(shard), pinned)).unwrap_or_default()
+    };
+    Ok(kv::PartsOpenResponse {
+        nodes: (0..scope.keyspace.shards).map(nearest).collect(),
+        moment: Some(moment),
+    })
+}
+
+async fn fix(
+    service: &KvService,
+    (caller, scope): (&Caller, &Scope<'_>),
+    moment: &mut kv::Moment,
+) -> Result<(), Failure> {
+    let shown = service.calls.mirror_shown(scope.keyspace, caller.timeout);
+    if let Some(shown) = shown.await.map_err(Failure::from_core)? {
+        (moment.generation, moment.time_ms) = (shown.generation, shown.cut_ms);
+        return Ok(());
+    }
+    let opened = service.open_view(&scope.keyspace.name, (&caller.rights, caller.timeout));
+    (moment.view, moment.time_ms) = (opened.await?.view, scope.times.wall_ms);
+    Ok(())
+}
+
+/// The name of a node of this zone that reads a shard without asking another, if there is one.
+fn nearest(
+    service: &KvService,
+    scope: &Scope<'_>,
+    (shard, pinned): (ShardId, Option<NodeId>),
+) -> Option<String> {
+    let (catalog, keyspace) = (scope.catalog, scope.keyspace.id);
+    let group = catalog.serving(keyspace, shard, scope.zone);
+    let voters = group.into_iter().flat_map(|group| &group.voters);
+    let best = [
+        pinned,
+        mirror_node(catalog, (keyspace, shard), scope.zone),
+        service.calls.shared.leader_of(keyspace, shard),
+    ];
+    let all = best
+        .into_iter()
+        .flatten()
+        .chain(voters.map(|voter| voter.node()));
+    let mut nodes = all.filter_map(|node| catalog.nodes.get(&node));
+    nodes
+        .find(|node| node.zone == scope.zone)
+        .map(|node| node.name.clone())
+}
+
+/// Has every core that holds a part of the view keep it, as backups do.
+pub(super) async fn keep(
+    service: &KvService,
+    caller: &Caller,
+    asked: &kv::PartsKeepRequest,
+) -> Result<kv::PartsKeepResponse, Failure> {
+    let catalog = service.calls.shared.catalog();
+    let scope = caller.scope(service, (&catalog, &asked.keyspace))?;
+    let verdict = scope
+        .rights
+        .judge(Right::Read, What::Part(scope.keyspace))?;
+    let moment = asked
+        .moment
+        .as_ref()
+        .ok_or_else(|| Failure::missing("moment"))?;
+    let keyspace = scope.keyspace.id;
+    let ask = |shard: u16| {
+        let shard = ShardId(shard);
+        let nothing = Changed {
+            shard,
+            since: None,
+            from: Bytes::new(),
+            want: Want::Nothing,
+        };
+        let read = Read {
+            keyspace,
+            level: level_of(&scope, moment, shard)?,
+            query: Query::Changed(nothing),
+            session: None,
+        };
+        Ok(Ask {
+            kind: Kind::View,
+            keyspace,
+            shard,
+            request: Request::Read(read),
+            verdict,
+        })
+    };
+    let shards = (0..scope.keyspace.shards).filter(|_| !moment.view.is_empty());
+    let asks: Result<Vec<Ask>, Failure> = shards.map(ask).collect();
+    for kept in service.calls.ask(asks?, caller.timeout).await {
+        kept.map_err(Failure::from_core)?;
+    }
+    Ok(kv::PartsKeepResponse {})
+}
+
+/// How a shard is read at a moment.
+pub(super) fn level_of(
+    scope: &Scope<'_>,
+    moment: &kv::Moment,
+    shard: ShardId,
+) -> Result<ReadLevel, Failure> {
+    let keyspace = scope.keyspace;
+    let is_alike =
+        moment.lineage == keyspace.lineage.0 && moment.shards == u32::from(keyspace.shards);
+    if !is_alike || shard.0 >= keyspace.shards {
+        let message = format!(
+            "{} has no such part any more: ask for its parts again",
+            keyspace.name
+        );
+        return Err(Failure::invalid("BAD_TOKEN", message));
+    }
+    if moment.view.is_empty() && moment.generation == 0 {
+        return Ok(ReadLevel::Eventual);
+    }
+    if moment.zone != scope.zone_name(scope.zone) {
+        let message = format!("these parts are read in zone {}", moment.zone);
+        return Err(Failure::invalid("BAD_TOKEN", message));
+    }
+    if moment.keyspace != keyspace.id.0 {
+        return Err(Failure::moment_lost("the keyspace was altered"));
+    }
+    match moment.generation {
+        0 => views::level_of(&scope.view(&moment.view)?, shard),
+        generation => Ok(ReadLevel::Mirror { generation }),
+    }
+}

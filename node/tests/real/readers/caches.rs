@@ -1,0 +1,134 @@
+use std::time::Duration;
+
+use meridian_client::{
+    Cache, Entry, Fields, Keyspace, ReadLevel, ReadOptions, Session, WriteOptions,
+};
+use meridian_proto::admin::v1 as admin;
+
+use super::{NAME, create, open, policy};
+use crate::cluster::{Cluster, eventually};
+
+/// Longer than any test: what changes was told.
+const HOUR: Duration = Duration::from_hours(1);
+
+async fn cached(keyspace: &Keyspace) -> Cache {
+    let cache = keyspace.cached(1 << 20, HOUR).await.unwrap();
+    eventually(async || cache.failure().map_or(Ok(()), Err))
+        .await
+        .unwrap();
+    cache
+}
+
+/// Waits until memory has what is wanted of a key.
+async fn holds(cache: &Cache, key: &str, is_wanted: impl Fn(&Entry) -> bool) {
+    let held = eventually(async || {
+        drop(cache.get(key).await);
+        cache
+            .in_memory(key)
+            .filter(&is_wanted)
+            .ok_or_else(|| cache.failure())
+    });
+    held.await.unwrap();
+}
+
+async fn shows(cache: &Cache, key: &str, values: &[&str]) {
+    holds(cache, key, |entry| entry.values().eq(values)).await;
+}
+
+#[tokio::test]
+async fn whatever_another_client_does_to_a_key_comes_to_a_cache_though_no_node_has_all_shards() {
+    let cluster = Cluster::start(&[5], &[]);
+    let writer = create(&cluster, "async").await;
+    let cache = cached(&open(&cluster, 4).await).await;
+    for key in ["k", "n", "map"] {
+        shows(&cache, key, &[]).await;
+    }
+    writer.put("k", "1").await.unwrap();
+    shows(&cache, "k", &["1"]).await;
+    let (client, plain) = (writer.client(), WriteOptions::default());
+    client.expire("k", Some(HOUR), &plain).await.unwrap();
+    holds(&cache, "k", |entry| entry.expiry(0).is_some()).await;
+    writer.delete("k").await.unwrap();
+    shows(&cache, "k", &[]).await;
+    client.add("n", 5, &plain).await.unwrap();
+    shows(&cache, "n", &["5"]).await;
+    client
+        .change_fields("map", Fields::new().put("a", "1"), &plain)
+        .await
+        .unwrap();
+    holds(&cache, "map", |entry| entry.map(0).is_some()).await;
+}
+
+#[tokio::test]
+async fn a_client_reads_its_own_writes_through_its_cache() {
+    let cluster = Cluster::start(&[1], &[]);
+    let keyspace = create(&cluster, "async").await;
+    let cache = cached(&keyspace).await;
+    for number in (0..50).map(|number| number.to_string()) {
+        keyspace.put("k", &number).await.unwrap();
+        assert_eq!(cache.get("k").await.unwrap().value().unwrap(), &number);
+        let both =
+            async |txn: meridian_client::Txn| txn.put("a", &number).and(txn.put("b", &number));
+        keyspace.txn(both).await.unwrap();
+        assert_eq!(cache.get("b").await.unwrap().value().unwrap(), &number);
+    }
+}
+
+#[tokio::test]
+async fn a_cache_answers_nothing_while_its_node_is_gone_and_goes_on_through_a_restart_and_an_alter()
+{
+    let mut cluster = Cluster::start(&[1], &[]);
+    let writer = create(&cluster, "async").await;
+    let cache = cached(&open(&cluster, 0).await).await;
+    writer.put("k", "1").await.unwrap();
+    shows(&cache, "k", &["1"]).await;
+    cluster.kill(0);
+    eventually(async || cache.failure().ok_or(()))
+        .await
+        .unwrap();
+    assert!(cache.in_memory("k").is_none());
+    cluster.spawn(0);
+    cluster.wait_ready(0);
+    writer.put("k", "2").await.unwrap();
+    shows(&cache, "k", &["2"]).await;
+    let alter = admin::KeyspaceAlterRequest {
+        name: NAME.into(),
+        policy: Some(policy("sync")),
+        ..admin::KeyspaceAlterRequest::default()
+    };
+    eventually(async || cluster.admin(0).await.keyspace_alter(alter.clone()).await)
+        .await
+        .unwrap();
+    let in_sync = async || {
+        writer
+            .put("k", "3")
+            .await
+            .ok()
+            .filter(|put| put.receipt.mode == "sync")
+            .ok_or(())
+    };
+    eventually(in_sync).await.unwrap();
+    writer.put("k", "4").await.unwrap();
+    shows(&cache, "k", &["4"]).await;
+}
+
+#[tokio::test]
+async fn a_cache_that_could_keep_nothing_or_no_promise_is_refused() {
+    let cluster = Cluster::start(&[1, 1], &[]);
+    let home = create(&cluster, "snapshot").await;
+    let of_zones = ReadOptions::level(ReadLevel::Zones(2));
+    for (keyspace, bytes, reason) in [
+        (open(&cluster, 1).await, 1000, "NOT_HOME_ZONE"),
+        (home.client().open("none"), 1000, "KEYSPACE_NOT_FOUND"),
+        (
+            home.clone().in_session(&Session::new()),
+            1000,
+            "INVALID_ARGUMENT",
+        ),
+        (home.clone().reading(of_zones), 1000, "INVALID_ARGUMENT"),
+        (home, 0, "INVALID_ARGUMENT"),
+    ] {
+        let refused = eventually(async || keyspace.cached(bytes, HOUR).await.err().ok_or(reason));
+        assert_eq!(refused.await.unwrap().reason(), reason);
+    }
+}

@@ -1,0 +1,57 @@
+//! Whoever reads much of real nodes, by the Rust client: in parts, and through a cache.
+
+mod caches;
+mod parts;
+
+use meridian_client::{Client, Keyspace};
+use meridian_proto::admin::v1 as admin;
+
+use crate::cluster::{Cluster, TIMEOUT, eventually};
+
+const NAME: &str = "much";
+
+/// The keyspace, by a client of its own that stays in the zone of a node.
+async fn open(cluster: &Cluster, node: usize) -> Keyspace {
+    let endpoint = format!("{}:7400", cluster.nodes[node].ip);
+    let builder = Client::builder()
+        .endpoints([endpoint])
+        .stay_in_zone()
+        .timeout(TIMEOUT);
+    let client = eventually(async || builder.clone().connect().await).await;
+    client.unwrap().open(NAME)
+}
+
+fn policy(mode: &str) -> admin::Policy {
+    admin::Policy {
+        mode: mode.into(),
+        home: if mode == "async" { "" } else { "a" }.into(),
+        interval_ms: if mode == "snapshot" { 200 } else { 0 },
+        ..admin::Policy::default()
+    }
+}
+
+/// Makes it, of four shards, and waits until every node knows it.
+async fn create(cluster: &Cluster, mode: &str) -> Keyspace {
+    let request = admin::KeyspaceCreateRequest {
+        name: NAME.into(),
+        mode: mode.into(),
+        shards: 4,
+        policy: Some(policy(mode)),
+    };
+    eventually(async || {
+        cluster
+            .admin(0)
+            .await
+            .keyspace_create(request.clone())
+            .await
+    })
+    .await
+    .unwrap();
+    for node in 0..cluster.nodes.len() {
+        let show = || admin::KeyspaceShowRequest { name: NAME.into() };
+        eventually(async || cluster.admin(node).await.keyspace_show(show()).await)
+            .await
+            .unwrap();
+    }
+    open(cluster, 0).await
+}
