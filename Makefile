@@ -24,7 +24,7 @@ SETUP = deploy/prerequisites.sh; \
 	ROCKSDB_LIB_DIR=$${ROCKSDB_LIB_DIR:-$$(deploy/rocksdb.sh)}; \
 	export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1;
 
-.PHONY: help setup build binaries test demo tour image package release containers-check grpc-check redis-check console-check python python-check members-check sites-check up down swarm experiments clippy fmt fmt-check
+.PHONY: help setup build binaries test demo tour image package release containers-check grpc-check redis-check console-check python python-check analytics-check members-check sites-check up down swarm experiments clippy fmt fmt-check
 
 help: ## This list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 12
@@ -82,6 +82,9 @@ python: ## The Python package as a wheel, in target/python
 python-check: binaries ## The Python package, its manual and its type hints, against a cluster of its own
 	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
 	@deploy/python-check.sh "$(BIN_DIR)" "$(TARGET)/python-check"
+
+analytics-check: ## The same with Spark and Dask
+	@ENGINES=all $(MAKE) python-check
 
 members-check: binaries ## A zone grows from one node to six, moves and shrinks back, under load
 	@$(SETUP) cargo build --workspace --profile $(PROFILE) $(FEATURES) --bin kv-chaos

@@ -10,9 +10,11 @@
 """
 
 from . import _native
+from .cache import Cache, CacheStats
 from .client import Client, Keyspace, Session, connect
 from .errors import (
     AlreadyExists,
+    BadValue,
     Compacted,
     ConditionNotMet,
     Corruption,
@@ -24,6 +26,7 @@ from .errors import (
     LockHeld,
     LockLost,
     MeridianError,
+    MomentLost,
     NotAllWritten,
     NotFound,
     OutcomeUnknown,
@@ -31,10 +34,12 @@ from .errors import (
     TransactionConflict,
     Unavailable,
     VersionMismatch,
+    ViewLost,
 )
 from .feeds import Follow, Scan, Watch
 from .levels import Level, ReadLevel, WriteLevel, bounded, zones
 from .locks import Lock
+from .parts import Part, Parts, Row
 from .results import Change, Entry, Key, Ready, Reset, Shown, Sibling, Written
 from .transactions import Transaction, View
 from .updates import Put
@@ -43,6 +48,9 @@ __version__ = _native.VERSION
 
 __all__ = [
     "AlreadyExists",
+    "BadValue",
+    "Cache",
+    "CacheStats",
     "Change",
     "Client",
     "Compacted",
@@ -62,14 +70,18 @@ __all__ = [
     "LockHeld",
     "LockLost",
     "MeridianError",
+    "MomentLost",
     "NotAllWritten",
     "NotFound",
     "OutcomeUnknown",
+    "Part",
+    "Parts",
     "Put",
     "ReadLevel",
     "Ready",
     "Refused",
     "Reset",
+    "Row",
     "Scan",
     "Session",
     "Shown",
@@ -79,6 +91,7 @@ __all__ = [
     "Unavailable",
     "VersionMismatch",
     "View",
+    "ViewLost",
     "Watch",
     "WriteLevel",
     "Written",

@@ -84,6 +84,22 @@ def number(given: int, what: str) -> int:
     return given
 
 
+def choice(given: str, what: str, *there_are: str) -> str:
+    """One of some words."""
+    if given not in there_are:
+        raise ValueError(f"{what} is {' or '.join(map(repr, there_are))}, not {given!r}")
+    return given
+
+
+def size(given: int) -> int:
+    """A number of bytes."""
+    if isinstance(given, bool) or not isinstance(given, int):
+        raise TypeError(f"a size is a number of bytes, not {type(given).__name__}")
+    if not 0 < given < 1 << 60:
+        raise ValueError(f"a size of {given} bytes makes no sense")
+    return given
+
+
 def field(given: Data) -> bytes:
     """The bytes of a field's name."""
     return data(given, "a field's name")

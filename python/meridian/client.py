@@ -9,11 +9,13 @@ from typing import Callable, Dict, Iterable, List, Mapping, Optional, Type, Type
 
 from . import _native, arguments, options
 from .arguments import AnyKey, Data, File, Time
+from .cache import Cache
 from .errors import TransactionConflict, check_all_written
 from .feeds import Follow, Scan, Watch
 from .levels import ReadLevel, WriteLevel, read_level
 from .locks import Held, Lock
 from .options import Seen
+from .parts import Conflicts, Moment, Parts, parts_of, reading
 from .results import Entry, Written, entry_of, written_of
 from .transactions import Attempts, Transaction, View
 from .updates import Said, asked
@@ -208,6 +210,38 @@ class Keyspace:
         keys = options.key_range(prefix, start, end)
         scanning = options.Scanning(keys, keys_only, conflicts_only, read_level(level))
         return Scan(_native.Feed.entries(self._native, scanning))
+
+    def parts(
+        self,
+        prefix: Data = b"",
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        per_shard: int = 1,
+        moment: Moment = "required",
+        conflicts: Conflicts = "refuse",
+    ) -> Parts:
+        """The keys that begin so, in parts that can be pickled and read side by side: rows, or batches of Arrow.
+
+        per_shard: so many parts for each shard at most.
+        moment: whether all are of one point in time. "required": reading raises `ViewLost` where that cannot be kept;
+        "preferred": it warns with `MomentLost` and reads on; "any": what the nearest replica holds as it is read.
+        conflicts: of a key with several versions "refuse" raises `KeyInConflict`; "newest" has the one written last,
+        "all" a row for each.
+        """
+        how = reading((prefix, start, end), per_shard, moment, conflicts)
+        opened = _native.open_parts(self._native, how.range, how.per_shard, how.moment).wait()
+        return parts_of(self._native, opened, how)
+
+    def cached(self, bytes: int, *, max_age: Time = 1, prefix: Data = b"") -> Cache:
+        """A cache of so many bytes: what it has read is answered from memory until the zone says that it has changed.
+
+        max_age: a write is shown after this time at the latest, whatever fails; one of this client at once.
+        prefix: only keys that begin so are kept, and the right to read those is enough.
+        """
+        cache = Cache(self._native, bytes, max_age, prefix)
+        cache._native.begun().wait()
+        return cache
 
     def watch(self, prefix: Data = b"", *, key: Optional[Data] = None, after: Optional[str] = None) -> Watch:
         """The changes of the keys that begin so, or of one key.

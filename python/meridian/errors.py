@@ -97,6 +97,14 @@ class LevelNotReached(Unavailable):
     """Fewer zones than asked for have the write in time. It stands."""
 
 
+class ViewLost(Unavailable):
+    """The point in time of a view, or of parts, cannot be had any more. What was read before stays true."""
+
+
+class MomentLost(UserWarning):
+    """Parts of `moment="preferred"` are not all of one point in time."""
+
+
 class Exhausted(MeridianError):
     """Too much work, or no room."""
 
@@ -121,6 +129,14 @@ class KeyInConflict(MeridianError):
         self.entry = entry
 
 
+class BadValue(MeridianError, ValueError):
+    """What a key holds does not fit the columns that it is to become: `key` says which."""
+
+    def __init__(self, message: str, key: bytes = b"") -> None:
+        super().__init__(message, reason="BAD_VALUE")
+        self.key = key
+
+
 class NotAllWritten(MeridianError):
     """Some of many keys were not written: `errors` has them, each with its own error."""
 
@@ -143,6 +159,7 @@ _BY_REASON = {
     "LEASE_HELD": LockHeld,
     "LEASE_LOST": LockLost,
     "OUTCOME_UNKNOWN": OutcomeUnknown,
+    "VIEW_LOST": ViewLost,
     "LEVEL_NOT_REACHED": LevelNotReached,
 }
 

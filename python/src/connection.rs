@@ -2,17 +2,18 @@
 
 use std::sync::Mutex;
 
-use meridian_client::{Client, ClientBuilder};
+use meridian_client::Client;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 
 use crate::errors::Failure;
+use crate::options::Settings;
 use crate::pending::{locked, wait_for};
 use crate::runtime::Own;
 
 pub(crate) struct Connection {
     /// With the zone that was found, so that all processes of a program write in one.
-    again: ClientBuilder,
+    pub(crate) again: Settings,
     /// Locked only with the interpreter.
     state: Mutex<State>,
 }
@@ -24,17 +25,18 @@ enum State {
 }
 
 impl Connection {
-    pub(crate) async fn open(builder: ClientBuilder) -> Result<Self, Failure> {
-        let client = builder.clone().connect().await?;
+    pub(crate) async fn open(mut settings: Settings) -> Result<Self, Failure> {
+        let client = settings.clone().builder().connect().await?;
+        settings.zone = Some(client.zone());
         Ok(Self {
-            again: builder.zone(client.zone()),
+            again: settings,
             state: Mutex::new(State::Open(Own::new(client))),
         })
     }
 
-    pub(crate) const fn later(builder: ClientBuilder) -> Self {
+    pub(crate) const fn later(settings: Settings) -> Self {
         Self {
-            again: builder,
+            again: settings,
             state: Mutex::new(State::NotYet),
         }
     }
@@ -43,7 +45,7 @@ impl Connection {
         if let Some(client) = self.ours()? {
             return Ok(client);
         }
-        let connected = wait_for(py, self.again.clone().connect())?;
+        let connected = wait_for(py, self.again.clone().builder().connect())?;
         let client = connected.map_err(|error| Failure::from(error).raise(py))?;
         // Another thread may have been faster, or have closed it.
         if let Some(client) = self.ours()? {
@@ -53,7 +55,7 @@ impl Connection {
         Ok(client)
     }
 
-    fn ours(&self) -> PyResult<Option<Client>> {
+    pub(crate) fn ours(&self) -> PyResult<Option<Client>> {
         match &*locked(&self.state) {
             State::NotYet => Ok(None),
             State::Open(client) => Ok(client.ours().cloned()),

@@ -26,10 +26,9 @@ pub(crate) struct Keyspace {
 #[pyfunction]
 pub(crate) fn connect(settings: Settings) -> Pending {
     let name = settings.keyspace.clone();
-    let builder = settings.builder();
     Pending::new(async move {
         Ok(Keyspace {
-            connection: Arc::new(Connection::open(builder).await?),
+            connection: Arc::new(Connection::open(settings).await?),
             name,
             session: None,
         })
@@ -41,7 +40,7 @@ pub(crate) fn connect(settings: Settings) -> Pending {
 pub(crate) fn unconnected(settings: Settings) -> Keyspace {
     Keyspace {
         name: settings.keyspace.clone(),
-        connection: Arc::new(Connection::later(settings.builder())),
+        connection: Arc::new(Connection::later(settings)),
         session: None,
     }
 }
@@ -54,6 +53,11 @@ impl Keyspace {
             Some(session) => client.in_session(session.get()?),
             None => client,
         })
+    }
+
+    /// Fails once its client is closed.
+    pub(crate) fn check_open(&self) -> PyResult<()> {
+        self.connection.ours().map(drop)
     }
 
     fn change_fields(&self, key: Vec<u8>, fields: Fields, writing: Writing) -> PyResult<Pending> {
@@ -83,6 +87,14 @@ impl Keyspace {
     #[getter]
     fn zone(&self) -> PyResult<String> {
         Ok(self.client()?.zone())
+    }
+
+    /// By which another process connects to this keyspace, in this zone.
+    #[getter]
+    fn settings(&self) -> PyResult<Settings> {
+        let mut settings = self.connection.again.clone();
+        (settings.zone, settings.keyspace) = (Some(self.zone()?), self.name.clone());
+        Ok(settings)
     }
 
     /// Another keyspace of the same client.

@@ -14,12 +14,15 @@
 //! **What to read.** `pending`, then `keyspace`.
 
 mod bell;
+mod cache;
+mod columns;
 mod connection;
 mod errors;
 mod feed;
 mod keyspace;
 mod lease;
 mod options;
+mod parts;
 mod pending;
 mod results;
 mod runtime;
@@ -35,11 +38,15 @@ mod _native {
     const VERSION: &str = env!("CARGO_PKG_VERSION");
 
     #[pymodule_export]
+    use super::cache::Cache;
+    #[pymodule_export]
     use super::feed::Feed;
     #[pymodule_export]
     use super::keyspace::{Keyspace, connect, unconnected};
     #[pymodule_export]
     use super::lease::{Lease, acquire};
+    #[pymodule_export]
+    use super::parts::{PartRows, Parts, open_parts};
     #[pymodule_export]
     use super::pending::Pending;
     #[pymodule_export]

@@ -11,10 +11,10 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
 /// How a client is connected.
-#[derive(FromPyObject)]
+#[derive(Clone, FromPyObject, IntoPyObject)]
 pub(crate) struct Settings {
     endpoints: Vec<String>,
-    zone: Option<String>,
+    pub(crate) zone: Option<String>,
     pub(crate) keyspace: String,
     timeout_ms: u64,
     stay_in_zone: bool,

@@ -14,6 +14,8 @@ RUN = os.urandom(4).hex()
 """Two runs on one cluster do not meet."""
 PATIENCE_S = 60
 """Nobody waits for so long, unless the machine is very slow."""
+HAS_ENGINES = os.environ.get("ENGINES") == "all"
+"""Spark and Dask are installed."""
 NODES = {EAST: "n1", WEST: "n2", SOUTH: "n3"}
 
 

@@ -38,6 +38,17 @@ class Forks(ClusterTest):
         add()
         self.assertEqual(self.kv.count(self.key()), 7 * 20)
 
+    def test_each_has_a_cache_of_its_own(self) -> None:
+        cache = self.kv.cached(1 << 20, max_age=3600)
+        self.assertFalse(cache.get(self.key()))
+
+        def read() -> None:
+            self.assertEqual(cache.stats.misses, 0)
+            self.kv.put(self.key(), "of a child")
+            self.assertEqual(cache.get(self.key()).text, "of a child")
+
+        self.in_forks(read)
+
     def test_a_parent_that_is_busy_meanwhile_holds_up_none(self) -> None:
         done = threading.Event()
 

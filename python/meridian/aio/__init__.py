@@ -9,9 +9,22 @@
 What is returned and raised is in `meridian`.
 """
 
+from .cache import Cache
 from .client import Client, Keyspace, Session, connect
 from .feeds import Follow, Scan, Watch
 from .locks import Lock
 from .transactions import Transaction, View
 
-__all__ = ["Client", "Follow", "Keyspace", "Lock", "Scan", "Session", "Transaction", "View", "Watch", "connect"]
+__all__ = [
+    "Cache",
+    "Client",
+    "Follow",
+    "Keyspace",
+    "Lock",
+    "Scan",
+    "Session",
+    "Transaction",
+    "View",
+    "Watch",
+    "connect",
+]

@@ -12,9 +12,11 @@ from ..errors import TransactionConflict, check_all_written
 from ..levels import ReadLevel, WriteLevel, read_level
 from ..locks import Held
 from ..options import Seen
+from ..parts import Conflicts, Moment, Parts, parts_of, reading
 from ..results import Entry, Written, entry_of, written_of
 from ..transactions import Attempts
 from ..updates import Said, asked
+from .cache import Cache
 from .feeds import Follow, Scan, Watch
 from .locks import Lock
 from .transactions import Transaction, View
@@ -193,6 +195,27 @@ class Keyspace:
         keys = options.key_range(prefix, start, end)
         scanning = options.Scanning(keys, keys_only, conflicts_only, read_level(level))
         return Scan(_native.Feed.entries(self._native, scanning))
+
+    async def parts(
+        self,
+        prefix: Data = b"",
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        per_shard: int = 1,
+        moment: Moment = "required",
+        conflicts: Conflicts = "refuse",
+    ) -> Parts:
+        """The keys that begin so, in parts. Reading one holds up its thread: that is for workers."""
+        how = reading((prefix, start, end), per_shard, moment, conflicts)
+        opened = await answered(_native.open_parts(self._native, how.range, how.per_shard, how.moment))
+        return parts_of(self._native, opened, how)
+
+    async def cached(self, bytes: int, *, max_age: Time = 1, prefix: Data = b"") -> Cache:
+        """A cache of so many bytes: what it has read is answered from memory until the zone says that it has changed."""
+        cache = Cache(self._native, bytes, max_age, prefix)
+        await answered(cache._native.begun())
+        return cache
 
     def watch(self, prefix: Data = b"", *, key: Optional[Data] = None, after: Optional[str] = None) -> Watch:
         """The changes of the keys that begin so, or of one key: `async for change in keyspace.watch("cart/"): …`"""

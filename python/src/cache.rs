@@ -1,0 +1,109 @@
+//! A cache of a keyspace. A forked process begins one of its own, at its first read.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use meridian_client::CacheOptions;
+use pyo3::exceptions::PyRuntimeError;
+use pyo3::prelude::*;
+
+use crate::errors::{Failure, Told};
+use crate::keyspace::Keyspace;
+use crate::pending::{Pending, locked};
+use crate::results::EntryFacts;
+use crate::runtime::{Own, runtime};
+
+/// See the module.
+#[pyclass(frozen, module = "meridian._native")]
+pub(crate) struct Cache {
+    keyspace: Py<Keyspace>,
+    options: CacheOptions,
+    /// Locked only with the interpreter. `None`: it is closed.
+    open: Mutex<Option<Own<meridian_client::Cache>>>,
+}
+
+fn begin(
+    py: Python<'_>,
+    keyspace: &Keyspace,
+    options: &CacheOptions,
+) -> PyResult<meridian_client::Cache> {
+    let keyspace = keyspace.client()?.into();
+    let _context = runtime(py)?.enter();
+    let cache = meridian_client::Cache::begin(&keyspace, options.clone());
+    cache.map_err(|error| Failure::from(error).raise(py))
+}
+
+impl Cache {
+    fn ours(&self, py: Python<'_>) -> PyResult<meridian_client::Cache> {
+        let ours = locked(&self.open)
+            .as_ref()
+            .map(|cache| cache.ours().cloned());
+        if let Some(cache) = ours.ok_or_else(|| PyRuntimeError::new_err("the cache is closed"))? {
+            return self.keyspace.get().check_open().map(|()| cache);
+        }
+        let cache = begin(py, self.keyspace.get(), &self.options)?;
+        if let Some(kept) = locked(&self.open).as_mut() {
+            *kept = Own::new(cache.clone());
+        }
+        Ok(cache)
+    }
+}
+
+#[pymethods]
+impl Cache {
+    #[new]
+    fn new(
+        py: Python<'_>,
+        keyspace: Py<Keyspace>,
+        bytes: usize,
+        max_age_ms: u64,
+        prefix: Vec<u8>,
+    ) -> PyResult<Self> {
+        let options = CacheOptions {
+            bytes,
+            max_age: Duration::from_millis(max_age_ms),
+            prefix: prefix.into(),
+        };
+        let open = Mutex::new(Some(Own::new(begin(py, keyspace.get(), &options)?)));
+        Ok(Self {
+            keyspace,
+            options,
+            open,
+        })
+    }
+
+    fn begun(&self, py: Python<'_>) -> PyResult<Pending> {
+        let cache = self.ours(py)?;
+        Ok(Pending::without_answer(
+            async move { Ok(cache.begun().await?) },
+        ))
+    }
+
+    fn in_memory(&self, py: Python<'_>, key: &[u8]) -> PyResult<Option<EntryFacts>> {
+        Ok(self.ours(py)?.in_memory(key).map(EntryFacts::from))
+    }
+
+    fn get(&self, py: Python<'_>, key: Vec<u8>) -> PyResult<Pending> {
+        let cache = self.ours(py)?;
+        Ok(Pending::new(async move {
+            Ok(EntryFacts::from(cache.get(key).await?))
+        }))
+    }
+
+    /// Hits, misses, bytes, and why it does not learn of changes.
+    fn stats(&self, py: Python<'_>) -> PyResult<(u64, u64, usize, Option<Told>)> {
+        let cache = self.ours(py)?;
+        let stats = cache.stats();
+        Ok((
+            stats.hits,
+            stats.misses,
+            stats.bytes,
+            cache.failure().map(Told),
+        ))
+    }
+
+    fn close(&self) {
+        let before = locked(&self.open).take();
+        drop(before);
+    }
+}

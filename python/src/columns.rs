@@ -1,0 +1,70 @@
+//! Rows of a part, laid out as Arrow has columns: Python makes no object for any of them.
+
+use bytes::Bytes;
+use meridian_client::proto::kv::v1::Row;
+use pyo3::IntoPyObject;
+
+/// A batch is closed at so many rows, or bytes: few calls of Python, little memory, and offsets of 32 bits.
+const ROWS_MAX: usize = 16_384;
+const BYTES_MAX: usize = 8 << 20;
+
+/// Numbers are little-endian. Ends are of 32 bits and begin with a 0; times are of 64.
+#[derive(IntoPyObject)]
+pub(crate) struct Columns {
+    rows: usize,
+    keys: Vec<u8>,
+    key_ends: Vec<u8>,
+    values: Vec<u8>,
+    value_ends: Vec<u8>,
+    written_at_ms: Vec<u8>,
+    expires_at_ms: Vec<u8>,
+    versions: Vec<u8>,
+    /// The first key that has several versions.
+    in_conflict: Option<Bytes>,
+    pub(crate) is_of_moment: bool,
+}
+
+fn end_of(column: &[u8]) -> [u8; 4] {
+    let end = i32::try_from(column.len());
+    assert!(
+        end.is_ok(),
+        "a batch is one page more than its bound at most"
+    );
+    end.unwrap_or_default().to_le_bytes()
+}
+
+impl Columns {
+    pub(crate) fn new() -> Self {
+        Self {
+            rows: 0,
+            keys: Vec::new(),
+            key_ends: end_of(&[]).into(),
+            values: Vec::new(),
+            value_ends: end_of(&[]).into(),
+            written_at_ms: Vec::new(),
+            expires_at_ms: Vec::new(),
+            versions: Vec::new(),
+            in_conflict: None,
+            is_of_moment: true,
+        }
+    }
+
+    pub(crate) const fn is_full(&self) -> bool {
+        self.rows >= ROWS_MAX || self.keys.len() + self.values.len() >= BYTES_MAX
+    }
+
+    pub(crate) fn push(&mut self, row: &Row) {
+        self.rows += 1;
+        self.keys.extend_from_slice(&row.key);
+        self.key_ends.extend(end_of(&self.keys));
+        self.values.extend_from_slice(&row.value);
+        self.value_ends.extend(end_of(&self.values));
+        self.written_at_ms.extend(row.written_at_ms.to_le_bytes());
+        self.expires_at_ms.extend(row.expires_at_ms.to_le_bytes());
+        self.versions
+            .extend(row.others.saturating_add(1).to_le_bytes());
+        if row.others > 0 {
+            self.in_conflict.get_or_insert_with(|| row.key.clone());
+        }
+    }
+}

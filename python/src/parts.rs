@@ -1,0 +1,107 @@
+//! The parts of a keyspace, and reading one.
+
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use meridian_client::{Moment, Part, PartsQuery};
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+
+use crate::columns::Columns;
+use crate::errors::Failure;
+use crate::keyspace::Keyspace;
+use crate::options::Range;
+use crate::pending::{Pending, locked};
+use crate::runtime::{Own, runtime};
+
+/// Keeps the point in time of parts for as long as somebody has it.
+#[pyclass(frozen, module = "meridian._native")]
+pub(crate) struct Parts {
+    /// Of each: its bytes, its shard, its node.
+    #[pyo3(get)]
+    all: Vec<(Bytes, u32, String)>,
+    #[pyo3(get)]
+    time_ms: Option<u64>,
+    open: Mutex<Option<Own<meridian_client::Parts>>>,
+}
+
+#[pyfunction]
+pub(crate) fn open_parts(
+    keyspace: &Keyspace,
+    range: Range,
+    per_shard: u32,
+    moment: &str,
+) -> PyResult<Pending> {
+    let keyspace = meridian_client::Keyspace::from(keyspace.client()?);
+    let query = PartsQuery {
+        range: range.into(),
+        per_shard,
+        moment: match moment {
+            "required" => Moment::Required,
+            "preferred" => Moment::Preferred,
+            "any" => Moment::Any,
+            other => return Err(PyValueError::new_err(format!("no moment {other:?}"))),
+        },
+    };
+    Ok(Pending::new(async move {
+        let parts = keyspace.parts(&query).await?;
+        let told = |part: &Part| (part.to_bytes(), part.shard(), part.node().to_owned());
+        Ok(Parts {
+            all: parts.all().iter().map(told).collect(),
+            time_ms: parts.time_ms(),
+            open: Mutex::new(Some(Own::new(parts))),
+        })
+    }))
+}
+
+#[pymethods]
+impl Parts {
+    /// A view that cannot be closed ends by itself, and one of the parent process is that one's.
+    fn close(&self) -> Pending {
+        let open = locked(&self.open)
+            .take()
+            .and_then(|open| open.into_inner().ok());
+        Pending::without_answer(async move {
+            if let Some(open) = open {
+                drop(open.close().await);
+            }
+            Ok(())
+        })
+    }
+}
+
+/// A part that is being read. Whoever drops it ends that.
+#[pyclass(frozen, module = "meridian._native")]
+pub(crate) struct PartRows {
+    rows: Own<Arc<tokio::sync::Mutex<meridian_client::PartRows>>>,
+    newest_only: bool,
+}
+
+#[pymethods]
+impl PartRows {
+    #[new]
+    fn new(py: Python<'_>, keyspace: &Keyspace, part: &[u8], newest_only: bool) -> PyResult<Self> {
+        let part = Part::from_bytes(part).map_err(|error| Failure::from(error).raise(py))?;
+        let client = keyspace.client()?;
+        let _context = runtime(py)?.enter();
+        let rows = Own::new(Arc::new(client.read_part(&part).into()));
+        Ok(Self { rows, newest_only })
+    }
+
+    /// The next rows, perhaps none; `None` at the end. Nobody goes on after a call that was not answered.
+    fn next(&self) -> PyResult<Pending> {
+        let (rows, newest_only) = (Arc::clone(self.rows.get()?), self.newest_only);
+        Ok(Pending::new(async move {
+            let (mut rows, mut batch) = (rows.lock().await, None::<Columns>);
+            while !batch.as_ref().is_some_and(Columns::is_full)
+                && let Some(page) = rows.next_page().await?
+            {
+                let batch = batch.get_or_insert_with(Columns::new);
+                batch.is_of_moment &= page.is_of_moment;
+                let wanted = page.rows.iter().filter(|row| !(newest_only && row.older));
+                wanted.for_each(|row| batch.push(row));
+            }
+            Ok(batch)
+        }))
+    }
+}
