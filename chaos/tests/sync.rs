@@ -108,7 +108,7 @@ fn a_commit_counted_in_one_zone_is_found() {
     let line = found.line().unwrap_or_default();
     assert!(
         line.contains(
-            "--mode sync --alters never --members never --backups never --retires never --plant commit-in-one-zone"
+            "--mode sync --alters never --members never --backups never --retires never --caches never --plant commit-in-one-zone"
         ),
         "{line}"
     );

@@ -3,9 +3,8 @@ use std::time::Duration;
 use meridian_client::{
     Cache, Entry, Fields, Keyspace, ReadLevel, ReadOptions, Session, WriteOptions,
 };
-use meridian_proto::admin::v1 as admin;
 
-use super::{NAME, create, open, policy};
+use super::{create, open};
 use crate::cluster::{Cluster, eventually};
 
 /// Longer than any test: what changes was told.
@@ -75,8 +74,7 @@ async fn a_client_reads_its_own_writes_through_its_cache() {
 }
 
 #[tokio::test]
-async fn a_cache_answers_nothing_while_its_node_is_gone_and_goes_on_through_a_restart_and_an_alter()
-{
+async fn a_cache_answers_nothing_while_its_node_is_gone_and_goes_on_through_a_restart() {
     let mut cluster = Cluster::start(&[1], &[]);
     let writer = create(&cluster, "async").await;
     let cache = cached(&open(&cluster, 0).await).await;
@@ -91,25 +89,6 @@ async fn a_cache_answers_nothing_while_its_node_is_gone_and_goes_on_through_a_re
     cluster.wait_ready(0);
     writer.put("k", "2").await.unwrap();
     shows(&cache, "k", &["2"]).await;
-    let alter = admin::KeyspaceAlterRequest {
-        name: NAME.into(),
-        policy: Some(policy("sync")),
-        ..admin::KeyspaceAlterRequest::default()
-    };
-    eventually(async || cluster.admin(0).await.keyspace_alter(alter.clone()).await)
-        .await
-        .unwrap();
-    let in_sync = async || {
-        writer
-            .put("k", "3")
-            .await
-            .ok()
-            .filter(|put| put.receipt.mode == "sync")
-            .ok_or(())
-    };
-    eventually(in_sync).await.unwrap();
-    writer.put("k", "4").await.unwrap();
-    shows(&cache, "k", &["4"]).await;
 }
 
 #[tokio::test]
