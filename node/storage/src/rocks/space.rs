@@ -19,6 +19,9 @@ pub(super) const AMPLIFICATION: u64 = 8;
 /// What a record costs beside its bytes, roughly.
 const RECORD_OVERHEAD_BYTES: u64 = 32;
 
+/// Of a file system, one part in so many is kept free of dead values: more than the tenth below which operators are alerted.
+const HEADROOM_PART: u64 = 8;
+
 /// Second names that earlier releases gave the database's files: each kept the room of a file that is long deleted.
 const SECOND_NAMES: &str = "deleted";
 
@@ -59,6 +62,12 @@ impl Room {
     /// taken again with a quarter more.
     pub(super) fn is_short_of(self, reserve_bytes: u64) -> bool {
         self.free_bytes < self.reserve_bytes(reserve_bytes).saturating_mul(3)
+    }
+
+    /// Whether dead values have to give their room back. They may fill the disk up to this mark and then keep it there, so what the
+    /// database takes for a moment (a merge, its log) has to fit between it and the refusal.
+    pub(super) fn lacks_headroom(self, reserve_bytes: u64) -> bool {
+        self.free_bytes < self.total_bytes / HEADROOM_PART || self.is_short_of(reserve_bytes)
     }
 }
 
@@ -185,6 +194,15 @@ mod tests {
         drop_second_names(folder.path());
         assert!(!names.exists());
         assert_eq!(std::fs::read(&table).unwrap(), b"kept");
+    }
+
+    #[test]
+    fn dead_values_go_well_before_the_disk_is_short_of_room() {
+        let mark = 100 * GIB / 8;
+        assert!(!room(mark).lacks_headroom(GIB));
+        assert!(room(mark - 1).lacks_headroom(GIB));
+        assert!(!room(mark - 1).is_short_of(GIB));
+        assert!(room(mark).lacks_headroom(5 * GIB), "it is short of room");
     }
 
     #[test]

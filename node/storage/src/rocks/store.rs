@@ -27,6 +27,8 @@ const FILE_PART: u64 = 64;
 
 /// How often is looked while nothing is to be done.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Between two files. Short of room with nothing to gain, looking would else take a processor for as long as clients write.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// After some work, so many times as long nothing is done.
 const REST: u32 = 3;
 
@@ -60,7 +62,7 @@ impl DiskEngine {
         let engine = Arc::new(ApartEngine::open(records, files, values)?);
         let is_short = {
             let (path, reserve_bytes) = (path.to_path_buf(), options.reserve_bytes);
-            move || Room::of(&path).is_ok_and(|room| room.is_short_of(reserve_bytes))
+            move || Room::of(&path).is_ok_and(|room| room.lacks_headroom(reserve_bytes))
         };
         Ok(Self {
             _collecting: Collecting::start(&engine, is_short),
@@ -160,7 +162,7 @@ fn run(engine: &Weak<ApartEngine>, is_short: &dyn Fn() -> bool, stopped: &Receiv
             return;
         }
         pause = if may_go_on {
-            (began.elapsed() * rest).max(Duration::from_millis(1))
+            (began.elapsed() * REST).max(PAUSE_MIN)
         } else {
             LOOK_EVERY
         };
