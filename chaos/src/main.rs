@@ -121,7 +121,7 @@ struct Common {
     /// Whether a zone is lost for good in a run, and retired: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     retires: Alters,
-    /// Whether clients have caches in a run: always, or never, as by-seed.
+    /// Whether clients have caches in a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     caches: Alters,
     /// Plant a bug that the checkers must find.

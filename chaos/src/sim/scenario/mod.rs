@@ -37,6 +37,8 @@ use surroundings::{
 const MIXED_RELEASES_SHARE: f64 = 0.3;
 /// Of the chance that single disks are lost where nodes come and go: one that leaves the seeds of `tests/members.rs` as they were.
 const WIPE_STREAM: u64 = 28;
+/// Share of seeds in which clients have caches.
+const CACHES_SHARE: f64 = 0.2;
 /// With nothing kept for caches, they would be told little but to forget everything.
 const CACHED_WATCH_BYTES: u64 = 4 << 10;
 /// Share of seeds in which a client makes backups.
@@ -128,7 +130,8 @@ impl Scenario {
         let topology = options.topology.unwrap_or(drawn);
         let (changes_members, topology) = draw_members(options, topology, &mut members);
         let mut bounds = draw_bounds(&mut streams.stream("scenario.bounds", 0));
-        let has_caches = options.caches.or(false);
+        let by_seed = streams.stream("scenario.caches", 0).chance(CACHES_SHARE);
+        let has_caches = options.caches.or(by_seed);
         if has_caches {
             bounds.watch_bytes = bounds.watch_bytes.max(CACHED_WATCH_BYTES);
         }

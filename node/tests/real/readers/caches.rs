@@ -4,7 +4,7 @@ use meridian_client::{
     Cache, Entry, Fields, Keyspace, ReadLevel, ReadOptions, Session, WriteOptions,
 };
 
-use super::{create, open};
+use super::{alter, create, open};
 use crate::cluster::{Cluster, eventually};
 
 /// Longer than any test: what changes was told.
@@ -89,6 +89,23 @@ async fn a_cache_answers_nothing_while_its_node_is_gone_and_goes_on_through_a_re
     cluster.wait_ready(0);
     writer.put("k", "2").await.unwrap();
     shows(&cache, "k", &["2"]).await;
+}
+
+#[tokio::test]
+async fn a_cache_goes_on_in_every_mode_that_its_keyspace_is_given() {
+    let cluster = Cluster::start(&[1, 1, 1], &[]);
+    create(&cluster, "async").await;
+    let (writer, reader) = (open(&cluster, 0).await, open(&cluster, 0).await);
+    let cache = cached(&reader).await;
+    shows(&cache, "k", &[]).await;
+    for mode in ["sync", "snapshot", "async"] {
+        alter(&cluster, mode).await;
+        for value in [format!("first in {mode}"), format!("second in {mode}")] {
+            let put = eventually(async || writer.put("k", &value).await);
+            put.await.unwrap();
+            shows(&cache, "k", &[&value]).await;
+        }
+    }
 }
 
 #[tokio::test]

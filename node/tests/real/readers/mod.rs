@@ -55,3 +55,23 @@ async fn create(cluster: &Cluster, mode: &str) -> Keyspace {
     }
     open(cluster, 0).await
 }
+
+/// Gives it another mode, and waits until every node has it so.
+async fn alter(cluster: &Cluster, mode: &str) {
+    let request = || admin::KeyspaceAlterRequest {
+        name: NAME.into(),
+        policy: Some(policy(mode)),
+        ..admin::KeyspaceAlterRequest::default()
+    };
+    let altered = eventually(async || cluster.admin(0).await.keyspace_alter(request()).await);
+    altered.await.unwrap();
+    for node in 0..cluster.nodes.len() {
+        let has_it = eventually(async || {
+            let show = admin::KeyspaceShowRequest { name: NAME.into() };
+            let shown = cluster.admin(node).await.keyspace_show(show).await;
+            let now = shown.unwrap().into_inner().keyspace.unwrap().mode;
+            if now == mode { Ok(()) } else { Err(now) }
+        });
+        has_it.await.unwrap();
+    }
+}

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_client::{Error, KeyRange, Keyspace, Moment, Part, Parts, PartsQuery};
 
-use super::{create, open};
+use super::{alter, create, open};
 use crate::cluster::{Cluster, eventually};
 
 const KEYS: usize = 300;
@@ -96,6 +96,25 @@ async fn a_point_in_time_that_a_restart_has_taken_is_refused_or_said_to_be_left(
     cluster.kill(0);
     cluster.spawn(0);
     cluster.wait_ready(0);
+    fill(&keyspace, "new").await;
+    assert_eq!(
+        read(&keyspace, &required).await.unwrap_err().reason(),
+        "VIEW_LOST"
+    );
+    assert_eq!(
+        read(&keyspace, &preferred).await.unwrap(),
+        (all("new"), false)
+    );
+}
+
+#[tokio::test]
+async fn a_point_in_time_that_an_alter_has_taken_is_refused_or_said_to_be_left() {
+    let cluster = Cluster::start(&[1, 1, 1], &[]);
+    let keyspace = create(&cluster, "async").await;
+    fill(&keyspace, "old").await;
+    let required = parts_of(&keyspace, Moment::Required).await;
+    let preferred = parts_of(&keyspace, Moment::Preferred).await;
+    alter(&cluster, "sync").await;
     fill(&keyspace, "new").await;
     assert_eq!(
         read(&keyspace, &required).await.unwrap_err().reason(),
