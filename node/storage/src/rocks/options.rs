@@ -127,8 +127,8 @@ pub(super) fn database(options: &RocksOptions, recovery: DBRecoveryMode) -> Opti
     // 10 to 20 ms. Spread over the time in which the next buffer fills it is hardly felt.
     let most = i64::try_from(options.background_bytes_per_s).unwrap_or(i64::MAX);
     db.set_auto_tuned_ratelimiter(most, GRANT_US, FAIRNESS);
+    // Merges keep the priority of everybody: at a lower one, busy programs beside the node starve them, and writes stop.
     db.set_max_background_jobs(2);
-    merge_behind_everybody(&mut db);
     db.set_max_open_files(i32::try_from(RocksOptions::TABLES_OPEN_MAX).unwrap_or(i32::MAX));
     db.set_log_level(LogLevel::Warn);
     db.set_keep_log_file_num(4);
@@ -136,16 +136,6 @@ pub(super) fn database(options: &RocksOptions, recovery: DBRecoveryMode) -> Opti
     db.set_stats_dump_period_sec(0);
     db.set_stats_persist_period_sec(0);
     db
-}
-
-/// Threads that merge tables take a processor only where nobody else wants it: one that has it keeps it for milliseconds, in which a
-/// dozen writes wait. If merges fall behind for long, RocksDB slows writes down, which leaves processors to merges.
-fn merge_behind_everybody(db: &mut Options) {
-    // Without it merges compete with requests, no more.
-    if let Ok(mut env) = rocksdb::Env::new() {
-        env.lower_thread_pool_cpu_priority();
-        db.set_env(&env);
-    }
 }
 
 /// The named families with their options; they share one block cache.

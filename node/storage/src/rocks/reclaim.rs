@@ -300,6 +300,28 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
+    fn merges_do_not_give_way_to_other_programs() {
+        let folder = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(folder.path(), &RocksOptions::default()).unwrap();
+        let mut batch = Batch::new();
+        batch.put(vec![1], "a");
+        engine.write(&batch, Durability::Buffered).unwrap();
+        let (db, all) = (&engine.inner.db, None::<&[u8]>);
+        db.compact_range_cf(engine.inner.family(Family::State).unwrap(), all, all);
+        let nice = |stat: &str| stat.split(' ').nth(18).unwrap().to_owned();
+        let threads = std::fs::read_dir("/proc/self/task").unwrap();
+        let stats =
+            threads.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("stat")).ok());
+        let mut merging = stats
+            .filter(|stat| stat.contains("(rocksdb:low)"))
+            .peekable();
+        let ours = nice(&std::fs::read_to_string("/proc/self/stat").unwrap());
+        assert!(merging.peek().is_some());
+        merging.for_each(|stat| assert_eq!(nice(&stat), ours));
+    }
+
+    #[test]
     fn room_comes_back_after_deleting_without_more_writes() {
         let folder = tempfile::tempdir().unwrap();
         let options = RocksOptions {
