@@ -88,6 +88,9 @@ impl Calls {
         asks: Vec<Ask>,
         timeout: Duration,
     ) -> Vec<Result<Response, Error>> {
+        if self.shared.is_founding() {
+            return asks.iter().map(|_| Err(Error::NotAdmitted)).collect();
+        }
         let replies = Replies::new();
         let count = asks.len();
         let submissions = (0..).zip(asks).map(|(slot, ask)| Submission {

@@ -61,6 +61,8 @@ pub(crate) struct Shared {
     clearance: watch::Sender<Clearance>,
     /// The data directory, for messages.
     data: PathBuf,
+    /// It has begun with an empty store, and `run::founding` has yet to let clients in.
+    founding: AtomicBool,
     draining: AtomicBool,
     /// An operator is about to start it anew.
     resting: AtomicBool,
@@ -108,6 +110,7 @@ impl Shared {
             differences: Mutex::default(),
             clearance: watch::Sender::default(),
             data: config.data.clone(),
+            founding: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             resting: AtomicBool::new(false),
             closing: watch::Sender::new(false),
@@ -214,6 +217,23 @@ impl Shared {
             .iter()
             .cloned()
             .collect()
+    }
+
+    pub(crate) fn begin_founding(&self) {
+        self.founding.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn end_founding(&self) {
+        self.founding.store(false, Ordering::Release);
+    }
+
+    pub(crate) fn is_founding(&self) -> bool {
+        self.founding.load(Ordering::Acquire)
+    }
+
+    /// Whether it is a node of the cluster, to its clients.
+    pub(crate) fn is_member(&self) -> bool {
+        !self.is_founding() && self.catalog.borrow().revision > 0
     }
 
     pub(crate) fn drain(&self) {

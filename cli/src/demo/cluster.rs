@@ -127,7 +127,6 @@ impl Cluster {
         for zone in ZONES {
             serving::wait_for_zone(zone, endpoints(zone)).await?;
         }
-        serving::wait_for_everything_new(&self.admin().await?).await?;
         self.set_delays().await
     }
 

@@ -1,9 +1,8 @@
-//! When a cluster that has just been started does all that it can.
+//! When a cluster that has just been started serves.
 
 use std::time::{Duration, Instant};
 
-use meridian_client::proto::admin::v1 as wire;
-use meridian_client::{Admin, Client, Error, ReadOptions};
+use meridian_client::{Client, Error, ReadOptions};
 
 use super::cluster::{CALL_TIME_MAX, READY_TIME_MAX};
 use crate::exit::Failure;
@@ -14,36 +13,11 @@ const PROBE_KEYS: u32 = 100;
 
 /// Waits until every shard of the zone answers a read that needs a leader.
 pub(super) async fn wait_for_zone(zone: &str, endpoints: Vec<String>) -> Result<(), Failure> {
-    let asked = async || {
-        let probed = probe(zone, endpoints.clone()).await;
-        probed.map_err(|error| error.to_string())
-    };
-    until_ready(&format!("zone {zone} does not serve"), asked).await
-}
-
-/// Waits until the cluster has risen to the feature level of its nodes: below it they refuse what is new.
-pub(super) async fn wait_for_everything_new(admin: &Admin) -> Result<(), Failure> {
-    let risen = async || {
-        let told = admin.each_node(|node| async move { node.status(wire::StatusRequest {}).await });
-        for (_, status) in told.await {
-            let status = status.map_err(|error| error.to_string())?;
-            if status.level < status.level_known {
-                return Err(format!("{} does not do yet all that it can", status.node));
-            }
-        }
-        Ok(())
-    };
-    until_ready("the cluster is not complete", risen).await
-}
-
-async fn until_ready(
-    lacking: &str,
-    ask: impl AsyncFn() -> Result<(), String>,
-) -> Result<(), Failure> {
     let until = Instant::now() + READY_TIME_MAX;
-    while let Err(error) = ask().await {
+    while let Err(error) = probe(zone, endpoints.clone()).await {
         if Instant::now() >= until {
-            return Err(Failure::other(format!("{lacking} in time: {error}")));
+            let message = format!("zone {zone} does not serve in time: {error}");
+            return Err(Failure::other(message));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -50,6 +50,12 @@ impl Announced {
         links.map(|(node, (_, said))| (*node, said.level)).collect()
     }
 
+    /// What each has said.
+    pub(crate) fn all(&self) -> Vec<Announcement> {
+        let standing = self.standing();
+        standing.links.values().map(|(_, said)| *said).collect()
+    }
+
     fn standing(&self) -> MutexGuard<'_, Standing> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -9,6 +9,7 @@
 
 mod clocks;
 mod disk;
+mod founding;
 mod history;
 mod ready;
 mod record;
@@ -285,6 +286,9 @@ impl Node {
     ) -> Result<Self, RunError> {
         let clock = Clock::start(config.node.id, config.cluster.nodes.len());
         let shared = Shared::new(config, clock, tls);
+        if !record::has_catalog(&*engine) && !config.joins {
+            shared.begin_founding();
+        }
         let links = Links::start(&config.cluster, &shared);
         shared.clock.wait_until_certain(CLOCKS_TIMEOUT).await;
         let configs = (0..config.core_threads)

@@ -1,5 +1,5 @@
-//! When a node says that it is ready: the cluster has admitted it, its store is served from, and its groups have leaders or had their time. From then on
-//! its health is what clients meet.
+//! When a node says that it is ready: the cluster is founded and has admitted it, its store is served from, and its groups have leaders or had their time.
+//! From then on its health is what clients meet.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
+use super::founding;
 use super::servers::{CLIENTS, READS, READY, Servers, set_health};
 use crate::calls::Calls;
 use crate::config::NodeConfig;
@@ -45,6 +46,7 @@ pub(super) fn announce(
         {
             return;
         }
+        founding::finish(&calls).await;
         let mut clearance = calls.shared.watch_clearance();
         let cleared = clearance.wait_for(|clearance| *clearance == Clearance::Given);
         if cleared.await.is_err() {

@@ -33,6 +33,11 @@ pub(super) fn followed(mut config: NodeConfig, engine: &dyn Engine) -> NodeConfi
     config
 }
 
+/// Whether the store has been of a cluster before.
+pub(super) fn has_catalog(engine: &dyn Engine) -> bool {
+    !matches!(engine.get(&CatalogKey::encode()), Ok(None))
+}
+
 /// What does not read is told when the cores open.
 fn recorded(config: &NodeConfig, engine: &dyn Engine) -> Option<(ZoneId, String)> {
     let key = CatalogKey::encode();

@@ -357,7 +357,7 @@ impl Admin for AdminService {
         &self,
         _request: Request<pb::TopologyRequest>,
     ) -> Result<Response<pb::TopologyResponse>, Status> {
-        if self.calls.shared.catalog().revision == 0 {
+        if !self.calls.shared.is_member() {
             // Another endpoint may know the cluster.
             return Err(status(Failure::withheld(self.calls.links.awaited())));
         }

@@ -84,9 +84,9 @@ impl KvService {
         if shared.is_draining() {
             return Err(Failure::draining());
         }
-        shared
-            .withheld()
-            .map_or(Ok(()), |reason| Err(Failure::withheld(reason)))
+        let awaited = || shared.is_founding().then(|| self.calls.links.awaited());
+        let reason = shared.withheld().or_else(awaited);
+        reason.map_or(Ok(()), |reason| Err(Failure::withheld(reason)))
     }
 
     /// An operation, checked and ready for its core.

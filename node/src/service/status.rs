@@ -19,7 +19,7 @@ use crate::shared::Shared;
 impl AdminService {
     pub(super) async fn status_now(&self, timeout: Duration) -> pb::StatusResponse {
         let shared = &self.calls.shared;
-        let catalog = shared.catalog();
+        let (is_member, catalog) = (shared.is_member(), shared.catalog());
         let (trouble, health) = (shared.trouble(), shared.health());
         let groups = self.calls.groups(timeout).await;
         let cores_silent = groups.is_none();
@@ -39,9 +39,9 @@ impl AdminService {
             node_id: shared.node.0,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_ms: shared.uptime_ms(),
-            serving: trouble.is_none() && catalog.revision > 0 && !health.refuses(),
+            serving: trouble.is_none() && is_member && !health.refuses(),
             reason: trouble.unwrap_or_else(|| {
-                if catalog.revision > 0 {
+                if is_member {
                     health.reason(&catalog)
                 } else {
                     self.calls.links.awaited()

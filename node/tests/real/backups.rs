@@ -74,24 +74,9 @@ async fn restore(cluster: &Cluster, versions: &[(&'static str, u32)]) -> admin::
     ended.await.keyspace.unwrap()
 }
 
-/// Until then a keyspace is restored with all siblings, and told so.
-async fn expect_risen(cluster: &Cluster) {
-    let admin = cluster.admin(0).await;
-    let risen = eventually(async || {
-        let status = admin.clone().status(admin::StatusRequest {}).await;
-        let status = status.map_err(|refused| refused.to_string())?.into_inner();
-        let is_risen = status.level == status.level_known;
-        is_risen
-            .then_some(())
-            .ok_or_else(|| format!("level {}", status.level))
-    });
-    risen.await.unwrap();
-}
-
 #[tokio::test]
 async fn a_restored_keyspace_shows_the_newest_version_alone_as_before() {
     let cluster = Cluster::start(&[1], &[]);
-    expect_risen(&cluster).await;
     for (versions, shown) in [
         ([("new", 1), ("old", 0)], &["new"][..]),
         ([("old", 0), ("", 1)], &[]),

@@ -155,12 +155,7 @@ async fn metrics_of_a_node_end_with_it() {
         peer_addr: format!("{ip}:7401"),
         ..admin::NodeAddRequest::default()
     };
-    // The cluster has yet to rise to its feature level.
-    let added = eventually(async || {
-        let added = nodes.clone().add(add.clone()).await;
-        added.map_err(|refused| refused.to_string())
-    });
-    added.await.unwrap();
+    nodes.add(add).await.unwrap();
     let of_other = "of_node=\"n2\"";
     assert!(metrics(&cluster, 0).contains(of_other));
     let drain = admin::NodeDrainRequest {

@@ -24,6 +24,8 @@ mod cut_off;
 #[cfg(test)]
 mod forgotten;
 #[cfg(test)]
+mod founding;
+#[cfg(test)]
 mod grants;
 #[cfg(test)]
 mod joining;

@@ -78,11 +78,9 @@ impl Root {
         let (admin, request) = (&self.admin, &request);
         let made = eventually(async || admin.clone().keyspace_create(request.clone()).await);
         made.await.unwrap();
-        // A cluster that has just begun has everything new in a moment.
-        let (users, role) = (&self.users, name.to_owned());
+        let role = name.to_owned();
         let create = pb::RoleCreateRequest { role };
-        let risen = eventually(async || users.clone().role_create(create.clone()).await);
-        risen.await.unwrap();
+        self.users.role_create(create).await.unwrap();
     }
 
     /// A role with these rights.

@@ -1,0 +1,64 @@
+//! The first thing that is asked of a new cluster may be the newest that its nodes know.
+
+use std::time::Instant;
+
+use meridian_proto::admin::v1 as admin;
+use meridian_proto::admin::v1::nodes_client::NodesClient;
+use tonic::Status;
+use tonic::transport::Channel;
+use tonic_types::StatusExt as _;
+
+use crate::cluster::{Cluster, TIMEOUT, eventually};
+use crate::redis::Client;
+
+async fn nodes(cluster: &Cluster, index: usize) -> NodesClient<Channel> {
+    let address = format!("http://{}:7400", cluster.nodes[index].ip);
+    let connected = eventually(async || NodesClient::connect(address.clone()).await);
+    connected.await.unwrap()
+}
+
+async fn add_witness(nodes: &mut NodesClient<Channel>) -> Result<(), Status> {
+    let add = admin::ZoneAddRequest { name: "w".into() };
+    nodes.add_witness(add).await.map(drop)
+}
+
+fn reason(status: &Status) -> String {
+    let details = status.get_error_details();
+    details.error_info().unwrap().reason.clone()
+}
+
+#[tokio::test]
+async fn a_founder_that_is_ready_does_all_that_it_knows() {
+    let cluster = Cluster::start(&[1, 1], &[]);
+    for index in [0, 1] {
+        let mut door = Client::of(&cluster, index);
+        assert_eq!(door.ask("PUBLISH news first"), ":0");
+        assert_eq!(door.ask(&format!("HSET cart{index} item 1")), ":1");
+    }
+    add_witness(&mut nodes(&cluster, 0).await).await.unwrap();
+}
+
+#[tokio::test]
+async fn who_asks_from_the_start_is_told_to_wait_and_never_to_finish_an_upgrade() {
+    let mut cluster = Cluster::prepare(&[1, 1], &[]);
+    cluster.spawn(0);
+    let mut nodes = nodes(&cluster, 0).await;
+    let alone = add_witness(&mut nodes).await.unwrap_err();
+    assert_eq!(reason(&alone), "NOT_ADMITTED");
+    cluster.spawn(1);
+    // Without a pause: the first level lasts for a tick.
+    let began = Instant::now();
+    while let Err(refused) = add_witness(&mut nodes).await {
+        assert_eq!(reason(&refused), "NOT_ADMITTED", "{refused}");
+        assert!(began.elapsed() < TIMEOUT, "{refused}");
+    }
+}
+
+#[tokio::test]
+async fn founders_that_rise_by_hand_serve_and_refuse_what_is_new() {
+    let cluster = Cluster::configured(&[1, 1], "[upgrade]\nby_hand = true\n");
+    cluster.put_until_acknowledged(0, "k", "v").await;
+    let refused = add_witness(&mut nodes(&cluster, 0).await).await;
+    let refused = refused.unwrap_err();
+    assert!(refused.message().contains("kv upgrade finish"), "{refused}");
+}
