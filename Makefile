@@ -17,12 +17,18 @@ ALTERS ?= by-seed
 # One profile for demonstrations, containers and tests: a machine compiles the workspace once. `release` is for what is installed or measured.
 PROFILE ?= dev
 # jemalloc takes minutes to compile, and gains what only measurements show.
-FEATURES = $(if $(filter dev,$(PROFILE)),--no-default-features --features 'meridian-chaos/local meridian-node/as-tests meridian-storage/rocks')
+FEATURES = $(if $(filter dev,$(PROFILE)),--no-default-features --features 'meridian-chaos/local meridian-storage/rocks')
+# Cargo compiles a library anew for each set of features and of users. With both programs and one small test it picks those of `make test`.
+AS_TESTS = $(if $(filter dev,$(PROFILE)),--bin kv --bin kv-node --test handshakes)
 
 # Put before a cargo command. ROCKSDB_LIB_DIR from outside wins.
 SETUP = deploy/prerequisites.sh; \
 	ROCKSDB_LIB_DIR=$${ROCKSDB_LIB_DIR:-$$(deploy/rocksdb.sh)}; \
 	export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1;
+
+# Put before the programs that are wanted.
+BUILD = $(SETUP) KV_COMMIT=$$(git rev-parse --short=12 HEAD 2>/dev/null || true) \
+	cargo build --workspace --profile $(PROFILE) $(FEATURES) $(AS_TESTS)
 
 .PHONY: help setup build binaries test demo tour image package release containers-check grpc-check redis-check console-check python python-check analytics-check members-check sites-check up down swarm experiments clippy fmt fmt-check
 
@@ -36,8 +42,7 @@ build: ## The whole workspace, for development
 	@$(SETUP) cargo build --workspace --all-targets $(FEATURES)
 
 binaries: ## kv and kv-node, quick to compile; PROFILE=release: quick to run
-	@$(SETUP) KV_COMMIT=$$(git rev-parse --short=12 HEAD 2>/dev/null || true) cargo build --workspace --profile $(PROFILE) $(FEATURES) \
-		--bin kv --bin kv-node
+	@$(BUILD) --bin kv --bin kv-node
 
 test: ## All tests of the workspace
 	@$(SETUP) cargo test --workspace $(FEATURES)
@@ -61,7 +66,7 @@ release: ## What to publish of this version: packages, image, wheel, checksums, 
 	@deploy/release/make.sh "$(TARGET)/release" "$(TARGET)/release-files" "$(TARGET)"/python/meridian-*.whl
 
 containers-check: binaries ## Starts a cluster of its own on containers, tours it, makes an experiment on it, and leaves nothing
-	@$(SETUP) cargo build --workspace --profile $(PROFILE) $(FEATURES) --bin kv-chaos
+	@$(BUILD) --bin kv-chaos
 	@deploy/containers-check.sh "$(BIN_DIR)"
 
 grpc-check: binaries ## The examples of docs/grpc.md, in Python, against a cluster of their own
@@ -87,7 +92,7 @@ analytics-check: ## The same with Spark and Dask
 	@ENGINES=all $(MAKE) python-check
 
 members-check: binaries ## A zone grows from one node to six, moves and shrinks back, under load
-	@$(SETUP) cargo build --workspace --profile $(PROFILE) $(FEATURES) --bin kv-chaos
+	@$(BUILD) --bin kv-chaos
 	@deploy/members-check.sh "$(BIN_DIR)"
 
 sites-check: binaries ## Sites are lost for good, retired and built anew: one of three, and both of two with a witness
@@ -103,11 +108,11 @@ down: ## End them (WIPE=1: with their data)
 	@deploy/containers.sh down
 
 swarm: ## The simulator over many seeds (SEEDS=200 MODE=async ALTERS=by-seed); PROFILE=sim for thousands
-	@$(SETUP) cargo build --workspace --profile $(PROFILE) $(FEATURES) --bin kv-chaos
+	@$(BUILD) --bin kv-chaos
 	@"$(BIN_DIR)/kv-chaos" swarm --seeds $(SEEDS) --mode $(MODE) --alters $(ALTERS)
 
 experiments: binaries ## Shipped experiments: all on the simulator, some on real processes
-	@$(SETUP) cargo build --workspace --profile $(PROFILE) $(FEATURES) --bin kv-chaos
+	@$(BUILD) --bin kv-chaos
 	@deploy/experiments.sh "$(BIN_DIR)"
 
 clippy: ## Lints; warnings are errors

@@ -113,7 +113,7 @@ fn flag(name: &str, whether: Alters) -> String {
 
 /// The commit this was built from: told at build time by `KV_COMMIT`, else asked of git where the sources stand.
 pub fn commit() -> String {
-    if let Some(commit) = option_env!("KV_COMMIT") {
+    if let Some(commit) = option_env!("KV_COMMIT").filter(|commit| !commit.is_empty()) {
         return commit.to_string();
     }
     let asked = std::process::Command::new("git")
