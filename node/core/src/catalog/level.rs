@@ -69,8 +69,11 @@ impl Level {
     /// Shards tell caches which keys have changed. Of the same release.
     pub const CACHES: Self = Self::AGREED_TIME;
 
+    /// An alter hands leases and transaction op ids over to the successor keyspace.
+    pub const HANDOVER: Self = Self(11);
+
     /// The newest that this release knows.
-    pub const NEWEST: Self = Self::AGREED_TIME;
+    pub const NEWEST: Self = Self::HANDOVER;
 
     /// Refuses what a later release has written.
     pub fn check_known(self) -> Result<Self, Error> {
