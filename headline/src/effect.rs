@@ -52,26 +52,43 @@ pub(crate) fn of(survey: &Survey<'_>, first: &Finding) -> String {
 }
 
 fn refusals(survey: &Survey<'_>, first: &Finding) -> Vec<String> {
-    let mut by_places: BTreeMap<Vec<&str>, Vec<&str>> = BTreeMap::new();
+    let mut by_places: BTreeMap<(Vec<&str>, &str), Vec<&str>> = BTreeMap::new();
     let gone = gone_zones(survey);
     for keyspace in &survey.topology.keyspaces {
+        let requests = if is_mirror_outage(survey, keyspace) {
+            "reads"
+        } else {
+            "writes"
+        };
         by_places
-            .entry(refusing(survey, keyspace, &gone))
+            .entry((refusing(survey, keyspace, &gone), requests))
             .or_default()
             .push(&keyspace.name);
     }
-    by_places.remove(&Vec::new());
-    let clause = |(places, names): (Vec<&str>, Vec<&str>)| {
+    by_places.retain(|(places, _), _| !places.is_empty());
+    let clause = |((places, requests), names): ((Vec<&str>, &str), Vec<&str>)| {
         let place = match places[..] {
             [only] if first.place.as_deref() == Some(only) => "there".to_owned(),
             _ if places == survey.zones() => "everywhere".to_owned(),
             _ => format!("in {}", listed(&places)),
         };
-        format!("{} writes {place}", doing(&names, "refuses", "refuse"))
+        format!("{} {requests} {place}", doing(&names, "refuses", "refuse"))
     };
     let mut clauses: Vec<String> = by_places.into_iter().map(clause).collect();
     clauses.extend(mirrored(survey, &gone));
     clauses
+}
+
+/// Returns whether a keyspace has mirrors and its home zone rejects nothing. Any rejected request is then a read from a mirror.
+fn is_mirror_outage(survey: &Survey<'_>, keyspace: &pb::Keyspace) -> bool {
+    let policy = keyspace.policy.as_ref();
+    let Some(policy) = policy.filter(|_| keyspace.mode == "snapshot") else {
+        return false;
+    };
+    let at_home = survey.nodes_of(&policy.home).filter_map(|node| node.status);
+    at_home
+        .flat_map(|status| &status.refused)
+        .all(|refusal| refusal.keyspace != keyspace.name)
 }
 
 /// Zones that neither answer nor are heard.

@@ -88,6 +88,10 @@ impl Cluster {
         let keyspace = |(name, mode): (&str, &str)| pb::Keyspace {
             name: name.into(),
             mode: mode.into(),
+            policy: (mode == "snapshot").then(|| pb::Policy {
+                home: "b".into(),
+                ..Default::default()
+            }),
             ..Default::default()
         };
         let topology = pb::TopologyResponse {
@@ -104,9 +108,13 @@ impl Cluster {
                     ..Default::default()
                 })
                 .into(),
-            keyspaces: [("carts", "async"), ("orders", "sync")]
-                .map(keyspace)
-                .into(),
+            keyspaces: [
+                ("carts", "async"),
+                ("orders", "sync"),
+                ("prices", "snapshot"),
+            ]
+            .map(keyspace)
+            .into(),
             ..Default::default()
         };
         let headline = Headline::of(&topology, &self.0, (14 * 60 + 3) * 60_000);
@@ -180,6 +188,21 @@ fn less_than_a_zone_is_named_as_what_it_is() {
     Cluster::well()
         .cut("a1", &["b", "c"])
         .says("a1 does not hear b1, b2, c1 and c2: reads and writes go on.");
+}
+
+#[test]
+fn an_unavailable_mirror_rejects_reads_and_an_unavailable_home_rejects_writes() {
+    for (down, survivor, effect) in [("a2", "a1", "reads in a"), ("b2", "b1", "writes in b")] {
+        let cluster = Cluster::well().cut(down, &[""]).without(down);
+        let cluster = cluster.with(survivor, |status| {
+            status.refused.push(pb::Refusal {
+                keyspace: "prices".into(),
+                ..Default::default()
+            });
+        });
+        let zone = zone_of(down);
+        cluster.says(&format!("{down} in {zone} is cut off or down since 14:02 UTC: prices refuses {effect}; all else goes on."));
+    }
 }
 
 #[test]

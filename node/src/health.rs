@@ -1,15 +1,17 @@
 //! How this node is, as its clients meet it: for `grpc.health.v1`, `kv status` and the metrics.
 //!
 //! It is looked at twice a second. What a shard refuses counts once it has done so for some seconds on end: an election is no
-//! outage. Of shards that other nodes lead this one knows what these have told.
+//! outage. `availability` finds the shards that reject requests, including those without a replica on this node.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use meridian_core::api::fitness::Fitness;
 use meridian_core::api::request::GroupStatus;
-use meridian_core::catalog::{Catalog, Keyspace};
+use meridian_core::catalog::Catalog;
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
+
+use crate::availability::{Liveness, UnavailableShard};
 
 /// How often is looked.
 pub(crate) const EVERY: Duration = Duration::from_millis(500);
@@ -31,6 +33,8 @@ pub(crate) struct Refusal {
     pub(crate) reason: &'static str,
     /// They refuse linearizable reads, too.
     pub(crate) reads: bool,
+    /// Only this zone's mirror of the shards is unavailable.
+    is_mirror: bool,
     pub(crate) shards: Vec<ShardId>,
 }
 
@@ -49,15 +53,16 @@ impl Health {
     }
 
     /// The same, but for what a keyspace's own bound on lag refuses: no other node would take it, and a load balancer that leaves this one
-    /// out takes the other keyspaces from its clients.
+    /// out takes the other keyspaces from its clients. Mirrors are excluded too, or one stopped node would take its whole zone out.
     pub(crate) fn refuses_here(&self) -> bool {
         let mut refusals = self.refusals.iter();
-        self.is_stuck || refusals.any(|refusal| refusal.reason != BOUND)
+        self.is_stuck || refusals.any(|refusal| refusal.reason != BOUND && !refusal.is_mirror)
     }
 
     /// Whether some client is refused a linearizable read.
     pub(crate) fn refuses_reads(&self) -> bool {
-        self.refusals.iter().any(|refusal| refusal.reads)
+        let mut refusals = self.refusals.iter();
+        refusals.any(|refusal| refusal.reads && !refusal.is_mirror)
     }
 
     /// The first of what is refused, in words; nothing where all is well.
@@ -91,30 +96,24 @@ impl Looks {
         &mut self,
         catalog: &Catalog,
         groups: Option<Vec<GroupStatus>>,
+        liveness: &Liveness,
         disk: Fitness,
     ) -> Health {
-        let mut health = self.judge(Instant::now(), catalog, groups);
+        let refusing = groups.map(|groups| liveness.unavailable_shards(catalog, &groups));
+        let mut health = self.judge(Instant::now(), refusing);
         health.is_stuck |= disk == Fitness::Full;
         health
     }
 
-    fn judge(
-        &mut self,
-        now: Instant,
-        catalog: &Catalog,
-        groups: Option<Vec<GroupStatus>>,
-    ) -> Health {
+    fn judge(&mut self, now: Instant, refusing: Option<Vec<UnavailableShard>>) -> Health {
         let lasts = |since: &mut Instant| now.saturating_duration_since(*since) >= GRACE;
-        let Some(groups) = groups else {
+        let Some(mut refusing) = refusing else {
             return Health {
                 refusals: Vec::new(),
                 is_stuck: lasts(self.silent_since.get_or_insert(now)),
             };
         };
         self.silent_since = None;
-        let refuses = |group: &GroupStatus| group.refused.writes.is_some();
-        let mut refusing: Vec<GroupStatus> = groups.into_iter().filter(refuses).collect();
-        refusing.retain(|group| serves(catalog, group.group));
         self.refused_since
             .retain(|id, _| refusing.iter().any(|group| group.group == *id));
         refusing.retain(|group| lasts(self.refused_since.entry(group.group).or_insert(now)));
@@ -125,31 +124,26 @@ impl Looks {
     }
 }
 
-/// Whether clients are served by a group: not by one that is made for a keyspace to come, nor by one that was.
-fn serves(catalog: &Catalog, id: GroupId) -> bool {
-    let open = catalog.keyspaces.get(&id.keyspace);
-    let placed = catalog.group_of(id.keyspace, id.shard, id.zone);
-    open.is_some_and(Keyspace::is_open) && placed.is_some_and(|group| group.id == id)
-}
-
-fn by_reason(refusing: &[GroupStatus]) -> Vec<Refusal> {
+fn by_reason(refusing: &[UnavailableShard]) -> Vec<Refusal> {
     let mut shards: BTreeMap<_, Vec<ShardId>> = BTreeMap::new();
     for group in refusing {
         let refused = group.refused;
         let Some(reason) = refused.writes else {
             continue;
         };
-        let of = (group.group.keyspace, reason, refused.reads.is_some());
+        let reads = refused.reads.is_some();
+        let of = (group.group.keyspace, reason, reads, group.is_mirror);
         shards.entry(of).or_default().push(group.group.shard);
     }
     let refusals = shards.into_iter();
     refusals
-        .map(|((keyspace, reason, reads), mut shards)| {
+        .map(|((keyspace, reason, reads, is_mirror), mut shards)| {
             shards.sort_unstable();
             Refusal {
                 keyspace,
                 reason,
                 reads,
+                is_mirror,
                 shards,
             }
         })
@@ -159,10 +153,11 @@ fn by_reason(refusing: &[GroupStatus]) -> Vec<Refusal> {
 #[cfg(test)]
 mod tests {
     use meridian_causal::{Incarnation, ZoneId};
-    use meridian_core::api::request::{Refused, ShardCounts};
-    use meridian_core::catalog::{GroupRecord, Policy};
+    use meridian_core::api::request::Refused;
+    use meridian_core::catalog::{GroupRecord, Keyspace, Policy};
 
     use super::*;
+    use crate::availability::tests::follower;
 
     const ZONE: ZoneId = ZoneId(1);
 
@@ -196,33 +191,41 @@ mod tests {
 
     fn groups(writes: Option<&'static str>, reads: Option<&'static str>) -> Vec<GroupStatus> {
         let group = |shard| GroupStatus {
-            group: id(shard),
-            leader: None,
-            leads: false,
-            term: 1,
-            commit: 1,
-            applied: 1,
-            log_entries: 0,
-            log_bytes: 0,
-            outbox_bytes: 0,
-            op_ids: 0,
-            comparing: false,
-            disk_lost: false,
-            degraded: Vec::new(),
-            breach_ms: None,
-            backup_ms: 0,
-            leases_from_ms: None,
-            holds: ShardCounts::default(),
             refused: Refused { writes, reads },
+            ..follower(id(shard))
         };
         (0..4).rev().map(group).collect()
+    }
+
+    fn refusing(
+        catalog: &Catalog,
+        groups: Option<Vec<GroupStatus>>,
+    ) -> Option<Vec<UnavailableShard>> {
+        let liveness = Liveness {
+            zone: ZONE,
+            ..Liveness::default()
+        };
+        groups.map(|groups| liveness.unavailable_shards(catalog, &groups))
+    }
+
+    #[test]
+    fn an_unavailable_mirror_is_reported_but_keeps_the_node_in_the_load_balancer() {
+        let mirror = UnavailableShard {
+            group: id(0),
+            refused: Refused::both(&meridian_core::Error::NoQuorum),
+            is_mirror: true,
+        };
+        let (mut looks, begun) = (Looks::default(), Instant::now());
+        looks.judge(begun, Some(vec![mirror]));
+        let health = looks.judge(begun + GRACE, Some(vec![mirror]));
+        assert!(health.refuses() && !health.refuses_here() && !health.refuses_reads());
     }
 
     /// What is said when cores have answered this from the start until after so much time.
     fn after(time: Duration, groups: Option<Vec<GroupStatus>>) -> Health {
         let (mut looks, begun) = (Looks::default(), Instant::now());
-        looks.judge(begun, &catalog(), groups.clone());
-        looks.judge(begun + time, &catalog(), groups)
+        looks.judge(begun, refusing(&catalog(), groups.clone()));
+        looks.judge(begun + time, refusing(&catalog(), groups))
     }
 
     #[test]
@@ -254,17 +257,24 @@ mod tests {
     fn what_is_taken_again_in_between_begins_anew() {
         let (mut looks, begun) = (Looks::default(), Instant::now());
         let refused = || Some(groups(Some("NO_QUORUM"), None));
-        looks.judge(begun, &catalog(), refused());
-        looks.judge(begun + GRACE / 2, &catalog(), Some(groups(None, None)));
-        assert!(!looks.judge(begun + GRACE, &catalog(), refused()).refuses());
+        looks.judge(begun, refusing(&catalog(), refused()));
+        looks.judge(
+            begun + GRACE / 2,
+            refusing(&catalog(), Some(groups(None, None))),
+        );
+        assert!(
+            !looks
+                .judge(begun + GRACE, refusing(&catalog(), refused()))
+                .refuses()
+        );
     }
 
     #[test]
     fn a_keyspace_that_is_gone_refuses_nobody() {
         let (mut looks, begun) = (Looks::default(), Instant::now());
         let refused = || Some(groups(Some("KEYSPACE_MOVING"), None));
-        looks.judge(begun, &Catalog::default(), refused());
-        let health = looks.judge(begun + GRACE, &Catalog::default(), refused());
+        looks.judge(begun, refusing(&Catalog::default(), refused()));
+        let health = looks.judge(begun + GRACE, refusing(&Catalog::default(), refused()));
         assert_eq!(health, Health::default());
     }
 }

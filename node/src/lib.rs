@@ -15,6 +15,7 @@
 //! Read `run` for the order of start and stop, `access` for who may call what, `cores` for the loop, `service` and `links` for the two sides.
 
 mod access;
+mod availability;
 mod calls;
 mod channels;
 mod clock;

@@ -1,11 +1,14 @@
 //! When a node says that it is ready: the cluster is founded and has admitted it, its store is served from, and its groups have leaders or had their time.
 //! From then on its health is what clients meet.
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_core::api::clearance::Clearance;
+use meridian_core::catalog::Catalog;
+use meridian_core::ids::NodeId;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tonic_health::ServingStatus;
@@ -13,6 +16,7 @@ use tonic_health::server::HealthReporter;
 
 use super::founding;
 use super::servers::{CLIENTS, READS, READY, Servers, set_health};
+use crate::availability::Liveness;
 use crate::calls::Calls;
 use crate::config::NodeConfig;
 use crate::health::{self, Looks};
@@ -81,7 +85,9 @@ async fn watch(calls: &Calls, health: &HealthReporter) {
     loop {
         ticks.tick().await;
         let groups = calls.groups(health::TIMEOUT).await;
-        let found = looks.look(&calls.shared.catalog(), groups, calls.shared.disk());
+        let catalog = calls.shared.catalog();
+        let liveness = liveness(calls, &catalog).await;
+        let found = looks.look(&catalog, groups, &liveness, calls.shared.disk());
         let is_withheld = calls.shared.withheld().is_some();
         let status = |refuses: bool| {
             if refuses || is_withheld {
@@ -93,6 +99,31 @@ async fn watch(calls: &Calls, health: &HealthReporter) {
         set_health(health, &CLIENTS, status(found.refuses_here())).await;
         set_health(health, &[READS], status(found.refuses_reads())).await;
         calls.shared.learn_health(found);
+    }
+}
+
+/// A node counts as down from its first missed message, because the health check adds its own grace period.
+async fn liveness(calls: &Calls, catalog: &Catalog) -> Liveness {
+    let (shared, levels) = (&calls.shared, calls.links.announced.levels());
+    let is_unresponsive = |node: &NodeId| {
+        let level = levels.get(node).copied();
+        shared.hearing.is_overdue(*node) || shared.hearing.silence(*node, level).is_some()
+    };
+    let others = catalog
+        .nodes
+        .keys()
+        .copied()
+        .filter(|node| *node != shared.node);
+    let mut down: BTreeSet<NodeId> = others.filter(is_unresponsive).collect();
+    // If a peer still reaches a node, only a link is down. An unresponsive core is reported by the health check itself.
+    if !down.is_empty()
+        && let Some(copies) = calls.copies(health::TIMEOUT).await
+    {
+        down.retain(|node| !copies.reached_by_peers.contains(node));
+    }
+    Liveness {
+        zone: shared.zone,
+        down,
     }
 }
 

@@ -28,6 +28,8 @@ mod founding;
 #[cfg(test)]
 mod grants;
 #[cfg(test)]
+mod health;
+#[cfg(test)]
 mod joining;
 #[cfg(test)]
 mod leases;

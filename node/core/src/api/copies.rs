@@ -27,6 +27,10 @@ pub struct Copies {
     /// How many of the groups led here would not survive the loss of one more disk, though all copies are there: see
     /// `consensus::survivor`. They serve, and their nodes may be restarted.
     pub fragile: usize,
+    /// The nodes that a peer of this node reaches. Their copies are available even if this node's own link to them is down. Never sent
+    /// to another node.
+    #[serde(skip)]
+    pub reached_by_peers: BTreeSet<NodeId>,
 }
 
 impl Copies {
@@ -37,6 +41,7 @@ impl Copies {
         self.led = self.led.saturating_add(other.led);
         self.whole = self.whole.saturating_add(other.whole);
         self.fragile = self.fragile.saturating_add(other.fragile);
+        self.reached_by_peers.extend(other.reached_by_peers);
         for ((keyspace, node), count) in other.missing {
             self.lack(keyspace, node, count);
         }

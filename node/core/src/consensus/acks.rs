@@ -15,9 +15,10 @@ use crate::log::command::Op;
 const CAUGHT_UP_ENTRIES: u64 = 64;
 
 impl Group {
-    /// Whether a write must be refused: all zones are to have it, and some are known to be missing.
+    /// Whether a write must be refused: all zones are to have it, and some are known to be missing. Only the leader can know:
+    /// followers exchange no messages with one another.
     pub(crate) fn short_of_zones(&self) -> Option<Vec<ZoneId>> {
-        let spanning = self.spanning.as_ref()?;
+        let spanning = self.spanning.as_ref().filter(|_| self.leads())?;
         if spanning.ack != Ack::All || spanning.on_zone_loss == OnZoneLoss::Degrade {
             return None;
         }

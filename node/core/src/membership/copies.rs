@@ -13,6 +13,7 @@ impl Core {
         let node = &self.node;
         let mut copies = Copies {
             revision: node.catalog.revision,
+            reached_by_peers: self.members.reached_by_peers(node),
             ..Copies::default()
         };
         let groups = self.groups.values();

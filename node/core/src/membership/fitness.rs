@@ -5,6 +5,7 @@
 //!
 //! What it is not: the measure. The driver says how full a disk is.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use raft::eraftpb::MessageType;
@@ -63,6 +64,14 @@ impl Members {
     /// does so again, and this core goes on reading, which it could not while it waits for the engine to find room.
     pub(crate) fn is_full(&self, node: &Node) -> bool {
         self.unfit.get(&node.config.node) == Some(&Fitness::Full)
+    }
+
+    /// Returns the nodes that are in contact with a peer that this node is in contact with. Only core 0 tracks this.
+    pub(crate) fn reached_by_peers(&self, node: &Node) -> BTreeSet<NodeId> {
+        let nodes = || node.catalog.nodes.keys().copied();
+        let is_reached =
+            |other: &NodeId| nodes().any(|peer| self.hearing.is_heard_by(peer, *other));
+        nodes().filter(is_reached).collect()
     }
 
     /// Whether this node's disk has no room to spare.

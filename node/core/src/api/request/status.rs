@@ -106,7 +106,7 @@ pub struct Refused {
 
 impl Refused {
     /// Both, for one reason.
-    pub(crate) const fn both(error: &Error) -> Self {
+    pub const fn both(error: &Error) -> Self {
         let reason = Some(error.reason());
         Self {
             writes: reason,
