@@ -1,6 +1,7 @@
 //! A cache is told of every change: where two reads of a key differ, it is named between the first and the first telling after the second.
 //!
-//! Not judged: what has a time to live, which a cache lets end by itself.
+//! Expiry is not a write, and is not judged: a cache expires entries by itself. A replica hides a version from its expiry time on, by its
+//! own view of the agreed clock. A replica whose view is behind, or that has just started and has none, can return the version again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +15,8 @@ type Shown = Vec<(Option<Bytes>, Option<u64>)>;
 #[derive(Debug, Default)]
 pub struct Cached {
     read: Option<BTreeMap<Bytes, Shown>>,
+    /// The latest time that any node's clock showed during that read.
+    read_by_ms: u64,
     named: BTreeSet<Bytes>,
     /// Found changed, with from what to what.
     changed: BTreeMap<Bytes, String>,
@@ -29,8 +32,16 @@ fn shown(set: &SiblingSet) -> Shown {
 }
 
 impl Cached {
-    /// All live keys of the shard, by a linearizable read.
-    pub fn read(&mut self, keys: Vec<(Bytes, SiblingSet)>) {
+    /// All live keys of the shard, by a linearizable read during which no node's clock was past `read_by_ms`.
+    pub fn read(&mut self, keys: Vec<(Bytes, SiblingSet)>, read_by_ms: u64) {
+        let previous_ms = std::mem::replace(&mut self.read_by_ms, read_by_ms);
+        let was_hidden = |set: &SiblingSet| {
+            let live = set.siblings().iter().filter(|sibling| sibling.is_live());
+            live.filter_map(|sibling| sibling.expires_at_ms)
+                .any(|at_ms| at_ms <= previous_ms)
+        };
+        let reappeared = keys.iter().filter(|(_, set)| was_hidden(set));
+        let reappeared: BTreeSet<Bytes> = reappeared.map(|(key, _)| key.clone()).collect();
         let now: BTreeMap<_, _> = keys
             .into_iter()
             .map(|(key, set)| (key, shown(&set)))
@@ -39,7 +50,7 @@ impl Cached {
             for key in before.keys().chain(now.keys()) {
                 let (was, is) = (before.get(key), now.get(key));
                 let ends = was.into_iter().flatten().any(|(_, ends)| ends.is_some());
-                if was != is && !ends {
+                if was != is && !ends && !reappeared.contains(key) {
                     self.changed
                         .insert(key.clone(), format!("{was:?} to {is:?}"));
                 }
@@ -64,5 +75,43 @@ impl Cached {
             )),
             None => Ok(u64::try_from(changed.len()).unwrap_or(u64::MAX)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_causal::{
+        CausalContext, Content, Dot, Hlc, Incarnation, Sibling, VersionVector, ZoneId,
+    };
+
+    use super::*;
+
+    /// Reads nothing at 1,000 ms, then a key that expires at `expires_at_ms`, which no invalidation names.
+    fn unnamed_key_appears(expires_at_ms: Option<u64>) -> Result<u64, String> {
+        let sibling = Sibling {
+            dot: Dot::new(Incarnation::new(ZoneId(1), 1), 1),
+            content: Content::Value(Bytes::from_static(b"v")),
+            written_at: Hlc::default(),
+            expires_at_ms,
+            op_id: None,
+            transaction: None,
+        };
+        let mut set = SiblingSet::default();
+        set.apply(sibling, &CausalContext::new(), &VersionVector::new());
+        let mut cached = Cached::default();
+        cached.read(Vec::new(), 1_000);
+        cached.read(vec![(Bytes::from_static(b"k"), set)], 1_100);
+        cached.told(Some(Vec::new()))
+    }
+
+    #[test]
+    fn a_version_that_had_expired_by_the_previous_read_needs_no_invalidation() {
+        assert_eq!(unnamed_key_appears(Some(1_000)), Ok(0));
+    }
+
+    #[test]
+    fn a_missed_write_is_found_with_or_without_a_ttl() {
+        assert!(unnamed_key_appears(Some(1_001)).is_err());
+        assert!(unnamed_key_appears(None).is_err());
     }
 }

@@ -36,6 +36,8 @@ struct Cache {
     reads_next: bool,
     sent: u64,
     awaited: Option<u64>,
+    /// The latest clock of any node when the pending request was sent.
+    sent_ms: u64,
     held: Cached,
 }
 
@@ -50,6 +52,7 @@ impl Caching {
             reads_next: false,
             sent: 0,
             awaited: None,
+            sent_ms: 0,
             held: Cached::default(),
         };
         Self {
@@ -88,14 +91,14 @@ impl Cache {
     }
 
     /// How many keys had to be named, or one that was not.
-    fn take(&mut self, answer: Answer) -> Result<u64, String> {
+    fn take(&mut self, answer: Answer, latest_ms: u64) -> Result<u64, String> {
         self.reads_next = !self.reads_next;
         if let Answer::Touched(touched) = answer {
             self.after = Some(touched.through);
             return self.held.told(touched.keys);
         }
         if let Answer::Page { keys, more: false } = answer {
-            self.held.read(keys);
+            self.held.read(keys, self.sent_ms.max(latest_ms));
         }
         Ok(0)
     }
@@ -118,12 +121,14 @@ impl World {
         }
         let drawn = self.caching.rng.index(16);
         let node = self.some_in(zone, drawn);
+        let latest_ms = self.latest_clock_ms();
         let Some(cache) = self.caching.caches.get_mut(place) else {
             return;
         };
         cache.sent += 1;
         let id = CACHING << 32 | u64::try_from(place).unwrap_or(0) << 24 | cache.sent;
         cache.awaited = Some(id);
+        cache.sent_ms = latest_ms;
         let arrives = Event::Arrive {
             node,
             id,
@@ -134,16 +139,24 @@ impl World {
         self.queue.after(TIMEOUT_NS + MS, Event::Silence { id });
     }
 
+    /// The latest time by which any node would hide expired versions now.
+    fn latest_clock_ms(&self) -> u64 {
+        let certain = self.nodes.iter().filter(|node| node.clock.is_certain());
+        let times = certain.map(|node| node.clock.now(self.queue.now()).wall_ms);
+        times.max().unwrap_or(0)
+    }
+
     /// An answer, or, without one, silence.
     pub(super) fn cache_answer(&mut self, id: u64, result: Option<Result<Response, Error>>) {
         let place = usize::try_from(client_of(id).1 >> 24).unwrap_or(usize::MAX);
+        let latest_ms = self.latest_clock_ms();
         let cache = self.caching.caches.get_mut(place);
         let Some(cache) = cache.filter(|cache| cache.awaited == Some(id)) else {
             return;
         };
         cache.awaited = None;
         if let Some(Ok(Response::Read(answer))) = result {
-            match cache.take(answer) {
+            match cache.take(answer, latest_ms) {
                 Ok(named) => self.stats.keys_touched += named,
                 Err(what) => {
                     let what = format!("zone {}, {:?}: {what}", cache.zone + 1, cache.shard);
