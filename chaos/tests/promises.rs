@@ -22,6 +22,8 @@ const NO_BUGS: PlantedBugs = PlantedBugs {
     deposed_home_serves: false,
     move_before_final: false,
     unseal_in_round: false,
+    ready_before_handover: false,
+    adopt_stale_round: false,
     rise_without_all: false,
     alike_by_length: false,
     stamps_by_wall_clock: false,

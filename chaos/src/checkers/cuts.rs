@@ -44,6 +44,7 @@ impl Cuts {
                 pins.insert((*group, *index));
             }
             Observation::Applied { .. }
+            | Observation::Committed { .. }
             | Observation::Ended { .. }
             | Observation::Judged { .. }
             | Observation::Effect { .. }

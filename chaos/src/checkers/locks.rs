@@ -10,15 +10,26 @@ use meridian_core::ids::KeyspaceId;
 
 use crate::sim::violation::{Checked, Violation};
 
-/// What one lease is: a name in a keyspace; in an `async` one, in a zone of it.
+/// A lease as its holder knows it: a name in a lineage of keyspaces, and the zones in which it excludes other holders.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lock {
-    /// The keyspace.
+    /// The first keyspace of the lineage; an alter does not change it.
     pub keyspace: KeyspaceId,
     /// The zone, from 0; `None`: all zones are one.
     pub zone: Option<usize>,
     /// The name.
     pub name: Bytes,
+}
+
+impl Lock {
+    /// Whether a holder of this lock excludes a holder of `other`.
+    fn overlaps(&self, other: &Self) -> bool {
+        let shares_zone = self
+            .zone
+            .zip(other.zone)
+            .is_none_or(|(one, other)| one == other);
+        self.keyspace == other.keyspace && self.name == other.name && shares_zone
+    }
 }
 
 /// Who holds a lease, by what they were told.
@@ -35,26 +46,27 @@ pub struct Holder {
 /// The holders of each lease, and the greatest token of each.
 #[derive(Debug, Default)]
 pub(super) struct Locks {
-    holders: BTreeMap<Lock, Vec<Holder>>,
+    holders: Vec<(Lock, Holder)>,
     greatest: BTreeMap<Lock, u64>,
 }
 
 impl Locks {
     /// A client was told that it holds a lease, from now on or still.
     pub(super) fn holds(&mut self, now: u64, lock: &Lock, holder: Holder) -> Checked {
-        let holders = self.holders.entry(lock.clone()).or_default();
-        holders.retain(|other| other.client != holder.client && other.good_until > now);
-        if let Some(other) = holders.first() {
+        self.leaves(lock, holder.client);
+        self.holders.retain(|(_, other)| other.good_until > now);
+        if let Some(other) = self.holders.iter().find(|(held, _)| held.overlaps(lock)) {
             let message = format!("{lock:?} is held by two: {other:?} and {holder:?}");
             return Err(Violation::new("locks", now, message));
         }
-        holders.push(holder);
-        let greatest = self.greatest.entry(lock.clone()).or_default();
-        if holder.token < *greatest {
+        self.holders.push((lock.clone(), holder));
+        let earlier = self.greatest.iter().filter(|(held, _)| held.overlaps(lock));
+        let greatest = earlier.map(|(_, token)| *token).max().unwrap_or(0);
+        if holder.token < greatest {
             let message = format!("{lock:?}: {holder:?} came after token {greatest}");
             return Err(Violation::new("locks", now, message));
         }
-        *greatest = holder.token;
+        self.greatest.insert(lock.clone(), holder.token);
         Ok(())
     }
 
@@ -65,9 +77,8 @@ impl Locks {
 
     /// A client holds it no longer.
     pub(super) fn leaves(&mut self, lock: &Lock, client: usize) {
-        if let Some(holders) = self.holders.get_mut(lock) {
-            holders.retain(|holder| holder.client != client);
-        }
+        self.holders
+            .retain(|(held, holder)| holder.client != client || !held.overlaps(lock));
     }
 }
 
@@ -101,6 +112,21 @@ mod tests {
         assert!(locks.holds(16, &lock(), holder(3, 3, 26)).is_ok());
         let found = locks.holds(25, &lock(), holder(1, 4, 35)).unwrap_err();
         assert_eq!(found.check, "locks");
+    }
+
+    #[test]
+    fn a_lock_of_all_zones_excludes_each_zone_and_zones_do_not_exclude_each_other() {
+        let in_zone = |zone| Lock { zone, ..lock() };
+        let mut locks = Locks::default();
+        assert!(locks.holds(0, &in_zone(Some(0)), holder(1, 1, 10)).is_ok());
+        assert!(locks.holds(0, &in_zone(Some(1)), holder(2, 1, 10)).is_ok());
+        assert!(locks.holds(9, &in_zone(None), holder(3, 2, 20)).is_err());
+        assert!(locks.holds(10, &in_zone(None), holder(3, 2, 20)).is_ok());
+        assert!(
+            locks
+                .holds(19, &in_zone(Some(1)), holder(2, 3, 30))
+                .is_err()
+        );
     }
 
     #[test]

@@ -266,6 +266,10 @@ impl Observer {
                 self.evidence.effect(now, seen);
                 Ok(())
             }
+            Observation::Committed { group, op_id } => {
+                self.op_ids
+                    .committed(now, op_id, group.keyspace, &self.lineage)
+            }
             Observation::Ended { op_id } => self.ends.ended(now, node, op_id),
             Observation::Judged {
                 key,

@@ -24,9 +24,33 @@ struct Made {
 #[derive(Debug, Default)]
 pub(super) struct OpIds {
     made: BTreeMap<OpId, Vec<Made>>,
+    /// The keyspace in which each transaction committed last.
+    commits: BTreeMap<OpId, KeyspaceId>,
 }
 
 impl OpIds {
+    /// Checks that a transaction does not commit both before and after an alter. Every replica reports each commit.
+    pub(super) fn committed(
+        &mut self,
+        now: u64,
+        op_id: OpId,
+        keyspace: KeyspaceId,
+        lineage: &Lineage,
+    ) -> Checked {
+        let other = self.commits.insert(op_id, keyspace);
+        match other
+            .filter(|other| *other != keyspace && lineage.era(*other) == lineage.era(keyspace))
+        {
+            None => Ok(()),
+            Some(other) => {
+                let message = format!(
+                    "transaction {op_id} committed twice: in keyspace {other} and in keyspace {keyspace}"
+                );
+                Err(Violation::new("op-ids", now, message))
+            }
+        }
+    }
+
     /// Takes an effect in; merges of other groups' effects were judged when these made them.
     pub(super) fn effect(&mut self, now: u64, seen: &Seen, lineage: &Lineage) -> Checked {
         let Some(op_id) = seen.op_id else {
@@ -112,6 +136,15 @@ mod tests {
         assert!(op_ids.effect(0, &seen(1, 1, 1), &lineage).is_ok());
         assert!(op_ids.effect(0, &seen(2, 2, 1), &lineage).is_ok());
         assert!(op_ids.effect(0, &seen(1, 2, 1), &lineage).is_ok());
+    }
+
+    #[test]
+    fn a_transaction_that_commits_in_two_keyspaces_is_found() {
+        let (mut op_ids, lineage) = (OpIds::default(), Lineage::default());
+        let op_id = OpId { stamp_ms: 1, id: 2 };
+        let mut commit = |keyspace| op_ids.committed(0, op_id, KeyspaceId(keyspace), &lineage);
+        assert!(commit(1).is_ok() && commit(1).is_ok());
+        assert_eq!(commit(2).unwrap_err().check, "op-ids");
     }
 
     #[test]

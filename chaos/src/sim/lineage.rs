@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 
 use meridian_causal::ZoneId;
+use meridian_core::catalog::level::Level;
 use meridian_core::catalog::{Alter, Catalog, Keyspace, Mode, Policy, Returned, Shown};
 use meridian_core::ids::KeyspaceId;
 
@@ -79,6 +80,8 @@ pub struct Lineage {
     ended_ns: BTreeMap<KeyspaceId, u64>,
     /// Since when a keyspace that was made of a mirror is known to have all that the one before had.
     whole_ns: BTreeMap<KeyspaceId, u64>,
+    /// The keyspace that served when the cluster reached [`Level::HANDOVER`].
+    serving_at_upgrade: Option<KeyspaceId>,
 }
 
 impl Default for Lineage {
@@ -106,6 +109,7 @@ impl Lineage {
             deposed: BTreeMap::new(),
             ended_ns: BTreeMap::new(),
             whole_ns: BTreeMap::new(),
+            serving_at_upgrade: None,
         }
     }
 
@@ -135,6 +139,9 @@ impl Lineage {
                 self.serving = keyspace.id;
                 self.hear_alter(keyspace.alter.as_ref());
             }
+        }
+        if catalog.level >= Level::HANDOVER {
+            self.serving_at_upgrade.get_or_insert(self.serving);
         }
         let promoted = self.promotions.get(&self.serving);
         promoted.filter(|_| self.serving != served).cloned()
@@ -223,6 +230,13 @@ impl Lineage {
     /// The first keyspace that was made of a mirror.
     pub fn promoted(&self) -> Option<KeyspaceId> {
         self.promotions().map(|one| one.keyspace).next()
+    }
+
+    /// The first keyspace whose leases and transaction op ids reach `keyspace`. That is the first of the lineage, unless the name moved
+    /// during a rolling upgrade: the previous release has no handover, so it is off until the feature level is raised.
+    pub fn handover_origin(&self, keyspace: KeyspaceId) -> KeyspaceId {
+        self.serving_at_upgrade
+            .map_or(keyspace, |first| first.min(keyspace))
     }
 
     /// How many promotions it took to a keyspace.

@@ -34,6 +34,10 @@ pub enum Plant {
     MoveBeforeFinal,
     /// An old group of an altered keyspace serves on after it has told its last write.
     UnsealInRound,
+    /// A successor group reports `Ready` without fetching the last op ids and the leases.
+    ReadyBeforeHandover,
+    /// A successor group keeps the leases of an abandoned sealing round.
+    AdoptStaleRound,
     /// The cluster rises to a new feature level though a node is old or away.
     RiseWithoutAll,
     /// A plain write takes siblings of one length for siblings that say the same.
@@ -115,6 +119,8 @@ impl Plant {
             Self::DeposedHomeServes => &mut bugs.deposed_home_serves,
             Self::MoveBeforeFinal => &mut bugs.move_before_final,
             Self::UnsealInRound => &mut bugs.unseal_in_round,
+            Self::ReadyBeforeHandover => &mut bugs.ready_before_handover,
+            Self::AdoptStaleRound => &mut bugs.adopt_stale_round,
             Self::RiseWithoutAll => &mut bugs.rise_without_all,
             Self::AlikeByLength => &mut bugs.alike_by_length,
             Self::StampsByWallClock => &mut bugs.stamps_by_wall_clock,

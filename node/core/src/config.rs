@@ -158,6 +158,10 @@ pub struct PlantedBugs {
     pub move_before_final: bool,
     /// An old group serves on as soon as it has told its last write, though the round of sealing goes on.
     pub unseal_in_round: bool,
+    /// A successor group reports `Ready` without fetching the last op ids and the leases.
+    pub ready_before_handover: bool,
+    /// A successor group keeps the leases of an abandoned sealing round instead of those of the current one.
+    pub adopt_stale_round: bool,
     /// The cluster rises to a new feature level though a node is old, or not there.
     pub rise_without_all: bool,
     /// A write without a context takes siblings of one length for siblings that say the same.

@@ -225,6 +225,9 @@ pub const LEASES_ENDED_MAX: usize = 64;
 /// Attached keys that vanish with one operation; the others follow.
 pub const LEASED_KEYS_VANISH_MAX: usize = 512;
 
+/// Bytes of lease records in one handover page. With the page's op ids they fit one log entry.
+pub const HANDOVER_LEASE_BYTES_MAX: usize = 512 << 10;
+
 /// Leases of other shards that a shard asks about in one round.
 pub const LEASES_ASKED_MAX: usize = 256;
 

@@ -137,6 +137,7 @@ fn inner_weight(inner: &InnerRequest) -> usize {
         | InnerRequest::ViewDrop { .. }
         | InnerRequest::MirrorCut { .. }
         | InnerRequest::MirrorPointer { .. } => BASE,
+        InnerRequest::Handover(request) => request.encoded_bytes() + BASE,
         InnerRequest::Held { key, .. } => key.len() + BASE,
         InnerRequest::MirrorFetch(fetch) => {
             let known = fetch.known.iter();
@@ -187,6 +188,7 @@ fn response_weight(response: &Response) -> usize {
             | InnerResponse::MirrorWait
             | InnerResponse::MirrorPart(_) => BASE,
             InnerResponse::Held(held) => siblings(&held.set) + held.seen.len() * 16 + BASE,
+            InnerResponse::HandoverPage(page) => page.encoded_bytes() + BASE,
             InnerResponse::MirrorPage(page) => page.shipped_bytes() + BASE,
             InnerResponse::MirrorCut { offer } => {
                 offer.as_ref().map_or(0, |(cut, _)| cut.pins.len() * 8) + BASE

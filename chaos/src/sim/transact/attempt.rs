@@ -97,6 +97,8 @@ pub struct Attempt {
     /// The keyspace that it was last sent to.
     sent_to: Option<KeyspaceId>,
     newest: Option<KeyspaceId>,
+    /// The oldest keyspace that it was sent to without a definite outcome, before the last attempt.
+    oldest_in_doubt: Option<KeyspaceId>,
     /// Of that keyspace, as whoever was asked knew them.
     logs: Logs,
     /// No attempt is begun later.
@@ -139,6 +141,7 @@ impl Attempt {
             may_have_effect: false,
             sent_to: None,
             newest: None,
+            oldest_in_doubt: None,
             logs: Logs::default(),
             give_up_at,
         }
@@ -222,22 +225,27 @@ impl Attempt {
         })
     }
 
-    /// It is about to be sent to a keyspace with these logs; false when it is not to be, since it may have taken effect in
-    /// another.
-    pub fn goes_to(&mut self, keyspace: KeyspaceId, logs: Logs) -> bool {
-        let goes = !self.may_have_effect || self.sent_to == Some(keyspace);
-        if goes {
-            self.logs = logs;
-            self.sent_to = Some(keyspace);
-            self.newest = self.newest.max(self.sent_to);
-        }
-        goes
+    /// The keyspace that it was sent to last, if it may have taken effect by now.
+    pub fn in_doubt_at(&self) -> Option<KeyspaceId> {
+        self.sent_to.filter(|_| self.may_have_effect)
     }
 
-    /// The keyspace that it was sent to last, and the newest of those that it was sent to.
+    /// Records that it is about to be sent to a keyspace with these logs.
+    pub fn goes_to(&mut self, keyspace: KeyspaceId, logs: Logs) {
+        self.oldest_in_doubt = self
+            .oldest_in_doubt
+            .into_iter()
+            .chain(self.in_doubt_at())
+            .min();
+        self.logs = logs;
+        self.sent_to = Some(keyspace);
+        self.newest = self.newest.max(self.sent_to);
+    }
+
+    /// The oldest keyspace in which it may have taken effect, and the newest that it was sent to.
     pub fn keyspaces(&self) -> (KeyspaceId, KeyspaceId) {
-        let [last, newest] = [self.sent_to, self.newest].map(Option::unwrap_or_default);
-        (last, newest)
+        let oldest = self.oldest_in_doubt.into_iter().chain(self.sent_to).min();
+        (oldest.unwrap_or_default(), self.newest.unwrap_or_default())
     }
 
     /// Takes an answer.

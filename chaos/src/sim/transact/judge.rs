@@ -39,7 +39,7 @@ pub struct Record {
     pub succeeded: bool,
     /// What it read in the transaction itself is not known.
     pub repeated: bool,
-    /// The keyspace that it was sent to last, and the newest of those that it was sent to.
+    /// The oldest keyspace in which it may have taken effect, and the newest that it was sent to.
     pub keyspaces: (KeyspaceId, KeyspaceId),
 }
 
@@ -170,11 +170,11 @@ pub fn judge(
 /// What a transaction was to the keyspaces before the first that was made of a mirror. One that has read of a later one and was
 /// then sent to an earlier one may have had an effect there, and is not known to have read anything.
 pub fn in_first_era(record: &Record, promoted: Option<KeyspaceId>) -> Option<Cow<'_, Record>> {
-    let (last, newest) = record.keyspaces;
+    let (oldest, newest) = record.keyspaces;
     if is_of_first_era(newest, promoted) {
         return Some(Cow::Borrowed(record));
     }
-    is_of_first_era(last, promoted).then(|| {
+    is_of_first_era(oldest, promoted).then(|| {
         Cow::Owned(Record {
             complete_ns: None,
             status: Status::Info,

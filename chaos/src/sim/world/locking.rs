@@ -244,7 +244,7 @@ impl World {
                 At::Rest => Bytes::new(),
             };
             *lock = Some(Lock {
-                keyspace: keyspace.id,
+                keyspace: self.observer.lineage().handover_origin(keyspace.id),
                 zone: (keyspace.policy.mode == Mode::Async).then_some(zone),
                 name,
             });

@@ -199,6 +199,7 @@ impl World {
                     }
                 }
                 Observation::Applied { .. }
+                | Observation::Committed { .. }
                 | Observation::Ended { .. }
                 | Observation::Judged { .. }
                 | Observation::Stage { .. }

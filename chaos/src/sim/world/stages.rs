@@ -30,6 +30,7 @@ impl World {
         let stages = out.observations.iter().filter_map(|one| match one {
             Observation::Stage { stage, .. } => Some(*stage),
             Observation::Applied { .. }
+            | Observation::Committed { .. }
             | Observation::Ended { .. }
             | Observation::Judged { .. }
             | Observation::Effect { .. }

@@ -69,8 +69,8 @@ impl World {
         self.queue.after(timeout_ns, Event::Silence { id });
     }
 
-    /// Remembers which keyspace a request was for. False: it is not to be sent there. The op id of a transaction does not
-    /// travel with an alter, so one that may have taken effect in the keyspace before is not tried in the next one.
+    /// Remembers which keyspace a request was for. Returns false if it must not be sent there: its outcome is unknown, and the name
+    /// has moved during a rolling upgrade, when the previous release's rule against retrying across an alter still applies.
     pub(super) fn transactor_goes_to(
         &mut self,
         (index, sent): (usize, u32),
@@ -83,8 +83,13 @@ impl World {
         let Some(attempt) = client.running.as_mut().filter(|_| client.awaited == sent) else {
             return true;
         };
-        let goes = attempt.goes_to(keyspace, logs);
-        if !goes {
+        let origin = |keyspace| self.observer.lineage().handover_origin(keyspace);
+        let goes = attempt
+            .in_doubt_at()
+            .is_none_or(|earlier| origin(earlier) == origin(keyspace));
+        if goes {
+            attempt.goes_to(keyspace, logs);
+        } else {
             client.awaited = 0;
             self.finish_transaction(index, Status::Info);
         }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use meridian_causal::{Incarnation, OpId, VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
 
+use crate::api::handover::{HandoverPage, HandoverRequest};
 use crate::api::levels::Held;
 use crate::api::mirror::{Cut, MirrorPage, MirrorPointer, Order, PartReport, ZoneReport};
 use crate::api::request::{Read, Request, Response};
@@ -117,6 +118,8 @@ pub enum InnerRequest {
         /// The keyspace.
         keyspace: KeyspaceId,
     },
+    /// From a successor group to the leader of an old group, during an alter.
+    Handover(HandoverRequest),
 }
 
 /// Asks for a page of what changed in a shard.
@@ -200,6 +203,8 @@ pub enum InnerResponse {
     MirrorPart(PartReport),
     /// What the zone shows, and how old it is at most, in milliseconds, if that is known.
     MirrorPointed(Option<(MirrorPointer, Option<u64>)>),
+    /// A page of an old group's transaction op ids and leases.
+    HandoverPage(Box<HandoverPage>),
 }
 
 impl InnerRequest {
@@ -236,6 +241,7 @@ impl InnerRequest {
                 keyspace, shard, ..
             } => (*keyspace, *shard),
             Self::MirrorFetch(fetch) => fetch.place(),
+            Self::Handover(request) => (request.source.keyspace, request.source.shard),
             Self::MirrorCut { keyspace, .. } | Self::MirrorPointer { keyspace } => {
                 (*keyspace, ShardId(0))
             }

@@ -8,6 +8,7 @@ pub mod count;
 pub mod detour;
 pub mod fields;
 pub mod fitness;
+pub mod handover;
 pub mod inner;
 pub mod lease;
 pub mod levels;

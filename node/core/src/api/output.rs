@@ -175,6 +175,13 @@ pub enum Observation {
         /// Its op id.
         op_id: Option<OpId>,
     },
+    /// A transaction that writes has committed in its anchor shard; a retry that finds it committed is not reported.
+    Committed {
+        /// The anchor's group.
+        group: GroupId,
+        /// The transaction.
+        op_id: OpId,
+    },
     /// A version has expired here.
     Ended {
         /// The operation that wrote it.

@@ -156,6 +156,7 @@ impl Core {
             | InnerRequest::ViewDrop { .. }
             | InnerRequest::Measure { .. }
             | InnerRequest::Read { .. }
+            | InnerRequest::Handover(_)
             | InnerRequest::MirrorCut { .. } => return Some(Request::Inner(inner)),
         };
         self.desk.answer(from.0, answer.map(Into::into));
@@ -177,6 +178,12 @@ impl Core {
             InnerRequest::Read { read, .. } => {
                 self.in_group(of, |group, lent| group.read(lent, routed, *read));
                 return;
+            }
+            InnerRequest::Handover(request) => {
+                return self.in_group(of, |group, (node, desk)| {
+                    let page = group.serve_handover_page((node, &mut *desk), &request);
+                    desk.answer(routed.origin, page);
+                });
             }
             InnerRequest::Inquire { id, .. } => What::Inquire(of, id),
             InnerRequest::Measure { .. } => What::Measure(of),
@@ -288,6 +295,11 @@ impl Core {
                 if let Some(again) = self.zone_reads.answered(lent, answer, result) {
                     self.ask(again);
                 }
+            }
+            Own::Handover(successor, request) => {
+                self.in_group(successor, |group, (node, _)| {
+                    group.receive_handover_page(node, *request, result);
+                });
             }
             Own::Mirror { keyspace, ask } => {
                 let lent = (&self.node, &mut self.desk);

@@ -4,5 +4,6 @@ pub(crate) mod acks;
 pub(crate) mod answers;
 mod ask;
 mod backups;
+mod handover;
 mod route;
 mod writable;

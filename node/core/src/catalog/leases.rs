@@ -59,7 +59,7 @@ impl Catalog {
         }
     }
 
-    /// A keyspace has the name and the data of another one. Leases end with the old groups that are there to end them. Those that
+    /// A keyspace has the name and the data of another one. The handover covers the leases that the old groups know. Those that
     /// such a group has forgotten, or that a home zone has granted which was not there to agree, may still be held.
     pub(crate) fn inherit_leases(
         &mut self,

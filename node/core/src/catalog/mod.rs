@@ -4,6 +4,7 @@
 
 pub mod conflicts;
 pub(crate) mod ends;
+pub mod handover;
 pub mod leases;
 pub mod level;
 pub mod members;

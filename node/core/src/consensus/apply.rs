@@ -11,6 +11,8 @@ use super::collect::{Collected, TurnContext};
 use super::history::History;
 use super::{Group, Machine, Outcome, members};
 use crate::api::output::{Observation, Outputs, Stage};
+use crate::api::request::Response;
+use crate::api::transaction::ActionResult;
 use crate::api::write::Effect;
 use crate::control::ControlCommand;
 use crate::error::Error;
@@ -187,6 +189,7 @@ impl Group {
             observe_stored((self.id, index), context.work, context.out)?;
             observe_judged(self.id, &command, &applied, context)?;
             observe_stages(&command, context.out);
+            observe_commits(self.id, &applied, context.out);
         }
         let writes = applied.outcomes.into_iter();
         self.outcomes
@@ -294,6 +297,21 @@ fn observe_judged(
     Ok(())
 }
 
+/// Reports the transactions that an entry committed to the checkers.
+fn observe_commits(group: GroupId, applied: &shard::Applied, out: &mut Outputs) {
+    for (_, result) in &applied.transactions {
+        let Ok(Response::Transacted(done)) = result else {
+            continue;
+        };
+        let is_write = |result: &ActionResult| matches!(result, ActionResult::Written(_));
+        if done.parts > 1 || done.results.iter().any(is_write) {
+            let op_id = done.op_id;
+            out.observations
+                .push(Observation::Committed { group, op_id });
+        }
+    }
+}
+
 /// Tells checkers which stages of transactions an entry brings.
 fn observe_stages(command: &Command, out: &mut Outputs) {
     for op in &command.ops {
@@ -330,6 +348,8 @@ fn observe_stages(command: &Command, out: &mut Outputs) {
             | Op::Lost { .. }
             | Op::Forgot { .. }
             | Op::Fence { .. }
+            | Op::SealKeepingLeases { .. }
+            | Op::Adopt(_)
             | Op::Degrade { .. } => continue,
         };
         out.observations.push(Observation::Stage { id, stage });

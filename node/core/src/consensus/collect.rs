@@ -368,6 +368,8 @@ fn waiter_of(op: &Op) -> Option<Waiter> {
         | Op::Lost { .. }
         | Op::Forgot { .. }
         | Op::Fence { .. }
+        | Op::SealKeepingLeases { .. }
+        | Op::Adopt(_)
         | Op::Forget { .. } => None,
         Op::Transact(op) => Some(op.waiter),
         Op::Prepare(op) => Some(op.waiter),

@@ -14,6 +14,7 @@ use meridian_causal::ZoneId;
 
 use super::{leases, placement, promote};
 use crate::api::request::{AlterAsk, KeyspaceAlter, Response};
+use crate::catalog::level::Level;
 use crate::catalog::{
     Alter, AlterReport, Catalog, Divergence, Keyspace, Mode, Policy, PolicyChange, Promotion,
     Returned,
@@ -244,6 +245,20 @@ pub(super) fn give_up_sealing(catalog: &mut Catalog, old: KeyspaceId, round: u64
             ready: BTreeSet::new(),
             promotion: alter.promotion.take(),
         };
+    }
+}
+
+/// Abandons the sealing rounds in progress if raising the cluster to `level` enables the handover. A round therefore runs entirely with
+/// the handover or entirely without it.
+pub(super) fn restart_rounds_for_handover(catalog: &mut Catalog, level: Level) {
+    if catalog.level >= Level::HANDOVER || level < Level::HANDOVER {
+        return;
+    }
+    let keyspaces = catalog.keyspaces.values();
+    let rounds =
+        keyspaces.filter_map(|keyspace| Some((keyspace.id, keyspace.alter.as_ref()?.sealing)));
+    for (keyspace, round) in rounds.filter(|(_, round)| *round > 0).collect::<Vec<_>>() {
+        give_up_sealing(catalog, keyspace, round);
     }
 }
 

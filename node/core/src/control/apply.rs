@@ -48,6 +48,7 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
             Ok(NOTED)
         }
         ControlOp::Rise { level } => {
+            alter::restart_rounds_for_handover(catalog, level);
             catalog.level = catalog.level.max(level);
             Ok(NOTED)
         }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use meridian_causal::{OpId, ZoneId};
 
+use crate::api::handover::HandoverRequest;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::request::{Read, Response};
 use crate::api::transaction::TransactionId;
@@ -112,6 +113,8 @@ pub(crate) enum Own {
     Measure(Measuring),
     /// A zone's part of a read.
     ZoneRead(ZoneAnswer),
+    /// A handover page for this successor group.
+    Handover(GroupId, Box<HandoverRequest>),
     /// Something for the mirrors' sake.
     Mirror {
         keyspace: KeyspaceId,

@@ -205,6 +205,7 @@ impl What {
                 | Own::Confirm { .. }
                 | Own::Measure(_)
                 | Own::ZoneRead(_)
+                | Own::Handover(..)
                 | Own::Mirror { .. },
             ) => Error::DeadlineExceeded {
                 effect: EffectOf::None,

@@ -10,6 +10,7 @@
 pub(crate) mod backpressure;
 pub(crate) mod decisions;
 pub(crate) mod forgotten;
+pub(crate) mod handover;
 mod heard;
 pub(crate) mod holds;
 pub(crate) mod leases;
@@ -18,6 +19,7 @@ use std::collections::BTreeSet;
 
 use backpressure::Backpressure;
 use decisions::Decisions;
+use handover::HandoverPolls;
 use holds::Holds;
 use leases::Leases;
 
@@ -32,6 +34,7 @@ pub(crate) struct Lead {
     pub(crate) holds: Holds,
     pub(crate) decisions: Decisions,
     pub(crate) backpressure: Backpressure,
+    pub(crate) handover_polls: HandoverPolls,
     /// Writes that wait for other zones.
     pub(crate) reaching: BTreeSet<RequestId>,
     /// Writes that wait for prepared transactions.

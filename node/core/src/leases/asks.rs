@@ -78,10 +78,10 @@ impl Core {
 impl Group {
     /// The next leases with attached keys here, when it is time to ask about them.
     pub(super) fn leases_to_check(&mut self, node: &Node) -> Vec<LeaseCheck> {
-        let leases = &mut self.lead.leases;
-        if leases.ask_due_ns > node.now.mono_ns {
+        if self.lead.leases.ask_due_ns > node.now.mono_ns || self.is_adopting(node) {
             return Vec::new();
         }
+        let leases = &mut self.lead.leases;
         leases.ask_due_ns = node.now.after_ms(ASK_MS);
         let attached = node.with_attached_keys(self.id, leases.asked.take().as_ref());
         if attached.len() >= LEASES_ASKED_MAX {

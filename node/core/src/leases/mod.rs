@@ -180,6 +180,10 @@ impl Group {
 
     /// The read index of a renewal is confirmed, applied and written.
     pub(crate) fn renewed(&mut self, node: &Node, lease: &LeaseRef) -> Result<Response, Error> {
+        if self.sealed() {
+            // The successor may already be counting this lease's TTL, and would miss the renewal.
+            return Err(Error::KeyspaceMoving);
+        }
         let standing = leases::load(&*node.engine, self.id.into(), &lease.name)?;
         let holding = standing
             .filter(|standing| standing.token == lease.token)
@@ -276,6 +280,9 @@ impl Group {
         for waits in self.lead.leases.overdue(node.now) {
             desk.answer(waits.origin, Err(self.not_granted_yet(node)));
         }
+        if self.is_adopting(node) {
+            return self.established() && !self.quarantined();
+        }
         let leads = self.take_over_leases(node) && !self.quarantined();
         if leads {
             let leases = self.lead.leases.due(node.now);
@@ -291,13 +298,20 @@ impl Group {
     /// not know yet what it leads.
     fn take_over_leases(&mut self, node: &Node) -> bool {
         let place = Place::from(self.id);
-        self.established()
+        self.is_current()
+            && !self.is_adopting(node)
             && self.shard().is_some()
             && self
                 .lead
                 .leases
                 .take_over(node.now, &*node.engine, place)
                 .is_ok()
+    }
+
+    /// Whether this is a successor group that has not opened. Its leases are incomplete and the old groups may renew them, so it must
+    /// neither time them nor look for keys whose lease has ended.
+    fn is_adopting(&self, node: &Node) -> bool {
+        node.catalog.handover_source(self.id.keyspace).is_some()
     }
 
     fn expire_due(&mut self, node: &Node, clears_left: &mut usize) {

@@ -9,6 +9,7 @@ use meridian_causal::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::api::handover::AdoptOp;
 use crate::api::lease::{AcquireOp, LeaseRef};
 use crate::api::request::Write;
 use crate::api::transaction::TransactionId;
@@ -120,11 +121,13 @@ impl Op {
             Self::Transact(op) => op.part.encoded_bytes(),
             Self::Prepare(op) => op.part.encoded_bytes(),
             Self::Decide(op) => op.part.encoded_bytes() + op.others.len() * 3,
+            Self::Adopt(op) => op.encoded_bytes(),
             Self::Forget { ids } => ids.len() * DOT_BYTES,
             Self::EvictOpIds { .. }
             | Self::Quarantine { .. }
             | Self::TakeIncarnation { .. }
             | Self::Seal { .. }
+            | Self::SealKeepingLeases { .. }
             | Self::Unseal { .. }
             | Self::Rise { .. }
             | Self::Backup(_)
@@ -376,6 +379,13 @@ pub enum Op {
         /// What is known of its writes.
         fence: Fence,
     },
+    /// Like [`Op::Seal`], but keys stay attached to their leases, which the successor adopts. From [`Level::HANDOVER`] on.
+    SealKeepingLeases {
+        /// The sealing round.
+        round: u64,
+    },
+    /// Adopts a page of an old group's transaction op ids and leases (`shard::handover`). From [`Level::HANDOVER`] on.
+    Adopt(Box<AdoptOp>),
 }
 
 /// What is known of the writes of a zone that is lost for good.

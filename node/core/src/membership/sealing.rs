@@ -6,11 +6,13 @@
 //!
 //! Invariants:
 //! * `Final` is reported of a group that is sealed for good, with a vector that covers the last write it ever makes;
-//! * `Ready` is reported of a group whose vector covers the final vectors of all old groups of its shard.
+//! * `Ready` is reported of a group whose vector covers the final vectors of all old groups of its shard, and that has adopted their
+//!   transaction op ids and leases (`calls::handover`).
 
 use meridian_causal::ZoneId;
 
 use crate::api::request::Request;
+use crate::catalog::level::Level;
 use crate::catalog::{Alter, AlterReport, Keyspace};
 use crate::consensus::Group;
 use crate::core::Core;
@@ -28,6 +30,13 @@ const SEALING_MS_MAX: u64 = 5_000;
 impl Core {
     /// Time passed for a group of a keyspace that may be on its way.
     pub(crate) fn tick_alter(&mut self, id: GroupId) {
+        let requests = self.in_group(id, |group, (node, desk)| {
+            group.handover_requests(node).unwrap_or_else(|error| {
+                desk.out.unreadable(&error);
+                Vec::new()
+            })
+        });
+        self.ask_all(requests);
         let mirrors = &self.mirrors;
         let due = self.groups.at(id, |group| {
             let node = &self.node;
@@ -155,11 +164,22 @@ impl Group {
             let received = shard.meta().received.clone();
             return Some(AlterReport::Final { round, received });
         }
+        let keeps_leases = node.catalog.keeps_leases(keyspace, self.id.zone);
+        if keeps_leases && shard.meta().level < Level::HANDOVER {
+            return None;
+        }
         // What cannot be read is not said to be done; the read is tried again at the next tick.
-        let last = shard.last_vector(&*node.engine).ok().flatten();
+        let last = shard
+            .last_vector(&*node.engine, keeps_leases)
+            .ok()
+            .flatten();
         let last = last.filter(|_| shard.meta().sealed == round);
         if last.is_none() && self.queued() == 0 {
-            self.enqueue(Op::Seal { round });
+            self.enqueue(if keeps_leases {
+                Op::SealKeepingLeases { round }
+            } else {
+                Op::Seal { round }
+            });
         }
         last.map(|received| AlterReport::Final { round, received })
     }
@@ -184,7 +204,11 @@ impl Group {
         }
         if alter.sealing > 0 {
             let round = alter.sealing;
-            let done = self.has_all(node, before, alter)?;
+            // `handover_requests` has read the same record in this tick, and reported a failure.
+            let has_adopted = self
+                .is_handover_complete(node, round)
+                .is_ok_and(|done| done);
+            let done = has_adopted && self.has_all(node, before, alter)?;
             return done.then_some(AlterReport::Ready { round });
         }
         let is_new = !alter.filled.contains(&self.id);
@@ -198,7 +222,7 @@ impl Group {
             }
             is_founded
         } else {
-            is_new && self.keeps_up(node, before.id)?
+            is_new && self.keeps_up(node, before.id)? && self.is_handover_caught_up(node)
         };
         (is_new && is_filled).then_some(AlterReport::Filled)
     }

@@ -140,10 +140,23 @@ pub fn recall(
     (from, received): (&[u8], &VersionVector),
     max_seen: usize,
 ) -> Result<Recalled, Error> {
+    let is_missing =
+        |record: &OpIdRecord| record.dot.counter > received.get(record.dot.incarnation);
+    recall_matching(read, group, from, &is_missing, max_seen)
+}
+
+/// Like [`recall`], but returns the operations that `is_wanted` selects.
+pub(super) fn recall_matching(
+    read: &dyn Read,
+    group: GroupId,
+    from: &[u8],
+    is_wanted: &dyn Fn(&OpIdRecord) -> bool,
+    max_seen: usize,
+) -> Result<Recalled, Error> {
     let (first, mut skip) = read_place(from).unwrap_or_default();
     let (start, end) = OpOrderKey::range(group.into(), first, u64::MAX);
     let mut recalling = Recalling {
-        received,
+        is_wanted,
         left: max_seen.max(1),
         bytes: 0,
         recalled: Recalled {
@@ -165,7 +178,7 @@ pub fn recall(
 }
 
 struct Recalling<'a> {
-    received: &'a VersionVector,
+    is_wanted: &'a dyn Fn(&OpIdRecord) -> bool,
     /// How many may still be looked at.
     left: usize,
     bytes: usize,
@@ -188,7 +201,7 @@ impl Recalling<'_> {
             }
             self.left = self.left.saturating_sub(1);
             let read = OpIdRecord::decode(operation).map_err(|error| corrupt(stored, error))?;
-            if read.dot.counter > self.received.get(read.dot.incarnation) {
+            if (self.is_wanted)(&read) {
                 let id = Bytes::copy_from_slice(&id.to_be_bytes());
                 self.bytes = self.bytes.saturating_add(id.len() + operation.len());
                 let operation = Bytes::copy_from_slice(operation);
@@ -197,6 +210,11 @@ impl Recalling<'_> {
         }
         Ok(ControlFlow::Continue(()))
     }
+}
+
+/// The position of the first operation that a log entry after `index` enters.
+pub(super) fn position_after(index: u64) -> Bytes {
+    place(index.saturating_add(1), 0)
 }
 
 /// A log index and a number of operations of that entry: `[u64 BE][u32 BE]`.

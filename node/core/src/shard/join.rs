@@ -161,6 +161,13 @@ impl Step<'_, '_, '_> {
         if !self.is_comparing(snapshot) {
             return Ok(());
         }
+        self.enter_recalled(operations)?;
+        self.meta.op_floor_ms = self.meta.op_floor_ms.max(floor_ms);
+        Ok(())
+    }
+
+    /// Enters op id records of another group that this shard does not have yet.
+    pub(super) fn enter_recalled(&mut self, operations: &[(Bytes, Bytes)]) -> Result<(), Error> {
         for (id, record) in operations {
             // Every replica finds the same damage.
             if let Some((op_id, operation)) = anti_entropy::recalled(id, record)
@@ -169,7 +176,6 @@ impl Step<'_, '_, '_> {
                 self.enter_operation(op_id, operation);
             }
         }
-        self.meta.op_floor_ms = self.meta.op_floor_ms.max(floor_ms);
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 //! Apply knows no time: it ends a lease because an entry says so. When a leader may say so is `lead::leases`.
 //!
 //! Invariants:
-//! * a fencing token is taken exactly when a lease is granted, and is greater than every earlier one of the shard;
+//! * a fencing token is taken when a lease is granted or blocked by a handover, and is greater than every earlier one of the shard;
 //! * a key is attached to a lease by one record per lease and key, which names the write; what that write left vanishes
 //!   with the lease, and nothing that was written later does.
 
@@ -19,10 +19,11 @@ use crate::api::lease::{
     self, AcquireOp, Holding, LeaseChange, LeaseOutcome, LeaseRecord, LeaseRef,
 };
 use crate::api::write::Waiter;
+use crate::catalog::level::Level;
 use crate::error::Error;
 use crate::limits::LEASED_KEYS_VANISH_MAX;
 use crate::log::command::{WriteOp, WriteOutcome};
-use crate::store::keys::{LeaseKey, LeasedKey, Place};
+use crate::store::keys::{HandoverKey, LeaseKey, LeasedKey, Place};
 
 /// The lease of that name, if it stands.
 pub fn load(read: &dyn Read, place: Place, name: &[u8]) -> Result<Option<LeaseRecord>, Error> {
@@ -37,6 +38,18 @@ pub fn load(read: &dyn Read, place: Place, name: &[u8]) -> Result<Option<LeaseRe
 pub fn stands(read: &dyn Read, place: Place, lease: &LeaseRef) -> Result<bool, Error> {
     let held = load(read, place, &lease.name)?;
     Ok(held.is_some_and(|held| held.token == lease.token))
+}
+
+/// The fencing token of a group's `counter`-th grant. It exceeds the tokens of the groups that this one succeeded, even those of a
+/// group that was recreated during the alter and so reached the same epoch.
+pub(super) fn token_at(
+    read: &dyn Read,
+    place: Place,
+    epoch: u32,
+    counter: u64,
+) -> Result<u64, Error> {
+    let floor = HandoverKey::load(read, place)?.token_floor;
+    Ok(lease::token(epoch, counter).max(floor.saturating_add(counter)))
 }
 
 /// Every key that is attached to a lease, with the operations that attached it.
@@ -70,16 +83,21 @@ impl Step<'_, '_, '_> {
             _ if self.meta.is_sealed() => LeaseOutcome::Moving,
             Some(held) if held.owner == op.owner => LeaseOutcome::Granted(holding(op, &held)),
             Some(_) => LeaseOutcome::Held,
-            None => LeaseOutcome::Granted(self.grant(op)),
+            None => LeaseOutcome::Granted(self.grant(op)?),
         };
         self.applied.leases.push((op.waiter, outcome));
         Ok(())
     }
 
-    fn grant(&mut self, op: &AcquireOp) -> Holding {
+    /// Issues the next fencing token.
+    pub(super) fn next_token(&mut self) -> Result<u64, Error> {
         self.meta.fencing = self.meta.fencing.saturating_add(1);
+        token_at(self.work, self.place, self.epoch, self.meta.fencing)
+    }
+
+    fn grant(&mut self, op: &AcquireOp) -> Result<Holding, Error> {
         let held = LeaseRecord {
-            token: lease::token(self.epoch, self.meta.fencing),
+            token: self.next_token()?,
             ttl_ms: op.ttl_ms,
             owner: op.owner,
             acquired: self.header.hlc,
@@ -89,7 +107,7 @@ impl Step<'_, '_, '_> {
             .put(LeaseKey::encode(self.place, &op.name), record);
         let granted = holding(op, &held);
         self.lease_changed(LeaseChange::Granted(granted.clone()));
-        granted
+        Ok(granted)
     }
 
     /// Ends those of `leases` that stand, with what is attached to them here.
@@ -98,8 +116,11 @@ impl Step<'_, '_, '_> {
         leases: &[LeaseRef],
         waiter: Option<Waiter>,
     ) -> Result<(), Error> {
-        let mut outcome = LeaseOutcome::NotHeld;
-        let ending = if self.meta.is_sealed() { &[] } else { leases };
+        let (mut outcome, ending) = if self.meta.is_sealed() {
+            (LeaseOutcome::Moving, &[][..])
+        } else {
+            (LeaseOutcome::NotHeld, leases)
+        };
         for lease in ending {
             if stands(self.work, self.place, lease)? {
                 self.work.delete(LeaseKey::encode(self.place, &lease.name));
@@ -198,7 +219,7 @@ impl Step<'_, '_, '_> {
         outcome.map(|()| attached)
     }
 
-    /// Replaces what one write of this zone left of a key, and nothing else, by a tombstone.
+    /// Replaces what one write left of a key, and nothing else, by a tombstone.
     pub(super) fn delete_version(&mut self, key: &Bytes, op_id: OpId) -> Result<(), Error> {
         let held = self.hold(key)?;
         let replaced = self.left_by(op_id, &held.set);
@@ -213,7 +234,9 @@ impl Step<'_, '_, '_> {
     fn left_by(&self, op_id: OpId, set: &SiblingSet) -> CausalContext {
         let mut context = CausalContext::new();
         for sibling in set.siblings() {
-            let own = sibling.dot.zone() == self.meta.incarnation.zone();
+            // An adopted key was written by an old group, possibly of another zone.
+            let own = self.meta.level >= Level::HANDOVER
+                || sibling.dot.zone() == self.meta.incarnation.zone();
             if own && sibling.is_live() && sibling.op_id == Some(op_id) {
                 context.insert(sibling.dot);
             }

@@ -21,6 +21,7 @@ pub(crate) mod conditions;
 pub mod expiry;
 pub mod garbage;
 mod gone;
+pub(crate) mod handover;
 pub mod leases;
 pub mod lost;
 pub mod op_ids;
@@ -280,6 +281,8 @@ impl Step<'_, '_, '_> {
             Op::Expire { keys } => self.expire(keys)?,
             Op::Degrade { short } => self.meta.short = short.iter().copied().collect(),
             Op::Seal { round } => self.seal(*round)?,
+            Op::SealKeepingLeases { round } => self.seal_keeping_leases(*round),
+            Op::Adopt(op) => self.adopt(op)?,
             Op::Unseal { revision } => self.unseal(*revision),
             Op::Found { base } => self.found(base),
             Op::Rise { level } => self.rise(level.check_known()?),

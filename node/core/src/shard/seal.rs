@@ -1,9 +1,9 @@
 //! The end of a shard whose keyspace is altered: no more writes of its own, so that its successor can have them all.
 //!
-//! A sealed shard still resolves what was prepared before, and merges what other zones bring. Leases end with it: what is
-//! attached to them vanishes, as the successor knows nothing of them.
+//! A sealed shard still resolves what was prepared before, and merges what other zones bring. Its leases are frozen for the
+//! successor to adopt (`handover`). Where the successor will not renew them, sealing deletes their attached keys.
 //!
-//! Invariant: while a shard is sealed, no transaction is prepared in it and no key attached, its own counter does not grow. It
+//! Invariant: once [`Shard::last_vector`] returns a vector, the shard's own counter does not grow while it stays sealed. It
 //! is unsealed only by a revision of the catalog later than the round it was sealed for.
 
 use std::ops::ControlFlow;
@@ -21,10 +21,15 @@ use crate::store::meta::ShardMeta;
 
 impl Shard {
     /// What the shard has received, once it makes no more writes of its own. `read`: the state as it is written.
-    pub fn last_vector(&self, read: &dyn Read) -> Result<Option<VersionVector>, Error> {
+    /// Unless the successor `keeps_leases`, the attached keys are still to be deleted first.
+    pub fn last_vector(
+        &self,
+        read: &dyn Read,
+        keeps_leases: bool,
+    ) -> Result<Option<VersionVector>, Error> {
         let meta = self.meta();
         let open = !meta.is_sealed() || !self.locks().prepared().is_empty();
-        if open || !attached(read, self.group().into(), 1)?.is_empty() {
+        if open || !(keeps_leases || attached(read, self.group().into(), 1)?.is_empty()) {
             return Ok(None);
         }
         Ok(Some(meta.received.clone()))
@@ -34,7 +39,7 @@ impl Shard {
 impl Step<'_, '_, '_> {
     /// Seals the shard, and makes some of what is attached to leases vanish; repeated until nothing is.
     pub(super) fn seal(&mut self, round: u64) -> Result<(), Error> {
-        self.meta.sealed = self.meta.sealed.max(round);
+        self.seal_keeping_leases(round);
         for (stored, key, op_id) in attached(self.work, self.place, LEASED_KEYS_VANISH_MAX)? {
             if !self.is_locked(&key) {
                 self.delete_version(&key, op_id)?;
@@ -43,9 +48,12 @@ impl Step<'_, '_, '_> {
         }
         Ok(())
     }
-}
 
-impl Step<'_, '_, '_> {
+    /// Seals the shard, and leaves attached keys in place.
+    pub(super) fn seal_keeping_leases(&mut self, round: u64) {
+        self.meta.sealed = self.meta.sealed.max(round);
+    }
+
     /// The shard serves again, unless it was sealed for a round that `revision` does not know yet.
     pub(super) const fn unseal(&mut self, revision: u64) {
         if revision > self.meta.sealed {

@@ -28,6 +28,11 @@ use crate::store::promises::{Decided, Intent, IntentWrite};
 const THEN_MARK: u64 = 0x7472_616e_7361_6374;
 const OTHERWISE_MARK: u64 = THEN_MARK + 1;
 
+/// Whether an op id record is that of a transaction.
+pub(super) const fn is_transaction(record: &OpIdRecord) -> bool {
+    matches!(record.key_hash, THEN_MARK | OTHERWISE_MARK)
+}
+
 /// A prepared part that was resolved, for views that were opened before.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Resolved {

@@ -138,6 +138,14 @@ impl World {
 
     /// Every node hears that the others are of this release, and the cluster rises to its feature level.
     pub(crate) fn rise(&mut self) {
+        self.announce_release();
+        let risen = self.ask(0, Request::UpgradeFinish);
+        assert!(matches!(risen, Some(Ok(_))), "{risen:?}");
+        self.run(2_000);
+    }
+
+    /// Announces to every node that all nodes run this release.
+    pub(crate) fn announce_release(&mut self) {
         let count = self.nodes.len();
         for (node, other) in (0..count * count).map(|pair| (pair / count, pair % count)) {
             let said = Some(Announcement::default());
@@ -150,9 +158,6 @@ impl World {
                 },
             );
         }
-        let risen = self.ask(0, Request::UpgradeFinish);
-        assert!(matches!(risen, Some(Ok(_))), "{risen:?}");
-        self.run(2_000);
     }
 
     pub(crate) const fn now(&self) -> Now {
@@ -247,10 +252,17 @@ impl World {
     }
 
     pub(crate) fn settle(&mut self) {
-        while let Some((from, to, message)) = self.messages.pop_front() {
-            let from = cores::node_id(from);
-            self.input(to, Input::Peer { from, message });
-        }
+        while self.deliver_one() {}
+    }
+
+    /// Delivers the oldest message. Returns false if there is none.
+    pub(crate) fn deliver_one(&mut self) -> bool {
+        let Some((from, to, message)) = self.messages.pop_front() else {
+            return false;
+        };
+        let from = cores::node_id(from);
+        self.input(to, Input::Peer { from, message });
+        true
     }
 
     pub(crate) fn run(&mut self, ms: u64) {

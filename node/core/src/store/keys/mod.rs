@@ -17,6 +17,7 @@ mod decision;
 mod denial;
 mod expiry;
 mod gone;
+mod handover;
 mod identity;
 mod intent;
 mod lease;
@@ -41,6 +42,7 @@ pub use decision::DecisionKey;
 pub use denial::DenialKey;
 pub use expiry::ExpiryKey;
 pub use gone::GoneKey;
+pub use handover::{HandoverKey, HandoverProgress};
 pub use identity::{NodeIdentity, NodeIdentityKey};
 pub use intent::IntentKey;
 pub use lease::{LeaseKey, LeasedKey};
@@ -109,6 +111,8 @@ pub enum Kind {
     LeasedKey = 0x16,
     /// A key whose record has gone since the last backup: rest is the log index at which it went, then the key.
     Gone = 0x17,
+    /// The progress of the handover from the keyspace before an alter: no rest.
+    Handover = 0x18,
     /// What a mirror holds of a key in a generation: rest is the key, escaped, and the generation, inverted.
     MirrorVersion = 0x20,
     /// How far a shard is mirrored.
@@ -129,7 +133,7 @@ pub enum Kind {
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 29] = [
         Self::Version,
         Self::Conflict,
         Self::Tombstone,
@@ -150,6 +154,7 @@ impl Kind {
         Self::Decision,
         Self::LeasedKey,
         Self::Gone,
+        Self::Handover,
         Self::MirrorVersion,
         Self::MirrorPart,
         Self::MirrorPointer,
@@ -239,7 +244,7 @@ pub fn successor(key: &[u8]) -> Vec<u8> {
 }
 
 /// The kinds of state that belong to a shard and travel in its Raft snapshot.
-const SHARD_STATE: [Kind; 13] = [
+const SHARD_STATE: [Kind; 14] = [
     Kind::Version,
     Kind::Conflict,
     Kind::Returned,
@@ -251,6 +256,7 @@ const SHARD_STATE: [Kind; 13] = [
     Kind::Expiry,
     Kind::LeasedKey,
     Kind::Gone,
+    Kind::Handover,
     Kind::Outbox,
     Kind::Change,
 ];

@@ -12,6 +12,7 @@ use crate::api::output::Pinned;
 use crate::api::request::{Query, Read};
 use crate::api::transaction::{Compare, TransactionId, Verdict};
 use crate::consensus::Group;
+use crate::consensus::gate::Asked;
 use crate::desk::pending::What;
 use crate::desk::waiting::Waiter;
 use crate::desk::{Desk, Lent, Ready, Routed};
@@ -143,6 +144,11 @@ impl Views {
         let What::Read(_, read) = &waiter.what else {
             return None;
         };
+        // The read passed this check on arrival, but a new leader may have applied a committed `Seal` only since then.
+        if let Err(error) = group.gate(node, Asked::Newest) {
+            desk.answer(waiter.origin, Err(error));
+            return None;
+        }
         let shard = group.shard();
         let applied = shard.map_or(0, |shard| shard.meta().applied);
         let shard = shard.filter(|_| !node.config.planted.read_through_prepared);

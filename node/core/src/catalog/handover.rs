@@ -1,0 +1,102 @@
+//! The rules that decide which leases a successor group adopts when its keyspace is altered.
+//!
+//! The *scope* of a lease is the set of zones in which it excludes other holders: one zone in an `async` keyspace, all zones otherwise.
+
+use meridian_causal::ZoneId;
+use serde::{Deserialize, Serialize};
+
+use super::level::Level;
+use super::{Catalog, Keyspace, Mode, Policy};
+use crate::ids::KeyspaceId;
+
+/// How a successor group adopts the leases of one old group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaseTransfer {
+    /// The scope is unchanged. Holders keep their tokens and attached keys, and continue to renew.
+    Keep,
+    /// The scope changes. Holders cannot renew, and each name stays unavailable for one TTL, by which time its holders have stopped.
+    Block,
+    /// The leases belong to another zone, whose own successor keeps them.
+    Skip,
+}
+
+impl LeaseTransfer {
+    /// The transfer from the old group in zone `from` to the successor group in zone `to`.
+    ///
+    /// A zone that joins or leaves an `async` keyspace blocks too. Otherwise a second alter within one TTL could widen the scope
+    /// again and grant a lease whose holder the first alter had dropped.
+    pub fn between(old: &Policy, from: ZoneId, new: &Policy, to: ZoneId) -> Self {
+        match (old.mode == Mode::Async, new.mode == Mode::Async) {
+            (false, false) => Self::Keep,
+            (true, true) if from == to => Self::Keep,
+            (true, true) if new.zones.contains(&from) && old.zones.contains(&to) => Self::Skip,
+            (true, _) | (_, true) => Self::Block,
+        }
+    }
+}
+
+impl Catalog {
+    /// The keyspace that is handing over to `successor` now, if any. A promotion has no handover: its old groups are unreachable.
+    pub(crate) fn handover_source(&self, successor: KeyspaceId) -> Option<&Keyspace> {
+        let before = self.keyspaces.get(&successor)?.before?;
+        let old = self.keyspaces.get(&before)?;
+        let is_handing_over = self.level >= Level::HANDOVER
+            && !old.moved
+            && old.alter.is_some()
+            && old.promotion().is_none();
+        is_handing_over.then_some(old)
+    }
+
+    /// Whether the leases of the group of `old` in `zone` stay valid in the successor keyspace.
+    pub(crate) fn keeps_leases(&self, old: &Keyspace, zone: ZoneId) -> bool {
+        let successor = old.alter.as_ref().map(|alter| alter.successor);
+        let successor = successor.filter(|id| self.handover_source(*id).is_some());
+        let successor = successor.and_then(|id| self.keyspaces.get(&id));
+        successor.is_some_and(|new| {
+            new.groups.iter().any(|group| {
+                let transfer =
+                    LeaseTransfer::between(&old.policy, zone, &new.policy, group.id.zone);
+                transfer == LeaseTransfer::Keep
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LeaseTransfer::{Block, Keep, Skip};
+    use super::*;
+
+    fn policy(mode: Mode, zones: &[u16]) -> Policy {
+        Policy {
+            mode,
+            zones: zones.iter().copied().map(ZoneId).collect(),
+            ..Policy::default()
+        }
+    }
+
+    #[test]
+    fn leases_are_kept_only_where_their_scope_is_unchanged() {
+        let [sync, snapshot, local] =
+            [Mode::Sync, Mode::Snapshot, Mode::Async].map(|mode| policy(mode, &[1, 2, 3]));
+        let (all, one) = (ZoneId::GLOBAL, ZoneId(1));
+        assert_eq!(LeaseTransfer::between(&sync, all, &snapshot, one), Keep);
+        assert_eq!(
+            LeaseTransfer::between(&snapshot, ZoneId(2), &snapshot, one),
+            Keep
+        );
+        assert_eq!(LeaseTransfer::between(&sync, all, &local, one), Block);
+        assert_eq!(LeaseTransfer::between(&local, one, &snapshot, one), Block);
+    }
+
+    #[test]
+    fn zones_that_join_or_leave_an_async_keyspace_block() {
+        let (old, new) = (
+            policy(Mode::Async, &[1, 2, 3]),
+            policy(Mode::Async, &[1, 2, 4]),
+        );
+        let transfer = |from, to| LeaseTransfer::between(&old, ZoneId(from), &new, ZoneId(to));
+        let transfers = [(1, 1), (2, 1), (3, 1), (1, 4)].map(|(from, to)| transfer(from, to));
+        assert_eq!(transfers, [Keep, Skip, Block, Block]);
+    }
+}

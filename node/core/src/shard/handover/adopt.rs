@@ -1,0 +1,83 @@
+//! Applies handover pages in a successor group.
+
+use crate::api::handover::{AdoptOp, HandoverPage, LeasePosition};
+use crate::api::lease::LeaseRecord;
+use crate::catalog::handover::LeaseTransfer;
+use crate::error::Error;
+use crate::shard::leases;
+use crate::shard::step::Step;
+use crate::store::keys::{HandoverKey, LeaseKey, LeasedKey};
+
+impl Step<'_, '_, '_> {
+    /// Adopts a page, unless it does not start at the stored position.
+    pub(in crate::shard) fn adopt(&mut self, op: &AdoptOp) -> Result<(), Error> {
+        let (request, page) = (&op.request, &op.page);
+        let mut progress = HandoverKey::load(self.work, self.place)?;
+        let expected = progress.position(request.source, request.round);
+        if request.from != expected || expected.leases == Some(LeasePosition::End) {
+            return Ok(());
+        }
+        let is_stale = self.planted.adopt_stale_round && progress.round > 0;
+        if request.round > progress.round {
+            progress.begin_round(request.round, &op.sources);
+            if !is_stale {
+                self.remove_adopted_leases();
+            }
+        }
+        let position = progress.sources.entry(request.source).or_default();
+        position.incarnation = page.next.incarnation;
+        position.operations = page.next.operations.clone();
+        if expected.leases.is_some() {
+            position.leases.clone_from(&page.next.leases);
+        }
+        progress.token_floor = progress.token_floor.max(page.last_token);
+        let record = HandoverKey::encode_record(self.header, &progress);
+        self.work.put(HandoverKey::encode(self.place), record);
+
+        self.adopt_op_ids(page)?;
+        if is_stale {
+            return Ok(());
+        }
+        self.adopt_leases(page, request.transfer)
+    }
+
+    /// Removes the leases of an abandoned round. A successor has no others, because it has not opened yet.
+    fn remove_adopted_leases(&mut self) {
+        for (from, to) in [LeaseKey::all(self.place), LeasedKey::all(self.place)] {
+            self.work.delete_range(from, to);
+        }
+    }
+
+    fn adopt_op_ids(&mut self, page: &HandoverPage) -> Result<(), Error> {
+        self.enter_recalled(&page.operations)?;
+        self.meta.op_floor_ms = self.meta.op_floor_ms.max(page.op_floor_ms);
+        self.meta.add_floor_ms = self.meta.add_floor_ms.max(page.add_floor_ms);
+        self.forgot(page.forgot_before_ms);
+        Ok(())
+    }
+
+    fn adopt_leases(&mut self, page: &HandoverPage, transfer: LeaseTransfer) -> Result<(), Error> {
+        for (name, lease) in &page.leases {
+            let other = leases::load(self.work, self.place, name)?;
+            let adopted = if transfer == LeaseTransfer::Keep && other.is_none() {
+                lease.clone()
+            } else {
+                // No holder has this token or owner, so the lease blocks its name until the longest TTL has passed.
+                LeaseRecord {
+                    token: self.next_token()?,
+                    ttl_ms: lease.ttl_ms.max(other.map_or(0, |other| other.ttl_ms)),
+                    owner: u128::from_be_bytes(*b"blocked by alter"),
+                    acquired: self.header.hlc,
+                }
+            };
+            let record = LeaseKey::encode_record(self.header, &adopted);
+            self.work.put(LeaseKey::encode(self.place, name), record);
+        }
+        for attached in &page.attached_keys {
+            let stored = LeasedKey::encode(self.place, &attached.lease, &attached.key);
+            let record = LeasedKey::encode_record(self.header, attached.op_id);
+            self.work.put(stored, record);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,138 @@
+//! Reads handover pages from the stored state of an old group.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use meridian_storage::Read;
+
+use crate::api::handover::{
+    AttachedKey, HandoverPage, HandoverPosition, HandoverRequest, LeasePosition,
+    RECORD_OVERHEAD_BYTES,
+};
+use crate::catalog::handover::LeaseTransfer;
+use crate::error::Error;
+use crate::limits::{COMPARE_OP_IDS_MAX, HANDOVER_LEASE_BYTES_MAX};
+use crate::shard::{anti_entropy, leases, load_meta, transact};
+use crate::store::keys::{LeaseKey, LeasedKey, Place};
+
+/// Reads the page that a successor group requested. `read` must not change during the call.
+pub(crate) fn read_page(read: &dyn Read, request: &HandoverRequest) -> Result<HandoverPage, Error> {
+    let (source, place) = (request.source, Place::from(request.source));
+    let meta = load_meta(read, source)?.ok_or(Error::NotLeader { leader: None })?;
+    let from = if request.from.incarnation == Some(meta.incarnation) {
+        request.from.clone()
+    } else {
+        HandoverPosition {
+            leases: request.from.leases.as_ref().map(|_| LeasePosition::START),
+            ..HandoverPosition::default()
+        }
+    };
+    let recalled = anti_entropy::recall_matching(
+        read,
+        source,
+        &from.operations,
+        &transact::is_transaction,
+        COMPARE_OP_IDS_MAX,
+    )?;
+    let has_backlog = !recalled.next.is_empty();
+    let mut page = HandoverPage {
+        next: HandoverPosition {
+            incarnation: Some(meta.incarnation),
+            operations: if has_backlog {
+                recalled.next
+            } else {
+                anti_entropy::position_after(meta.applied)
+            },
+            leases: from.leases,
+        },
+        has_backlog,
+        op_floor_ms: meta.op_floor_ms,
+        forgot_before_ms: meta.forgot_before_ms,
+        add_floor_ms: meta.add_floor_ms,
+        last_token: leases::token_at(read, place, source.epoch, meta.fencing)?,
+        operations: recalled.operations,
+        ..HandoverPage::default()
+    };
+    if meta.is_sealed() && meta.sealed == request.round && !has_backlog {
+        read_leases(read, place, request.transfer, &mut page)?;
+    }
+    Ok(page)
+}
+
+/// Adds lease records to a page, and advances its lease position.
+fn read_leases(
+    read: &dyn Read,
+    place: Place,
+    transfer: LeaseTransfer,
+    page: &mut HandoverPage,
+) -> Result<(), Error> {
+    let mut budget = HANDOVER_LEASE_BYTES_MAX;
+    let position = &mut page.next.leases;
+    if transfer == LeaseTransfer::Skip {
+        *position = Some(LeasePosition::End);
+    }
+    if let Some(LeasePosition::Leases(from)) = position {
+        let rest = scan(
+            read,
+            LeaseKey::all(place),
+            from,
+            &mut budget,
+            |stored, record| {
+                let name = Bytes::copy_from_slice(LeaseKey::name(stored)?);
+                page.leases
+                    .push((name, LeaseKey::decode_record(stored, record)?.1));
+                Ok(())
+            },
+        )?;
+        // A group whose leases are not kept has deleted their keys when it was sealed.
+        *position = Some(match rest {
+            Some(rest) => LeasePosition::Leases(rest),
+            None if transfer == LeaseTransfer::Keep => LeasePosition::AttachedKeys(Bytes::new()),
+            None => LeasePosition::End,
+        });
+    }
+    if let Some(LeasePosition::AttachedKeys(from)) = position {
+        let rest = scan(
+            read,
+            LeasedKey::all(place),
+            from,
+            &mut budget,
+            |stored, record| {
+                let (lease, key) = LeasedKey::parts(stored)?;
+                page.attached_keys.push(AttachedKey {
+                    lease,
+                    key: Bytes::copy_from_slice(key),
+                    op_id: LeasedKey::decode_record(stored, record)?,
+                });
+                Ok(())
+            },
+        )?;
+        *position = Some(rest.map_or(LeasePosition::End, LeasePosition::AttachedKeys));
+    }
+    Ok(())
+}
+
+/// Visits the records of a range from the stored key `from` on, until the byte budget is used up. Returns the first key not visited.
+fn scan(
+    read: &dyn Read,
+    (start, end): (Vec<u8>, Vec<u8>),
+    from: &[u8],
+    budget: &mut usize,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
+) -> Result<Option<Bytes>, Error> {
+    let mut outcome = Ok(None);
+    read.scan(from.max(start.as_slice()), &end, &mut |stored, record| {
+        outcome = if *budget == 0 {
+            Ok(Some(Bytes::copy_from_slice(stored)))
+        } else {
+            *budget = budget.saturating_sub(stored.len() + RECORD_OVERHEAD_BYTES);
+            visit(stored, record).map(|()| None)
+        };
+        if matches!(outcome, Ok(None)) {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    })?;
+    outcome
+}
