@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use meridian_causal::{OpId, Version};
-use meridian_core::ids::GroupId;
+use meridian_causal::{Dot, OpId, Version};
 
+use super::dots::Seen;
 use super::sight::Sight;
 use super::state::FinalState;
 use crate::sim::keys::COUNTED_FOR_A_TIME;
@@ -31,6 +31,8 @@ pub struct Act {
 pub(super) struct Counts {
     acts: BTreeMap<u128, Act>,
     sight: Sight,
+    /// The dots of each reset, with the era of the keyspace that issued them.
+    resets: BTreeMap<u128, BTreeMap<Dot, usize>>,
 }
 
 impl Counts {
@@ -50,15 +52,26 @@ impl Counts {
         }
     }
 
-    /// A replica of a group has applied an effect.
-    pub(super) fn effect(&mut self, group: GroupId, op_id: Option<OpId>) {
-        let Some(id) = op_id.map(|op_id| op_id.id) else {
+    /// A replica of a group has applied an effect. `era` is the number of promotions before the group's keyspace.
+    pub(super) fn effect(&mut self, seen: &Seen, era: usize) {
+        let Some(id) = seen.op_id.map(|op_id| op_id.id) else {
             return;
         };
         let Some(act) = self.acts.get(&id) else {
             return;
         };
-        self.sight.effect(group, id, act.by.is_none());
+        self.sight.effect(seen.group, id, act.by.is_none());
+        if act.by.is_some() {
+            return;
+        }
+        // A deposed home that is still running and the promoted one can each run the same operation (protocol rule 25).
+        let dots = self.resets.entry(id).or_default();
+        if !dots.contains_key(&seen.dot) {
+            if dots.values().any(|first| *first != era) {
+                self.sight.rerun(id);
+            }
+            dots.insert(seen.dot, era);
+        }
     }
 
     /// What one add may be worth in the end: the least and the most.

@@ -242,7 +242,7 @@ impl Observer {
                 };
                 self.zones.effect(group, index, dot);
                 if seen.key.starts_with(COUNTED) {
-                    self.counts.effect(group, op_id);
+                    self.counts.effect(&seen, self.lineage.era(group.keyspace));
                     self.maps.effect(group, op_id);
                 }
                 if !self.dots.effect(now, node, &seen)? {

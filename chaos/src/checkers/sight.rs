@@ -16,6 +16,8 @@ pub(super) struct Sight {
     /// In the order in which they first took effect anywhere.
     order: BTreeMap<u128, usize>,
     surely: BTreeMap<u128, Ids>,
+    /// For operations that ran a second time: how many operations had taken effect by then.
+    reruns: BTreeMap<u128, usize>,
 }
 
 impl Sight {
@@ -26,6 +28,11 @@ impl Sight {
             self.surely.insert(id, applied.clone());
         }
         applied.insert(id);
+    }
+
+    /// Records that an operation has run again. It may have seen everything that has taken effect so far.
+    pub(super) fn rerun(&mut self, id: u128) {
+        self.reruns.insert(id, self.order.len());
     }
 
     pub(super) fn took_effect(&self, id: u128) -> bool {
@@ -39,7 +46,10 @@ impl Sight {
     }
 
     pub(super) fn may_have_seen(&self, later: u128, id: u128) -> bool {
-        let places = self.order.get(&id).zip(self.order.get(&later));
+        let places = self
+            .order
+            .get(&id)
+            .zip(self.reruns.get(&later).or(self.order.get(&later)));
         places.is_some_and(|(earlier, later)| earlier < later)
     }
 }

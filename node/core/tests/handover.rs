@@ -12,7 +12,7 @@ use bytes::Bytes;
 use meridian_causal::{Content, OpId, ZoneId};
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
 use meridian_core::api::request::{
-    AlterAsk, KeyspaceAlter, Query, Read, ReadLevel, Request, Response,
+    AlterAsk, KeyspaceAlter, Query, Read, ReadLevel, Request, Response, Write,
 };
 use meridian_core::api::transaction::{Action, Transaction};
 use meridian_core::api::write::WriteIntent;
@@ -265,6 +265,42 @@ fn op_ids_and_leases_of_several_pages_arrive_completely() {
     for lease in &leases {
         assert_eq!(world.renew(0, lease), Ok(()));
     }
+}
+
+#[test]
+fn a_retry_from_before_a_promotion_does_not_run_again_even_after_a_later_alter() {
+    let mut world = cluster(Mode::Snapshot);
+    let Request::Write(put) = world.request_to_write(0, KEYS[0], "early") else {
+        panic!("not a write")
+    };
+    world.call(0, Request::Write(put.clone())).unwrap();
+    let op_id = world.op_id(1);
+    assert_eq!(world.transact(0, op_id, &KEYS, "early"), Ok(false));
+    world.run(3_000);
+    world.start_alter(AlterAsk::Promote {
+        zone: ZoneId(2),
+        force: true,
+    });
+    world.finish_alter();
+    world.run(10_000);
+    assert_eq!(world.transact(1, world.op_id(2), &KEYS, "late"), Ok(false));
+    let retry = |world: &mut World| {
+        let retried = world.transact(1, op_id, &KEYS[..1], "early");
+        assert_eq!(retried, Err(Error::OutcomeUnknown { op_id }));
+        let put = Write {
+            keyspace: world.keyspace(1),
+            ..put.clone()
+        };
+        let op_id = put.op_id;
+        assert_eq!(
+            world.call(1, Request::Write(put)),
+            Err(Error::OutcomeUnknown { op_id })
+        );
+        assert_eq!(world.values(), [["late"], ["late"]]);
+    };
+    retry(&mut world);
+    world.alter(to_mode(Mode::Sync));
+    retry(&mut world);
 }
 
 #[test]

@@ -218,7 +218,10 @@ impl Group {
             // What it then refuses goes by its level.
             let is_risen = meta.level >= node.catalog.level;
             if !is_founded && is_risen && self.queued() == 0 && promotion.shown.is_some() {
-                self.enqueue(Op::Found { base });
+                // The mirror has the writes of its cut but not their op ids, so a retry must not run again.
+                if meta.level < Level::AGREED_TIME || self.forget_before(node.stamped()) {
+                    self.enqueue(Op::Found { base });
+                }
             }
             is_founded
         } else {
