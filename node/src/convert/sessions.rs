@@ -5,7 +5,7 @@
 //! holds anything, and all that had been received where something was found absent, since an absent key has no context.
 
 use bytes::Bytes;
-use meridian_causal::{SessionVector, VersionVector, ZoneId};
+use meridian_causal::{CausalContext, SessionVector, VersionVector, ZoneId};
 use meridian_core::Error;
 use meridian_core::api::levels::{OnBehind, Session, Shown};
 use meridian_core::api::mirror::MirrorStamp;
@@ -106,7 +106,10 @@ impl Scope<'_> {
         receipt: &Receipt,
     ) -> Bytes {
         self.session_after(token, |session| {
-            session.join_context(shard.0, &receipt.context);
+            session.join(
+                shard.0,
+                &self.surviving(&receipt.context, &VersionVector::new()),
+            );
             session.join_dot(shard.0, receipt.dot);
         })
     }
@@ -122,11 +125,28 @@ impl Scope<'_> {
             if let Answer::Key(set) | Answer::Examined { set, .. } = answer
                 && !set.is_empty()
             {
-                session.join_context(shard.0, set.context());
+                session.join(shard.0, &self.surviving(set.context(), seen));
             } else {
                 session.join(shard.0, seen);
             }
         })
+    }
+
+    /// The counters of a context, those of retired zones limited to `received`.
+    ///
+    /// A context can name writes that were lost with their zone, if a client read them there and then wrote elsewhere. A session that
+    /// only meets that context has not observed those writes, and must not get `SESSION_LOST` for them.
+    fn surviving(&self, context: &CausalContext, received: &VersionVector) -> VersionVector {
+        let dots = context.dots().iter();
+        let dots = dots.map(|dot| (dot.incarnation, dot.counter));
+        let mut surviving = VersionVector::new();
+        for (incarnation, mut counter) in context.vector().iter().chain(dots) {
+            if self.catalog.has_removed_zone(incarnation.zone()) {
+                counter = counter.min(received.get(incarnation));
+            }
+            surviving.advance(incarnation, counter);
+        }
+        surviving
     }
 
     /// The token after a read of many shards.
@@ -240,7 +260,7 @@ impl Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_causal::{CausalContext, Dot, Incarnation, OpId, SiblingSet};
+    use meridian_causal::{Dot, Incarnation, OpId, SiblingSet};
     use meridian_core::catalog::{Keyspace, Policy};
     use meridian_core::ids::KeyspaceId;
 
@@ -330,5 +350,23 @@ mod tests {
         let wire = Failure::named(error, &catalog()).into_wire();
         assert_eq!(wire.metadata["zones"], "east");
         assert_eq!(wire.effect(), kv::Effect::Applied);
+    }
+
+    #[test]
+    fn a_context_adds_no_lost_write_of_a_retired_zone_to_a_session() {
+        let mut catalog = catalog();
+        catalog.zone_states.last = ZoneId(2);
+        let scope = Scope::find(&catalog, "", (ZoneId(1), 0)).unwrap();
+        let [retired, newer] = [2, 3].map(|zone| Incarnation::new(ZoneId(zone), 9));
+        let mut receipt = receipt(5);
+        receipt.context.insert(Dot::new(retired, 12));
+        receipt.context.insert(Dot::new(newer, 12));
+        let received = [(retired, 10)].into_iter().collect();
+        let read = scope.surviving(&receipt.context, &received);
+        assert_eq!((read.get(retired), read.get(newer)), (10, 12));
+        let token = scope.session_after_write(&BEGIN, ShardId(0), &receipt);
+        let written = scope.session(&token).unwrap().unwrap().of(0);
+        assert_eq!((written.get(retired), written.get(newer)), (0, 12));
+        assert!(written.covers(dot(5)));
     }
 }

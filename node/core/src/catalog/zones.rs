@@ -77,6 +77,13 @@ impl Catalog {
         self.zone_states.retiring.contains_key(&zone)
     }
 
+    /// Whether a zone was retired or removed. A zone that is newer than this catalog was not: numbers are assigned in ascending order.
+    pub fn has_removed_zone(&self, zone: ZoneId) -> bool {
+        let greatest = self.zones.keys().next_back().copied();
+        let last = greatest.unwrap_or_default().max(self.zone_states.last);
+        zone != ZoneId::GLOBAL && zone <= last && !self.zones.contains_key(&zone)
+    }
+
     /// The groups of a shard in zones that are retired, and how far that is.
     pub(crate) fn retiring_beside(
         &self,

@@ -12,7 +12,7 @@ use crate::store::meta::ShardMeta;
 /// Stands for the last write of an incarnation while others may have more of it than this zone.
 const OPEN: u64 = u64::MAX;
 
-/// More writes than any incarnation ever makes, and far from where sums end.
+/// The marker for "every surviving write" of a retired incarnation: more writes than any incarnation makes, and too few to overflow a sum.
 const ALL: u64 = 1 << 48;
 
 impl ShardMeta {
@@ -30,6 +30,29 @@ impl ShardMeta {
     pub(crate) fn has_dropped(&self, zone: ZoneId) -> bool {
         let is_all = |(incarnation, _)| self.received.get(incarnation) >= ALL;
         self.has_last_of(zone) && self.of_zone(zone).all(is_all)
+    }
+
+    /// `vector` with each marker replaced by the final counter of its incarnation. Sessions compare real counters, so this applies to
+    /// every vector that enters a session token or comes from one.
+    ///
+    /// A group that was created after the retirement inherits the marker by anti-entropy and has no final counter. There it stays.
+    pub(crate) fn resolve_markers(&self, vector: &VersionVector) -> VersionVector {
+        let resolve = |(incarnation, counter): (Incarnation, u64)| {
+            if counter < ALL || !self.has_last_of(incarnation.zone()) {
+                return (incarnation, counter);
+            }
+            // An earlier incarnation that only another zone knew arrives after the fence, and gets no entry.
+            let last = self.finals.get(&incarnation).copied();
+            let last = last.unwrap_or_else(|| self.received.get(incarnation));
+            (incarnation, last)
+        };
+        let resolved = vector.iter().map(resolve);
+        resolved.filter(|(_, counter)| *counter > 0).collect()
+    }
+
+    /// The writes that a session has observed after reading this state.
+    pub(crate) fn observed(&self) -> VersionVector {
+        self.resolve_markers(&self.received)
     }
 
     /// The zones whose writes are not taken any more.

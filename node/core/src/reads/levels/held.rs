@@ -106,7 +106,7 @@ impl Group {
             let held = Held {
                 rank: meta.applied,
                 set,
-                seen: meta.received.clone(),
+                seen: meta.observed(),
                 mirror: None,
             };
             Ok(InnerResponse::Held(Box::new(held)).into())

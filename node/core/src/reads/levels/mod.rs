@@ -267,7 +267,7 @@ impl ShownOf {
         Ok(Answer::Shown(Box::new(Shown {
             answer,
             by: self.by,
-            seen: meta.map(|meta| meta.received).unwrap_or_default(),
+            seen: meta.map(|meta| meta.observed()).unwrap_or_default(),
             age_ms: self.age_ms,
             zones: Vec::new(),
             held: Vec::new(),

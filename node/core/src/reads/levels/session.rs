@@ -4,7 +4,8 @@
 //! A token holds counters per incarnation. V is gapless (protocol rule 9), so a write was received exactly when V has its
 //! counter. No replica at hand: the leader is asked, which judges in the same way.
 //!
-//! Counters above the final vector of a retired incarnation will never come: `SESSION_LOST`.
+//! Counters above the final vector of a retired incarnation will never come: `SESSION_LOST`. The marker of `shard::retired` is not such a
+//! counter: in a token it stands for the final one.
 
 use meridian_causal::{Incarnation, VersionVector};
 
@@ -36,7 +37,8 @@ impl Group {
         if node.has_seen(shard, Some(&session)) {
             return Some(read);
         }
-        if is_lost(shard.meta(), &session.after) {
+        let after = shard.meta().resolve_markers(&session.after);
+        if is_lost(shard.meta(), &after) {
             desk.answer(routed.origin, Err(Error::SessionLost));
             return None;
         }
@@ -45,7 +47,7 @@ impl Group {
                 self.wait_for_replica((node, desk), routed, read);
                 return None;
             }
-            OnBehind::Redirect => self.further((node, &*desk), &session.after),
+            OnBehind::Redirect => self.further((node, &*desk), &after),
             OnBehind::Fail => None,
         };
         let error = Error::Stale {
@@ -87,9 +89,17 @@ impl Node {
     pub(super) fn has_seen(&self, shard: &Shard, session: Option<&Session>) -> bool {
         let ignores = self.config.planted.session_ignores_a_shard && shard.group().shard.0 == 0;
         let meta = shard.meta();
-        let has = |after| meta.received.includes(after) && !is_lost(meta, after);
-        ignores || session.is_none_or(|session| has(&session.after))
+        ignores || session.is_none_or(|session| has_received(meta, &session.after))
     }
+}
+
+/// Whether a replica has every write that a token names.
+fn has_received(meta: &ShardMeta, after: &VersionVector) -> bool {
+    if meta.finals.is_empty() {
+        return meta.received.includes(after);
+    }
+    let after = meta.resolve_markers(after);
+    meta.received.includes(&after) && !is_lost(meta, &after)
 }
 
 /// Whether a session has seen writes that no zone will ever have: they are above what was agreed to be the last of a
@@ -121,5 +131,23 @@ mod tests {
         meta.finals.insert(gone, 7);
         assert!(!is_lost(&meta, &vector(gone, 7)));
         assert!(is_lost(&meta, &vector(gone, 8)));
+    }
+
+    #[test]
+    fn a_marker_in_a_token_requires_every_surviving_write_and_no_more() {
+        let gone = Incarnation::new(ZoneId(2), 2);
+        let marker = vector(gone, 1 << 48);
+        let mut meta = ShardMeta::new(Incarnation::new(ZoneId(1), 1));
+        meta.received.advance(gone, 5);
+        assert!(!has_received(&meta, &marker), "not fenced");
+        meta.finals.insert(gone, u64::MAX);
+        assert!(!has_received(&meta, &marker), "other zones may have more");
+        meta.received.advance(gone, 7);
+        meta.finals.insert(gone, 7);
+        assert!(has_received(&meta, &marker));
+        meta.received.join(&marker);
+        assert!(has_received(&meta, &marker));
+        assert!(!has_received(&meta, &vector(gone, 8)), "a lost write");
+        assert_eq!(meta.observed(), vector(gone, 7));
     }
 }
