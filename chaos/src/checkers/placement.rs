@@ -1,6 +1,7 @@
 //! Where replicas stand once nothing moves any more: what is promised to whoever adds or drains a node.
 //!
 //! * a shard has one replica in a zone, or three; two only where it has had two from the start;
+//! * with three or more zones, none holds half of the control group's voters;
 //! * a node that drains has none, unless no other node of its zone can take them;
 //! * nodes of a zone differ by no more than one replica, and by no more than one shard that they mirror.
 //!
@@ -14,6 +15,9 @@ use meridian_core::ids::NodeId;
 
 /// What stands where it should not, if anything does.
 pub fn misplaced(catalog: &Catalog) -> Option<String> {
+    if let Some(found) = indispensable_zone(catalog) {
+        return Some(found);
+    }
     let at_rest = |keyspace: &&Keyspace| {
         keyspace.is_open() && keyspace.alter.is_none() && keyspace.before.is_none()
     };
@@ -53,6 +57,24 @@ pub fn misplaced(catalog: &Catalog) -> Option<String> {
     })
 }
 
+/// Describes a zone whose loss would leave the control group without a quorum, although three or more zones can vote.
+fn indispensable_zone(catalog: &Catalog) -> Option<String> {
+    let zones = catalog.zones.keys();
+    let mut zones = zones.filter(|zone| catalog.takers(**zone).next().is_some());
+    if !catalog.has_members() || zones.clone().count() < 3 {
+        return None;
+    }
+    let voters = &catalog.control_voters;
+    zones.find_map(|zone| {
+        let nodes = voters.iter().filter_map(|id| catalog.nodes.get(&id.node()));
+        let (own, all) = (
+            nodes.filter(|node| node.zone == *zone).count(),
+            voters.len(),
+        );
+        (2 * own >= all).then(|| format!("zone {zone} holds {own} of {all} control voters"))
+    })
+}
+
 /// How much each node holds.
 type Loads = BTreeMap<NodeId, usize>;
 
@@ -81,6 +103,7 @@ fn uneven(catalog: &Catalog, zone: ZoneId, loads: &Loads) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use meridian_core::catalog::level::Level;
     use meridian_core::catalog::mirrors::Mirror;
     use meridian_core::catalog::{GroupRecord, NodeRecord, Policy};
     use meridian_core::ids::{GroupId, KeyspaceId, ReplicaId, ShardId};
@@ -148,5 +171,21 @@ mod tests {
         let mut catalog = catalog(2, &[&[1], &[2]]);
         catalog.members.draining.insert(NodeId(1));
         assert!(misplaced(&catalog).unwrap().contains("drains"));
+    }
+
+    #[test]
+    fn a_control_majority_in_one_of_three_zones_is_found() {
+        let mut catalog = catalog(5, &[]);
+        catalog.level = Level::NEWEST;
+        for (node, zone) in [(NodeId(4), ZoneId(2)), (NodeId(5), ZoneId(3))] {
+            catalog.zones.insert(zone, zone.to_string());
+            catalog.nodes.get_mut(&node).unwrap().zone = zone;
+        }
+        let voter = |node| ReplicaId::new(NodeId(node), 0);
+        catalog.control_voters = (3..=5).map(voter).collect();
+        assert_eq!(misplaced(&catalog), None);
+        catalog.control_voters = (1..=5).map(voter).collect();
+        let found = misplaced(&catalog).unwrap();
+        assert!(found.contains("3 of 5 control voters"), "{found}");
     }
 }

@@ -116,7 +116,8 @@ impl Core {
         let Some(admission) = &self.members.admission else {
             return;
         };
-        let mut ops = Vec::from_iter(rise);
+        let mut ops = Vec::from_iter(group.voter_correction(&self.node.catalog));
+        ops.extend(rise);
         if self.node.catalog.revision == 0 {
             let (shards, policy) = (
                 self.node.config.default_shards,

@@ -239,6 +239,7 @@ fn admission_to_wire(admission: Admission) -> pb::admission::Body {
             store,
             standing,
             unheard,
+            contact_ages_ms,
             progress,
             run,
         } => pb::admission::Body::Hello(pb::Hello {
@@ -248,6 +249,10 @@ fn admission_to_wire(admission: Admission) -> pb::admission::Body {
             unheard: unheard.map(|nodes| pb::Unheard {
                 nodes: nodes.into_iter().map(|node| node.0).collect(),
             }),
+            contact_ages_ms: contact_ages_ms
+                .into_iter()
+                .map(|(node, age)| (node.0, age))
+                .collect(),
             progress,
             run,
         }),
@@ -280,6 +285,11 @@ fn admission_from_wire(body: pb::admission::Body) -> Result<Admission, WireError
             unheard: hello
                 .unheard
                 .map(|unheard| unheard.nodes.into_iter().map(NodeId).collect()),
+            contact_ages_ms: hello
+                .contact_ages_ms
+                .into_iter()
+                .map(|(node, age)| (NodeId(node), age))
+                .collect(),
         },
         pb::admission::Body::Known(known) => Admission::Known {
             store: wide("store", &known.store)?,

@@ -326,6 +326,11 @@ fn admission() -> impl Strategy<Value = PeerMessage> {
                     cluster: "demo".into(),
                     store,
                     standing,
+                    contact_ages_ms: unheard
+                        .iter()
+                        .flatten()
+                        .map(|node| (NodeId(*node), node ^ run))
+                        .collect(),
                     unheard: unheard.map(|nodes| nodes.into_iter().map(NodeId).collect()),
                     progress,
                     run,

@@ -14,20 +14,22 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How often is looked.
 const POLL: Duration = Duration::from_millis(5);
 
-/// Of a node that has a catalog: lets clients in, once the cluster has risen or is not about to.
+/// Of a node that has a catalog: lets clients in, once the cluster has risen or is not about to, and its control voters are in place.
 pub(super) async fn finish(calls: &Calls) {
     let (shared, began) = (&calls.shared, Instant::now());
     let rises = || {
         let others = calls.links.announced.all();
         is_about_to_rise(shared.catalog().level, shared.announcement, &others)
     };
-    while shared.is_founding() && began.elapsed() < TIMEOUT && rises() {
+    // A cluster that reports itself ready must survive the loss of a zone.
+    let is_unfinished = || rises() || shared.catalog().is_moving_control_voters();
+    while shared.is_founding() && began.elapsed() < TIMEOUT && is_unfinished() {
         sleep(POLL).await;
     }
     shared.end_founding();
 }
 
-/// Of a node that has begun with an empty store.
+/// Whether the raise is imminent, for a node that started with an empty store or in an unfinished bootstrap.
 fn is_about_to_rise(level: Level, own: Announcement, others: &[Announcement]) -> bool {
     let agrees = |said: &Announcement| said.level >= own.level && !said.by_hand;
     level == Level::FIRST && agrees(&own) && others.iter().all(agrees)

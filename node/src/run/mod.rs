@@ -286,7 +286,7 @@ impl Node {
     ) -> Result<Self, RunError> {
         let clock = Clock::start(config.node.id, config.cluster.nodes.len());
         let shared = Shared::new(config, clock, tls);
-        if !record::has_catalog(&*engine) && !config.joins {
+        if record::is_bootstrapping(&*engine, shared.announcement.level) && !config.joins {
             shared.begin_founding();
         }
         let links = Links::start(&config.cluster, &shared);

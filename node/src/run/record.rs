@@ -1,6 +1,7 @@
 //! What the cluster has on record of this node counts, whatever its own cluster file says: a node stands in one zone for life.
 
 use meridian_causal::ZoneId;
+use meridian_core::catalog::level::Level;
 use meridian_core::store::keys::CatalogKey;
 use meridian_storage::Engine;
 
@@ -33,9 +34,17 @@ pub(super) fn followed(mut config: NodeConfig, engine: &dyn Engine) -> NodeConfi
     config
 }
 
-/// Whether the store has been of a cluster before.
-pub(super) fn has_catalog(engine: &dyn Engine) -> bool {
-    !matches!(engine.get(&CatalogKey::encode()), Ok(None))
+/// Whether the store has no catalog, or that of a bootstrap by this release which ended before the feature level was raised.
+///
+/// A catalog that cannot be read is reported when the cores open.
+pub(super) fn is_bootstrapping(engine: &dyn Engine, level: Level) -> bool {
+    let key = CatalogKey::encode();
+    engine.get(&key).is_ok_and(|stored| {
+        stored.is_none_or(|stored| {
+            let decoded = CatalogKey::decode_record(&key, &stored);
+            decoded.is_ok_and(|(_, catalog)| catalog.is_bootstrapping(level))
+        })
+    })
 }
 
 /// What does not read is told when the cores open.

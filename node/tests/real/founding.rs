@@ -62,3 +62,32 @@ async fn founders_that_rise_by_hand_serve_and_refuse_what_is_new() {
     let refused = refused.unwrap_err();
     assert!(refused.message().contains("kv upgrade finish"), "{refused}");
 }
+
+async fn status(cluster: &Cluster, index: usize) -> admin::StatusResponse {
+    let mut admin = cluster.admin(index).await;
+    let status = admin.status(admin::StatusRequest {}).await;
+    status.unwrap().into_inner()
+}
+
+#[tokio::test]
+async fn a_bootstrap_that_is_killed_before_the_raise_finishes_without_an_operator() {
+    // `by_hand` holds the cluster between its bootstrap and the raise.
+    let mut cluster = Cluster::configured(&[1, 1], "[upgrade]\nby_hand = true\n");
+    assert_eq!(status(&cluster, 0).await.level, 0);
+    (0..2).for_each(|index| cluster.kill(index));
+    let path = cluster.folder.path().join("node.toml");
+    let config = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(path, config.replace("by_hand = true", "")).unwrap();
+    let cluster = cluster.started();
+    let status = status(&cluster, 0).await;
+    assert_eq!(status.level, status.level_known);
+}
+
+#[tokio::test]
+async fn the_catalog_outlives_a_zone_that_had_most_nodes_at_bootstrap() {
+    let mut cluster = Cluster::start(&[3, 1, 1], &[]);
+    (0..3).for_each(|index| cluster.kill(index));
+    let mut nodes = nodes(&cluster, 3).await;
+    let added = eventually(async || add_witness(&mut nodes).await);
+    added.await.unwrap();
+}

@@ -222,6 +222,9 @@ pub enum Admission {
         /// The nodes that do not answer the sender. `None`: it does not say, as before
         /// [`Level::AGREED_TIME`](crate::catalog::level::Level::AGREED_TIME).
         unheard: Option<Vec<NodeId>>,
+        /// For nodes in `unheard` that the sender has reached recently, the age of that contact. Empty below
+        /// [`Level::CONTACT_AGES`](crate::catalog::level::Level::CONTACT_AGES).
+        contact_ages_ms: BTreeMap<NodeId, u64>,
         /// How far the store is: it never goes back, unless it becomes an old copy. 0: not told.
         progress: u64,
         /// Tells starts of the sender from one another.

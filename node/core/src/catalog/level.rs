@@ -72,6 +72,9 @@ impl Level {
     /// An alter hands leases and transaction op ids over to the successor keyspace.
     pub const HANDOVER: Self = Self(11);
 
+    /// Hellos carry the age of recent contacts with nodes that count as unreachable. Of the same release.
+    pub const CONTACT_AGES: Self = Self::HANDOVER;
+
     /// The newest that this release knows.
     pub const NEWEST: Self = Self::HANDOVER;
 

@@ -15,7 +15,7 @@ use crate::limits::{MAX_LAG_MS_MIN, MIRROR_INTERVAL_MS_MAX, MIRROR_INTERVAL_MS_M
 
 /// Zones a sync keyspace needs: with fewer, one zone has half of the voters or more, and some majority lies in one zone
 /// (protocol rule 19).
-const SYNC_ZONES_MIN: usize = 3;
+pub(crate) const SYNC_ZONES_MIN: usize = 3;
 
 /// Between two cuts, where nobody says otherwise.
 const INTERVAL_MS_DEFAULT: u64 = 5_000;

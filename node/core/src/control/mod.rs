@@ -43,7 +43,7 @@ use crate::store::workspace::Workspace;
 
 pub(crate) use balance::next as next_moves;
 pub(crate) use mirrors::{MirrorPlan, next as next_mirrors};
-pub(crate) use placement::{control_learners, control_voters, found};
+pub(crate) use placement::{control_learners, control_voters, found, spread_control_voters};
 pub(crate) use restore::RestoreOp;
 
 /// Version of the stored forms of the control group.

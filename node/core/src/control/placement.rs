@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_causal::{Incarnation, ZoneId};
 
+use super::ControlOp;
 use super::balance::replicas_in;
+use crate::api::node::NodeAsk;
 use crate::catalog::leases::Leases;
 use crate::catalog::level::Level;
 use crate::catalog::members::Members;
@@ -186,6 +188,9 @@ pub(super) fn incarnation(catalog: &Catalog, group: GroupId, nonce: u64) -> Inca
 }
 
 /// The first voters of the control group: an odd number (two nodes: both), taken from the zones in turn.
+///
+/// Every release must compute the same voters from a cluster file, or nodes that bootstrap together could form two quorums. So a large
+/// zone may hold the majority here, until [`spread_control_voters`] corrects that.
 pub(crate) fn control_voters(seed: &ClusterSeed) -> Vec<ReplicaId> {
     let nodes = seed.nodes.iter().map(|node| (node.zone, node.id, false));
     let order = in_turn(nodes);
@@ -221,6 +226,34 @@ pub(super) fn control_voters_of(catalog: &Catalog) -> Vec<ReplicaId> {
     }
     let voters = order.into_iter().take(count);
     voters.filter_map(|node| catalog.replica_of(node)).collect()
+}
+
+/// The command that recomputes the control group's voters, if one zone holds their majority and another placement avoids that.
+///
+/// Resuming a node that is not draining has no other effect, and every release that can move voters applies it identically. So the
+/// correction does not wait for the end of an upgrade. It must not be applied to a later catalog, where that node may be draining.
+pub(crate) fn spread_control_voters(catalog: &Catalog) -> Option<ControlOp> {
+    let is_due = catalog.has_members()
+        && has_majority_zone(catalog, &catalog.control_voters)
+        && !has_majority_zone(catalog, &control_voters_of(catalog));
+    let mut takers = catalog.zones.keys().flat_map(|zone| catalog.takers(*zone));
+    let (_, node) = is_due.then(|| takers.next())??;
+    let name = node.name.clone();
+    Some(ControlOp::Nodes(Box::new(NodeAsk::Resume { name })))
+}
+
+impl Catalog {
+    /// Whether the control group's voters are being changed, or are about to be because one zone holds their majority.
+    pub fn is_moving_control_voters(&self) -> bool {
+        self.members.moving.contains_key(&GroupId::CONTROL) || spread_control_voters(self).is_some()
+    }
+}
+
+/// Whether a single zone holds more than half of these voters.
+fn has_majority_zone(catalog: &Catalog, voters: &[ReplicaId]) -> bool {
+    let zone_of = |voter: &ReplicaId| catalog.nodes.get(&voter.node()).map(|node| node.zone);
+    let zones = || voters.iter().filter_map(zone_of);
+    zones().any(|zone| 2 * zones().filter(|other| *other == zone).count() > voters.len())
 }
 
 /// Nodes by their rank in their zone: first those that need not come.
@@ -259,10 +292,20 @@ pub(crate) fn control_learners(seed: &ClusterSeed) -> Vec<ReplicaId> {
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
     use super::*;
+    use crate::api::node::NodeAdd;
     use crate::config::{NodeSeed, ZoneSeed};
+    use crate::control::apply::apply;
 
     fn seed(zones: u16, nodes: u64) -> ClusterSeed {
+        uneven_seed(&vec![nodes; usize::from(zones)])
+    }
+
+    fn uneven_seed(sizes: &[u64]) -> ClusterSeed {
+        let zones = u16::try_from(sizes.len()).unwrap();
         ClusterSeed {
             cluster: "test".to_owned(),
             zones: (1..=zones)
@@ -272,7 +315,8 @@ mod tests {
                 })
                 .collect(),
             nodes: (1..=zones)
-                .flat_map(|zone| (0..nodes).map(move |rank| (zone, rank)))
+                .zip(sizes)
+                .flat_map(|(zone, nodes)| (0..*nodes).map(move |rank| (zone, rank)))
                 .map(|(zone, rank)| NodeSeed {
                     id: NodeId(u64::from(zone) * 10 + rank),
                     name: format!("n{zone}{rank}"),
@@ -383,5 +427,104 @@ mod tests {
                 .all(|group| group.founders[0].node().0 / 10 == 2)
         );
         assert!(found(&seed(2, 1), (6, policy), 7, [0; 32], 9).is_err());
+    }
+
+    /// A catalog after bootstrap, the raise of the feature level and the correction of the voters.
+    fn corrected(sizes: &[u64]) -> Catalog {
+        let seed = uneven_seed(sizes);
+        let mut catalog = found(&seed, (1, Policy::default()), 7, [0; 32], 9).unwrap();
+        assert_eq!(spread_control_voters(&catalog), None, "voters cannot move");
+        catalog.level = Level::NEWEST;
+        if let Some(op) = spread_control_voters(&catalog) {
+            apply(&mut catalog, op).unwrap();
+        }
+        catalog
+    }
+
+    /// With three or more zones that can vote, a majority of the voters survives the loss of any one zone.
+    fn assert_survives_any_zone(catalog: &Catalog) {
+        let zones = catalog.zones.keys();
+        let zones = zones.filter(|zone| catalog.takers(**zone).next().is_some());
+        let (zones, voters): (Vec<_>, _) = (zones.collect(), &catalog.control_voters);
+        for lost in zones.iter().filter(|_| zones.len() >= 3) {
+            let left = voters.iter();
+            let left = left.filter(|voter| catalog.nodes[&voter.node()].zone != **lost);
+            assert!(2 * left.count() > voters.len(), "{lost}: {catalog:?}");
+        }
+    }
+
+    /// A random change of the nodes or zones. Many are invalid in the given catalog.
+    fn random_change(catalog: &Catalog, rng: &mut StdRng) -> ControlOp {
+        let nodes = catalog.nodes.iter();
+        let (id, node) = nodes.cycle().nth(rng.random_range(0..64)).unwrap();
+        let zones = catalog.zones.iter();
+        let (zone, zone_name) = zones.cycle().nth(rng.random_range(0..64)).unwrap();
+        let (name, fresh) = (node.name.clone(), format!("x{}", rng.random::<u32>()));
+        let ask = match rng.random_range(0..12) {
+            0 => NodeAsk::ZoneAdd { name: fresh },
+            1 => NodeAsk::WitnessAdd { name: fresh },
+            2 => NodeAsk::ZoneRetire {
+                name: zone_name.clone(),
+                force: true,
+            },
+            3 => NodeAsk::ZoneRemove {
+                name: zone_name.clone(),
+            },
+            4 => NodeAsk::Drain { name },
+            5 => NodeAsk::Resume { name },
+            6 => NodeAsk::Remove { name },
+            7 | 8 => NodeAsk::Add(NodeAdd {
+                id: None,
+                zone: *zone,
+                addr: format!("{fresh}:1"),
+                peer_addr: format!("{fresh}:2"),
+                name: fresh,
+            }),
+            _ => {
+                let awaited = catalog.nodes.iter().find(|(_, node)| node.is_awaited());
+                return ControlOp::Admit {
+                    node: *awaited.map_or(id, |(id, _)| id),
+                    store: rng.random(),
+                    wiped: true,
+                    nonce: rng.random(),
+                };
+            }
+        };
+        ControlOp::Nodes(Box::new(ask))
+    }
+
+    #[test]
+    fn a_large_zone_loses_the_majority_that_it_had_at_bootstrap() {
+        for sizes in [[3, 1, 1], [1, 5, 1], [1, 1, 9]] {
+            let catalog = corrected(&sizes);
+            assert_eq!(catalog.control_voters.len(), 3, "{sizes:?}");
+            assert!(catalog.is_moving_control_voters());
+            assert_survives_any_zone(&catalog);
+        }
+    }
+
+    #[test]
+    fn voters_stay_where_no_placement_is_better() {
+        for sizes in [&[3][..], &[3, 1], &[2, 2], &[3, 3, 3], &[2, 2, 1]] {
+            assert!(!corrected(sizes).is_moving_control_voters(), "{sizes:?}");
+        }
+    }
+
+    #[test]
+    fn the_catalog_survives_any_zone_in_any_topology_after_any_changes() {
+        for seed in 0..200 {
+            let mut rng = StdRng::seed_from_u64(seed);
+            let zones = 0..rng.random_range(1..=5);
+            let sizes: Vec<u64> = zones.map(|_| 1 << rng.random_range(0..3)).collect();
+            let mut catalog = corrected(&sizes);
+            for _ in 0..40 {
+                assert_survives_any_zone(&catalog);
+                assert_eq!(spread_control_voters(&catalog), None, "seed {seed}");
+                let (before, op) = (catalog.clone(), random_change(&catalog, &mut rng));
+                if apply(&mut catalog, op).is_err() {
+                    assert_eq!(catalog, before, "seed {seed}");
+                }
+            }
+        }
     }
 }

@@ -18,6 +18,7 @@ use meridian_causal::ZoneId;
 
 use super::nodes::{place_control, refused};
 use crate::api::request::Response;
+use crate::catalog::policy::SYNC_ZONES_MIN;
 use crate::catalog::zones::{Retiring, Stage};
 use crate::catalog::{Catalog, DefaultLevel, Keyspace, Mode};
 use crate::error::Error;
@@ -88,14 +89,38 @@ fn obstacle(
         Mode::Async if only => Some(format!(
             "{name} is in {lost} alone, and lost with it: kv keyspace delete {name}"
         )),
-        Mode::Sync => Some(format!(
-            "{name} is sync: kv keyspace alter {name} --zones with three other zones, or --mode async --zones with those that are left"
-        )),
+        Mode::Sync => Some(sync_obstacle(catalog, keyspace, (zone, lost))),
         Mode::Snapshot if policy.home == Some(zone) => Some(format!(
             "{lost} is the home of {name}: kv promote {name} --zone with a zone that mirrors it"
         )),
         Mode::Async | Mode::Snapshot => None,
     }
+}
+
+/// The ways to continue with a `sync` keyspace that has a voter in the lost zone. Each keeps locks and conditional writes global.
+fn sync_obstacle(catalog: &Catalog, keyspace: &Keyspace, (zone, lost): (ZoneId, &str)) -> String {
+    let (policy, name) = (&keyspace.policy, &keyspace.name);
+    let mut others: Vec<ZoneId> = catalog.peopled_zones().filter(|id| *id != zone).collect();
+    // Its home comes first, then its other zones; further zones only fill the gap.
+    others.sort_by_key(|id| (policy.home != Some(*id), !policy.zones.contains(id)));
+    others.truncate(policy.zones.len());
+    let names = others.iter().filter_map(|id| catalog.zones.get(id));
+    let names: Vec<&str> = names.map(String::as_str).collect();
+    let zones = names.join(",");
+    let alter = if names.len() >= SYNC_ZONES_MIN {
+        format!("or move it: kv keyspace alter {name} --zones {zones}")
+    } else {
+        let home = names.first().unwrap_or(&"ZONE");
+        format!(
+            "or let one zone take its writes until there is a third again: kv keyspace alter {name} --mode snapshot --home {home} \
+             --zones {zones}"
+        )
+    };
+    format!(
+        "{name} is sync and needs three zones. Restart the nodes of {lost} with empty disks, on any machines, instead of retiring it;\n    \
+         {alter}\n    \
+         (not --mode async if it holds locks or takes conditional writes: each zone would decide those alone)"
+    )
 }
 
 /// The zone's nodes go, and its mirrors.
@@ -287,6 +312,25 @@ mod tests {
                 .unwrap_err()
                 .to_string()
                 .contains("no zone is named")
+        );
+    }
+
+    #[test]
+    fn a_sync_keyspace_is_offered_only_paths_that_keep_its_locks() {
+        let mut catalog = of_mode(Mode::Sync);
+        let message = refusal(&mut catalog);
+        let restart = message.find("with empty disks").unwrap();
+        let snapshot = message.find("alter default --mode snapshot --home z1 --zones z1,z2");
+        assert!(Some(restart) < snapshot, "{message}");
+        assert!(message.contains("not --mode async"), "{message}");
+        let mut fourth = catalog.nodes[&NodeId(1)].clone();
+        fourth.zone = ZoneId(4);
+        catalog.zones.insert(fourth.zone, "z4".to_owned());
+        catalog.nodes.insert(NodeId(4), fourth);
+        let message = refusal(&mut catalog);
+        assert!(
+            message.contains("alter default --zones z1,z2,z4"),
+            "{message}"
         );
     }
 }

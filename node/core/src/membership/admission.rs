@@ -32,13 +32,15 @@ use crate::api::clearance::{Clearance, Denial};
 use crate::api::message::{Admission as Message, PeerMessage, Standing};
 use crate::api::output::{Notice, Outputs};
 use crate::catalog::Catalog;
+use crate::catalog::level::Level;
 use crate::config::CoreConfig;
 use crate::error::{Error, OpenError};
 use crate::ids::{Generation, NodeId, ReplicaId};
 use crate::membership::clearance::{Testimony, hello_after_ms, testimony};
+use crate::membership::contacts::Contacts;
 use crate::membership::copied::{Known, Progress, progress_after_ms};
-use crate::membership::detours;
 use crate::membership::hearing::Hearing;
+use crate::membership::{detours, store_id};
 use crate::store::keys::{DenialKey, NodeIdentity, NodeIdentityKey, PeerStoreKey, StoreOffsetKey};
 use crate::store::workspace::Workspace;
 use crate::time::Now;
@@ -55,6 +57,7 @@ pub(crate) struct Around<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) clearance: Clearance,
     pub(crate) hearing: &'a mut Hearing,
+    pub(crate) contacts: &'a Contacts,
     /// How far the store is (`copied`), and what tells this start of the node from others.
     pub(crate) progress: u64,
     pub(crate) run: u64,
@@ -133,7 +136,7 @@ impl Admission {
         let fresh = NodeIdentity {
             cluster: config.seed.cluster.clone(),
             node: config.node,
-            store: rng.random(),
+            store: store_id::new(config.announcement.level, rng.random()),
             admitted: None,
         };
         let mut admission = Self {
@@ -229,6 +232,7 @@ impl Admission {
             store: self.identity.store,
             standing,
             unheard: unheard.map(Iterator::collect),
+            contact_ages_ms: contact_ages_ms(now, around),
             progress: around.progress,
             run: around.run,
         };
@@ -254,6 +258,7 @@ impl Admission {
                 store,
                 standing,
                 unheard,
+                contact_ages_ms: _,
                 progress,
                 run,
             } => {
@@ -451,6 +456,15 @@ impl Admission {
         })
         .collect()
     }
+}
+
+/// The age of the last contact with each node that counts as unreachable although that contact is recent.
+fn contact_ages_ms(now: Now, around: &Around<'_>) -> BTreeMap<NodeId, u64> {
+    if around.catalog.level < Level::CONTACT_AGES {
+        return BTreeMap::new();
+    }
+    let age = |node| Some((node, around.contacts.recent_age_ms(now, node)?));
+    around.hearing.unheard().filter_map(age).collect()
 }
 
 /// The other nodes: those of the catalog, or of the cluster file while there is none.

@@ -184,6 +184,7 @@ impl Members {
             catalog: &node.catalog,
             clearance: self.clearance,
             hearing: &mut self.hearing,
+            contacts: &self.contacts,
             progress,
             run: node.boot,
             out: &mut desk.out,
@@ -198,6 +199,8 @@ impl Members {
             admission.tick(node.now, around)
         });
         if ticked == Some(true) {
+            let nodes = &node.catalog.nodes;
+            self.contacts.retain(|other| nodes.contains_key(other));
             self.find_detours((node, desk));
         }
     }
@@ -208,6 +211,7 @@ impl Members {
         if matches!(said, Said::Known { .. }) {
             self.strangers.remove(&from);
         }
+        self.record_contact(lent.0, from, &said);
         let heard = self.admit(lent, |admission, around| {
             admission.receive(from, said, around)
         });
@@ -216,6 +220,23 @@ impl Members {
             self.asked.answered.insert(from);
         }
         heard
+    }
+
+    /// Records a message as a contact with its sender, and the sender's own contacts if it is a hello.
+    fn record_contact(&mut self, node: &Node, from: NodeId, message: &Said) {
+        if !node.catalog.nodes.contains_key(&from) {
+            return;
+        }
+        self.contacts.record(node.now, from);
+        if let Said::Hello {
+            unheard: Some(unreachable),
+            contact_ages_ms,
+            ..
+        } = message
+        {
+            self.contacts
+                .record_report(node.now, from, unreachable, contact_ages_ms);
+        }
     }
 
     /// There is no way back from a denial. False: nothing changes.

@@ -7,6 +7,7 @@
 
 pub(crate) mod admission;
 mod clearance;
+mod contacts;
 mod copied;
 mod copies;
 mod detours;
@@ -19,6 +20,7 @@ mod lost;
 pub(crate) mod moving;
 mod retired;
 mod sealing;
+mod store_id;
 pub(crate) mod upgrade;
 
 use std::collections::BTreeMap;
@@ -30,6 +32,7 @@ use crate::api::fitness::Unfit;
 use crate::ids::{KeyspaceId, ReplicaId};
 use crate::membership::admission::Admission;
 use crate::membership::clearance::Asked;
+use crate::membership::contacts::Contacts;
 use crate::membership::hearing::Hearing;
 use crate::membership::upgrade::Upgrade;
 use crate::node::Node;
@@ -45,6 +48,7 @@ pub(crate) struct Members {
     asked: Asked,
     /// Core 0 only.
     hearing: Hearing,
+    contacts: Contacts,
     pub(crate) detours: Arc<Detours>,
     /// The same of nodes that the catalog here does not have yet: who has passed on what they said last.
     strangers: Detours,

@@ -10,7 +10,7 @@ use crate::api::request::{Request, Response};
 use crate::catalog::{AlterReport, Catalog};
 use crate::consensus::Group;
 use crate::consensus::members::Wanted;
-use crate::control::{ControlOp, next_mirrors, next_moves};
+use crate::control::{ControlOp, next_mirrors, next_moves, spread_control_voters};
 use crate::core::Core;
 use crate::desk::Routed;
 use crate::error::Error;
@@ -42,7 +42,7 @@ impl Core {
                 }
             }
             NodeAsk::ZoneRetire { ref name, force } if !force => {
-                if let Err(refused) = self.members.check_lost(&self.node.catalog, name) {
+                if let Err(refused) = self.members.check_lost(&self.node, name) {
                     return self.desk.answer(routed.origin, Err(refused));
                 }
                 ControlOp::Nodes(ask)
@@ -131,6 +131,14 @@ impl Members {
 }
 
 impl Group {
+    /// On the control leader: the command that takes the majority of the control group's voters out of a single zone, if one is needed.
+    ///
+    /// The command is correct only as the direct successor of the state it was computed from, so it waits until the whole log is applied.
+    pub(crate) fn voter_correction(&self, catalog: &Catalog) -> Option<ControlOp> {
+        let is_idle = !self.has_work() && self.machine.applied() == self.log().last();
+        is_idle.then(|| spread_control_voters(catalog))?
+    }
+
     /// Of a group whose members change: that they are as wanted, if they are.
     pub(super) fn settled_report(&mut self, catalog: &Catalog) -> Option<AlterReport> {
         if !catalog.members.moving.contains_key(&self.id) || !self.is_current() {

@@ -10,8 +10,9 @@ use meridian_causal::ZoneId;
 use crate::api::request::{AlterAsk, KeyspaceAlter};
 use crate::catalog::{Catalog, Keyspace, Mode};
 use crate::error::Error;
-use crate::ids::GroupId;
+use crate::ids::{GroupId, NodeId};
 use crate::membership::Members;
+use crate::membership::contacts::RECENT_MS;
 use crate::node::Node;
 
 fn refusal(catalog: &Catalog, old: &Keyspace, (lost, silent_ms): (ZoneId, u64)) -> Error {
@@ -101,21 +102,46 @@ impl Members {
         self.through.hear(catalog, group, lost)
     }
 
-    /// Refuses to retire a zone of which somebody is heard.
-    pub(crate) fn check_lost(&self, catalog: &Catalog, name: &str) -> Result<(), Error> {
-        let mut nodes = catalog.nodes.iter().filter(|(_, record)| {
+    /// Rejects the retirement of a zone that is alive: this node, or a node that it reaches, belongs to the zone or has recently
+    /// reached it.
+    pub(crate) fn check_lost(&self, node: &Node, name: &str) -> Result<(), Error> {
+        let catalog = &node.catalog;
+        let mut members = catalog.nodes.iter().filter(|(_, record)| {
             let zone = catalog.zones.get(&record.zone);
             zone.is_some_and(|zone| zone == name)
         });
-        let Some((_, heard)) = nodes.find(|(node, _)| self.hearing.hears(**node)) else {
+        let alive = members.find_map(|(id, record)| Some((record, self.reached_by(node, *id)?)));
+        let Some((alive, peer)) = alive else {
             return Ok(());
+        };
+        let evidence = match catalog.nodes.get(&peer) {
+            Some(peer) if peer.name != alive.name => {
+                let seconds = RECENT_MS / 1_000;
+                format!("was reached by {} in the last {seconds} s", peer.name)
+            }
+            Some(_) | None => "leads the control group".to_owned(),
         };
         Err(Error::InvalidArgument {
             message: format!(
-                "{} of zone {name} is heard: what the zone alone has would be lost. Wait until the others have all of it, drain its nodes and \
-                 remove them; or give it up as it is: kv zone retire {name} --force",
-                heard.name
+                "zone {name} is not lost: its node {} {evidence}. Retiring it would lose the writes that no other zone has. If it \
+                 has just failed, try again in a few seconds. To take a running zone out, alter its keyspaces to other zones, then \
+                 drain and remove its nodes. To accept the loss: kv zone retire {name} --force",
+                alive.name
             ),
         })
+    }
+
+    /// A node that has recently reached `target`: this one, or a peer that this one reaches.
+    fn reached_by(&self, node: &Node, target: NodeId) -> Option<NodeId> {
+        let (own, now) = (node.config.node, node.now);
+        // After a pause of this process every timestamp is old, but `hearing` has not missed a response.
+        let reaches = |other: NodeId| {
+            self.hearing.hears(other) || self.contacts.recent_age_ms(now, other).is_some()
+        };
+        if target == own || reaches(target) {
+            return Some(own);
+        }
+        let mut peers = node.catalog.nodes.keys().copied();
+        peers.find(|peer| reaches(*peer) && self.contacts.has_reached(now, *peer, target))
     }
 }

@@ -24,8 +24,10 @@ pub(crate) struct Upgrade {
     nodes: BTreeMap<NodeId, Announcement>,
     /// Since when no node is known to be old.
     ready_since: Option<Now>,
-    /// The store of this process had no catalog at its start, and no old node has been heard since.
+    /// The store of this process had no catalog at its start.
     fresh: bool,
+    /// A node of an older release has connected to this process.
+    has_seen_old_node: bool,
 }
 
 impl Upgrade {
@@ -60,18 +62,28 @@ impl Upgrade {
     /// Notes since when all nodes are new: a link that breaks changes nothing in it, a node that comes back old does.
     fn tick(&mut self, now: Now, catalog: &Catalog, level: Level) {
         if self.nodes.values().any(|said| said.level < level) {
-            (self.ready_since, self.fresh) = (None, false);
+            self.ready_since = None;
+            self.has_seen_old_node = true;
         } else if self.missing(catalog, level).is_empty() {
             self.ready_since.get_or_insert(now);
         }
     }
 
-    /// Whether the cluster is to rise by itself. `founder`: this node is in its first generation, so that with a fresh store it has seen
-    /// the cluster begin.
-    fn is_due(&self, now: Now, (wait_ms, founder): (u64, bool)) -> bool {
+    /// Whether only nodes that know `level` have ever been in the cluster, so that there is no release to roll back to.
+    ///
+    /// `founder`: this node is in its first generation, so with a fresh store it has seen the bootstrap. After a restart the evidence is
+    /// in the catalog, once every store is registered.
+    fn is_new_cluster(&self, catalog: &Catalog, level: Level, founder: bool) -> bool {
+        let are_registered = catalog.nodes.values().all(|node| node.store.is_some());
+        let by_stores = are_registered && catalog.is_bootstrapping(level);
+        !self.has_seen_old_node && (self.fresh && founder || by_stores)
+    }
+
+    /// Whether the level is to be raised without an operator: immediately in a new cluster, otherwise after the waiting period.
+    fn is_due(&self, now: Now, wait_ms: u64, is_new_cluster: bool) -> bool {
         let waited = |since: Now| now.mono_ns >= since.after_ms(wait_ms);
         !self.nodes.values().any(|said| said.by_hand)
-            && (self.fresh && founder || self.ready_since.is_some_and(waited))
+            && (is_new_cluster || self.ready_since.is_some_and(waited))
     }
 }
 
@@ -112,7 +124,8 @@ impl Members {
         let all = heedless || self.upgrade.missing(catalog, own.level).is_empty();
         let founder = self.replica(node).is_some_and(|own| own.generation() == 0);
         let wait_ms = node.config.timing.upgrade_wait_ms;
-        let due = self.upgrade.is_due(now, (wait_ms, founder));
+        let is_new_cluster = self.upgrade.is_new_cluster(catalog, own.level, founder);
+        let due = self.upgrade.is_due(now, wait_ms, is_new_cluster);
         (all && (due || heedless)).then_some(ControlOp::Rise { level: own.level })
     }
 
@@ -154,6 +167,7 @@ impl Node {
 mod tests {
     use super::*;
     use crate::catalog::NodeRecord;
+    use crate::membership::store_id;
 
     const WAIT_MS: u64 = 1_000;
 
@@ -198,8 +212,25 @@ mod tests {
     }
 
     fn is_due(upgrade: &mut Upgrade, ms: u64) -> bool {
-        upgrade.tick(at_ms(ms), &catalog(), Level::NEWEST);
-        upgrade.is_due(at_ms(ms), (WAIT_MS, true))
+        is_due_in(&catalog(), upgrade, ms)
+    }
+
+    fn is_due_in(catalog: &Catalog, upgrade: &mut Upgrade, ms: u64) -> bool {
+        upgrade.tick(at_ms(ms), catalog, Level::NEWEST);
+        let is_new_cluster = upgrade.is_new_cluster(catalog, Level::NEWEST, true);
+        upgrade.is_due(at_ms(ms), WAIT_MS, is_new_cluster)
+    }
+
+    fn with_stores(stores: [Option<u128>; 2]) -> Catalog {
+        let mut catalog = catalog();
+        for (node, store) in catalog.nodes.values_mut().zip(stores) {
+            node.store = store;
+        }
+        catalog
+    }
+
+    fn new_store() -> u128 {
+        store_id::new(Level::NEWEST, u128::MAX)
     }
 
     #[test]
@@ -241,5 +272,30 @@ mod tests {
         assert!(is_due(&mut upgrade, 0));
         upgrade.hear(NodeId(2), Some(OLD));
         assert!(!is_due(&mut upgrade, 0));
+    }
+
+    #[test]
+    fn a_bootstrap_by_new_nodes_does_not_wait_after_a_restart() {
+        let catalog = with_stores([Some(new_store()); 2]);
+        assert!(is_due_in(&catalog, &mut ready(), 0));
+    }
+
+    #[test]
+    fn a_store_of_an_older_release_or_an_unregistered_one_keeps_the_waiting_period() {
+        let older = store_id::new(Level::COUNTS, 7);
+        for other in [Some(u128::MAX), Some(older), None] {
+            let catalog = with_stores([Some(new_store()), other]);
+            assert!(!is_due_in(&catalog, &mut ready(), WAIT_MS - 1), "{other:?}");
+            assert!(is_due_in(&catalog, &mut ready(), WAIT_MS), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn an_old_cluster_whose_disks_were_all_replaced_keeps_the_waiting_period() {
+        let mut catalog = with_stores([Some(new_store()); 2]);
+        for node in catalog.nodes.values_mut() {
+            node.generation = 1;
+        }
+        assert!(!is_due_in(&catalog, &mut ready(), 0));
     }
 }
