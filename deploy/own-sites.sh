@@ -27,7 +27,7 @@ say() { echo "$(printf '%4d s' $SECONDS)  $*"; }
 start() {
     local node=$1
     shift
-    "$bin/kv-node" --node "$node" --data "$work/$node" --core-threads 1 "$@" 2>>"$work/$node.log" &
+    "$bin/kv-node" --node "$node" --data "$work/$node" --core-threads 1 --allow-fault-injection "$@" 2>>"$work/$node.log" &
     pids[$node]=$!
 }
 
@@ -39,6 +39,15 @@ refused() { # what is to be said, then the command
         return 1
     fi
     [[ $said == *"$wanted"* ]] || { echo "kv $*: $said" >&2; return 1; }
+}
+
+prints() { # the expected text, then a command that must succeed
+    local wanted=$1 output
+    shift
+    if ! output=$(kv "$@" 2>&1) || [[ $output != *"$wanted"* ]]; then
+        echo "kv $*: $output" >&2
+        return 1
+    fi
 }
 
 eventually() {

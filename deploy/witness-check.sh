@@ -21,7 +21,7 @@ lose() { # a zone and its node; the other zone and its node; the node that comes
     burn "$node"
     kv promote pages --zone "$other" --force >/dev/null
     kv divergence pages --give-up >/dev/null
-    kv zone retire "$zone" --force
+    eventually kv zone retire "$zone"
     eventually kv health
     kv zone add "$zone" >/dev/null
     join "$next" "$zone" "$survivor"

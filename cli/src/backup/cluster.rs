@@ -4,6 +4,7 @@ use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Client};
 
 use crate::app::App;
+use crate::commands::topology::topology;
 use crate::exit::Failure;
 use crate::settings::Settings;
 
@@ -15,9 +16,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) async fn learn(admin: &Admin) -> Result<Self, Failure> {
-        let topology = admin
-            .any_node(|node| async move { node.topology(wire::TopologyRequest {}).await })
-            .await?;
+        let topology = topology(admin).await?;
         let zones = topology.zones.into_iter().map(|zone| zone.name);
         Ok(Self {
             name: topology.cluster,

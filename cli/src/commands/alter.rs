@@ -4,12 +4,15 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use meridian_client::proto::admin::v1 as wire;
-use meridian_client::{Admin, Error, ErrorKind};
+use meridian_client::{Admin, Error};
 
+use super::control::{self, Lagging, Progress, Resend};
+use super::survey::Survey;
 use super::weaker;
 use crate::app::App;
 use crate::args::AlterArgs;
-use crate::exit::{Done, Outcome};
+use crate::exit::{Done, Failure, Outcome};
+use crate::json;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -24,144 +27,140 @@ pub(super) async fn run(app: &mut App<'_>, admin: &Admin, alter: AlterArgs) -> O
     };
     let wait = (!alter.no_wait && !alter.cancel).then_some(alter.wait);
     let before = policy_of(admin, &alter.name).await?;
-    let keyspace = Box::pin(carry_out(app, admin, request, wait)).await?;
-    let altering = keyspace.altering.as_ref();
-    let after = altering.map_or(&keyspace.policy, |altering| &altering.to);
-    for line in weaker::promises(&before, &after.clone().unwrap_or_default()) {
-        app.out.hint(&format!("from now on {line}"));
+    let begun = Box::pin(begin(admin, request)).await?;
+    let altering = begun.altering.as_ref();
+    let after = altering.map_or(&begun.policy, |altering| &altering.to);
+    let warnings = weaker::promises(&before, &after.clone().unwrap_or_default());
+    // Before the wait: the alter can still be cancelled, and continues even if the wait fails.
+    for line in &warnings {
+        app.out.hint(&format!("warning: from now on {line}"));
     }
-    super::keyspace::show(app, &[keyspace])?;
+    let (keyspace, lagging) = Box::pin(finish(app, admin, begun, wait)).await?;
+    show(app, &keyspace, &lagging, &warnings)?;
     Ok(Done::AsAsked)
 }
 
-pub(super) async fn policy_of(
-    admin: &Admin,
-    name: &str,
-) -> Result<wire::Policy, crate::exit::Failure> {
-    let request = wire::KeyspaceShowRequest {
-        name: name.to_owned(),
-    };
-    let shown = admin.any_node(|node| {
-        let request = request.clone();
-        async move { node.keyspace_show(request).await }
-    });
-    Ok(shown
-        .await?
-        .keyspace
-        .and_then(|found| found.policy)
-        .unwrap_or_default())
+/// Prints the keyspace after an alter. In JSON the object also has the warnings and lagging nodes, which text mode prints as notes.
+pub(super) fn show(
+    app: &mut App<'_>,
+    keyspace: &wire::Keyspace,
+    lagging: &Lagging,
+    warnings: &[String],
+) -> std::io::Result<()> {
+    if !app.out.json {
+        return super::keyspace::show(app, std::slice::from_ref(keyspace));
+    }
+    let mut result = json::keyspace(keyspace);
+    if let Some(fields) = result.as_object_mut() {
+        fields.insert("warnings".to_owned(), warnings.into());
+    }
+    lagging.add_to(&mut result);
+    app.out.object(&result)
 }
 
-/// Asks for an alter, and waits so long until it is done, if at all.
-pub(super) async fn carry_out(
-    app: &App<'_>,
+pub(super) async fn policy_of(admin: &Admin, name: &str) -> Result<wire::Policy, Failure> {
+    let keyspace = keyspace_by(&Survey::take(admin).await, admin, name).await?;
+    Ok(keyspace.policy.unwrap_or_default())
+}
+
+/// A keyspace, from the node with the newest catalog in `survey`.
+pub(super) async fn keyspace_by(
+    survey: &Survey,
+    admin: &Admin,
+    name: &str,
+) -> Result<wire::Keyspace, Error> {
+    let shown = control::read_by(survey, admin, |node| {
+        let name = name.to_owned();
+        async move { node.keyspace_show(wire::KeyspaceShowRequest { name }).await }
+    });
+    Ok(shown.await?.keyspace.unwrap_or_default())
+}
+
+/// Submits an alter. Returns the keyspace as it is once the control group has accepted that.
+pub(super) async fn begin(
     admin: &Admin,
     request: wire::KeyspaceAlterRequest,
-    wait: Option<Duration>,
-) -> Result<wire::Keyspace, crate::exit::Failure> {
-    let name = request.name.clone();
-    let answer = admin.any_node(|node| {
+) -> Result<wire::Keyspace, Failure> {
+    let resend = if request.cancel || request.give_up_return {
+        Resend::Never
+    } else {
+        Resend::Safe
+    };
+    let response = control::change(admin, resend, |node| {
         let request = request.clone();
         async move { node.keyspace_alter(request).await }
     });
-    let answer = Box::pin(answer).await?;
-    let keyspace = answer.keyspace.unwrap_or_default();
-    match wait {
-        Some(wait) => settled(app, admin, (&name, wait), keyspace).await,
-        None => Ok(keyspace),
+    let keyspace = Box::pin(response).await?.keyspace.unwrap_or_default();
+    if keyspace.altering.is_some() && !request.cancel {
+        return Ok(keyspace);
     }
+    // A follower may respond before it has applied a change that moves no groups. The change stands even if this read fails.
+    let newest = keyspace_by(&Survey::take(admin).await, admin, &request.name).await;
+    Ok(newest.unwrap_or(keyspace))
 }
 
-/// Looks after which an alter that no node knows any more counts as given up: the first may have gone to nodes that had not heard
-/// of it yet.
+/// Waits for the end of an accepted alter, if `wait` is given, and then for the nodes to learn of its state.
+pub(super) async fn finish(
+    app: &mut App<'_>,
+    admin: &Admin,
+    mut keyspace: wire::Keyspace,
+    wait: Option<Duration>,
+) -> Result<(wire::Keyspace, Lagging), Failure> {
+    if let Some(wait) = wait.filter(|_| keyspace.altering.is_some()) {
+        let bar = progress_bar(app, &keyspace);
+        let completed = completed(app, admin, keyspace, wait, &bar).await;
+        bar.finish_and_clear();
+        keyspace = completed?;
+    }
+    Ok((keyspace, control::await_propagation(app, admin).await))
+}
+
+/// Polls without the alter after which it counts as given up. Nodes of the oldest release report no revision, so a poll may read one
+/// that has not applied the alter yet.
 const GONE_POLLS: u32 = 3;
 
-/// Nodes of two releases may never tell a policy in the same words: then they are waited for no longer.
-const CHANGE_SPREADS: Duration = Duration::from_secs(2);
-
-/// Waits until every node that answers has the keyspace at the epoch it is to have, and tells the same of it: not every change has an epoch
-/// of its own.
-async fn settled(
-    app: &App<'_>,
+/// Waits until the majority's catalog has the keyspace at the epoch that the alter leads to.
+async fn completed(
+    app: &mut App<'_>,
     admin: &Admin,
-    (name, wait): (&str, Duration),
-    begun: wire::Keyspace,
-) -> Result<wire::Keyspace, crate::exit::Failure> {
-    let epoch = epoch_to_come(&begun);
-    let bar = progress_bar(app, &begun);
-    let now = Instant::now();
-    let (until, spread_by) = (now + wait, now + CHANGE_SPREADS.min(wait));
-    let mut seen = begun;
+    mut seen: wire::Keyspace,
+    wait: Duration,
+    bar: &ProgressBar,
+) -> Result<wire::Keyspace, Failure> {
+    let (name, epoch) = (seen.name.clone(), epoch_to_come(&seen));
+    let until = Instant::now() + wait;
+    let mut progress = Progress::default();
     let mut gone = 0;
     loop {
-        let request = wire::KeyspaceShowRequest {
-            name: name.to_owned(),
-        };
-        let answers = admin
-            .each_node(|node| {
-                let request = request.clone();
-                async move { node.keyspace_show(request).await }
-            })
-            .await;
-        let answers: Vec<_> = answers.into_iter().map(|(_, answer)| answer).collect();
-        let behind = answers.iter().any(|answer| match answer {
-            Ok(shown) => shown
-                .keyspace
-                .as_ref()
-                .is_none_or(|at| epoch_of(at) < epoch),
-            Err(error) => error.kind() == ErrorKind::NotFound,
-        });
-        let is_torn = tell_apart(&answers) && Instant::now() < spread_by;
-        let told = answers
-            .into_iter()
-            .filter_map(|answer| answer.ok()?.keyspace);
-        // The node that is furthest knows most.
-        if let Some(newest) = told.max_by_key(|at| (epoch_of(at), stage_of(at))) {
-            seen = newest;
-            advance(&bar, &seen);
+        if let Some(survey) = progress.poll(app, admin).await {
+            match keyspace_by(&survey, admin, &name).await {
+                Ok(keyspace) if epoch_of(&keyspace) >= epoch => return Ok(keyspace),
+                Ok(keyspace) if keyspace.altering.is_some() => (seen, gone) = (keyspace, 0),
+                // Without a quorum, this may be a node that the alter has not reached.
+                Ok(_) => gone += u32::from(survey.has_quorum()),
+                Err(error) if error.is_retryable() || survey.missing_quorum().is_some() => {}
+                Err(error) => return Err(error.into()),
+            }
+            advance(bar, &seen);
         }
-        if !behind && !is_torn {
-            bar.finish_and_clear();
-            return Ok(seen);
-        }
-        gone = if behind && is_gone(&seen, epoch) {
-            gone + 1
-        } else {
-            0
-        };
         if gone >= GONE_POLLS {
-            bar.finish_and_clear();
-            return Err(given_up(name));
+            return Err(given_up(&name));
         }
         if Instant::now() >= until {
-            bar.finish_and_clear();
-            return Err(not_done(name, &seen));
+            return Err(progress.timed_out(not_done(&name, &seen)));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Whether some nodes have not heard of a change that others tell.
-fn tell_apart(answers: &[Result<wire::KeyspaceShowResponse, Error>]) -> bool {
-    let told = answers.iter().flatten();
-    let mut policies = told.map(|shown| shown.keyspace.as_ref().and_then(|at| at.policy.as_ref()));
-    let first = policies.next();
-    first.is_some_and(|first| policies.any(|policy| policy != first))
-}
-
-/// Whether the node that is furthest knows of no alter and has not seen it come to its end.
-fn is_gone(seen: &wire::Keyspace, epoch: u64) -> bool {
-    seen.altering.is_none() && epoch_of(seen) < epoch
-}
-
-fn given_up(name: &str) -> crate::exit::Failure {
-    crate::exit::Failure::Other(format!(
+fn given_up(name: &str) -> Failure {
+    Failure::Other(format!(
         "keyspace {name} stays as it was: somebody has cancelled this, or, if it is a promotion, the zone's mirror shows nothing of \
          the keyspace yet (kv mirror status)"
     ))
 }
 
-fn not_done(name: &str, keyspace: &wire::Keyspace) -> crate::exit::Failure {
+fn not_done(name: &str, keyspace: &wire::Keyspace) -> String {
     let waits = keyspace.altering.as_ref().map(|altering| {
         let stage = if altering.sealing {
             "sealing"
@@ -170,11 +169,11 @@ fn not_done(name: &str, keyspace: &wire::Keyspace) -> crate::exit::Failure {
         };
         format!(" ({stage}; waits for {})", altering.waits_for.join(", "))
     });
-    crate::exit::Failure::Other(format!(
+    format!(
         "keyspace {name} is not altered yet{}: it goes on in the background; keyspace show tells how far it is, --cancel \
          gives it up",
         waits.unwrap_or_default()
-    ))
+    )
 }
 
 fn epoch_of(keyspace: &wire::Keyspace) -> u64 {
@@ -218,29 +217,5 @@ fn advance(bar: &ProgressBar, keyspace: &wire::Keyspace) {
         } else {
             "filling"
         });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_change_is_there_once_all_nodes_tell_the_same() {
-        let told = |conflicts: &str| {
-            let policy = wire::Policy {
-                conflicts: conflicts.to_owned(),
-                ..wire::Policy::default()
-            };
-            Ok(wire::KeyspaceShowResponse {
-                keyspace: Some(wire::Keyspace {
-                    policy: Some(policy),
-                    ..wire::Keyspace::default()
-                }),
-            })
-        };
-        assert!(tell_apart(&[told("siblings"), told("newest")]));
-        assert!(!tell_apart(&[told("siblings"), told("siblings")]));
-        assert!(!tell_apart(&[]));
     }
 }

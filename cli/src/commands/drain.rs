@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
-use meridian_client::{Admin, Error};
 use serde_json::json;
 
+use super::control::{self, Resend};
 use super::copies::{self, Copies};
 use super::elsewhere::NODES_FOR_THREE;
 use super::node::told;
@@ -29,16 +30,23 @@ const STUCK_AFTER: Duration = Duration::from_secs(10);
 /// What a wait is for: how much is left, and what it waits for.
 type Look = (u32, Vec<String>);
 
-pub(super) async fn ask(admin: &Admin, name: &str, undo: bool) -> Result<(), Error> {
+pub(super) async fn ask(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: &str,
+    undo: bool,
+) -> Result<(), Failure> {
     let request = wire::NodeDrainRequest {
         name: name.to_owned(),
         undo,
     };
-    let done = admin.any_node(|node| {
+    let done = control::change(admin, Resend::Safe, |node| {
         let request = request.clone();
         async move { node.node_drain(request).await }
     });
-    done.await.map(drop)
+    done.await?;
+    control::await_propagation(app, admin).await;
+    Ok(())
 }
 
 pub(super) async fn run(app: &mut App<'_>, admin: &Admin, args: DrainArgs) -> Outcome {
@@ -47,7 +55,7 @@ pub(super) async fn run(app: &mut App<'_>, admin: &Admin, args: DrainArgs) -> Ou
         return Box::pin(rest(app, admin, (&name, args.wait))).await;
     }
     let shrinks = fewer_copies(&topology(admin).await?, &name);
-    ask(admin, &name, false).await?;
+    ask(app, admin, &name, false).await?;
     if let Some(shrinks) = shrinks {
         app.out.note(&shrinks);
     }

@@ -4,8 +4,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_client::proto::admin::v1 as wire;
-use meridian_client::{Admin, Error, ErrorKind};
+use meridian_client::{Admin, ErrorKind};
 
+use super::control::{self, Resend};
+use super::survey::Survey;
 use super::{alter, ask};
 use crate::app::App;
 use crate::args::{AlterArgs, AskArgs, KeyspaceCommand, PolicyArgs};
@@ -28,32 +30,24 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome 
                 shards,
                 policy: Some(policy.to_wire()),
             };
-            let created = admin.any_node(|node| {
+            let created = control::change(&admin, Resend::Never, |node| {
                 let request = request.clone();
                 async move { node.keyspace_create(request).await }
             });
             let created = Box::pin(created).await?;
-            wait_until_known(app, &admin, &request.name).await;
+            control::await_propagation(app, &admin).await;
             created.keyspace.into_iter().collect()
         }
         KeyspaceCommand::Alter(args) => return Box::pin(alter::run(app, &admin, args)).await,
         KeyspaceCommand::Show { name } => {
-            let request = wire::KeyspaceShowRequest { name };
-            let shown = admin
-                .any_node(|node| {
-                    let request = request.clone();
-                    async move { node.keyspace_show(request).await }
-                })
-                .await?;
-            shown.keyspace.into_iter().collect()
+            let survey = Survey::take(&admin).await;
+            vec![alter::keyspace_by(&survey, &admin, &name).await?]
         }
         KeyspaceCommand::List => {
-            let listed = admin
-                .any_node(
-                    |node| async move { node.keyspace_list(wire::KeyspaceListRequest {}).await },
-                )
-                .await?;
-            listed.keyspaces
+            let listed = control::read(&admin, |node| async move {
+                node.keyspace_list(wire::KeyspaceListRequest {}).await
+            });
+            listed.await?.keyspaces
         }
         KeyspaceCommand::Unlock { name, zone, ask } => {
             return unlock(app, &admin, (name, zone), ask).await;
@@ -64,12 +58,12 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome 
                 ask::agree(app, &what).await?;
             }
             let request = wire::KeyspaceDeleteRequest { name };
-            admin
-                .any_node(|node| {
-                    let request = request.clone();
-                    async move { node.keyspace_delete(request).await }
-                })
-                .await?;
+            let deleted = control::change(&admin, Resend::Never, |node| {
+                let request = request.clone();
+                async move { node.keyspace_delete(request).await }
+            });
+            deleted.await?;
+            control::await_propagation(app, &admin).await;
             app.out.hint("deleted");
             Vec::new()
         }
@@ -95,12 +89,13 @@ async fn unlock(
         name,
         zone: zone.unwrap_or_default(),
     };
-    let unlocked = admin.any_node(|node| {
+    let unlocked = control::change(admin, Resend::Safe, |node| {
         let request = request.clone();
         async move { node.keyspace_unlock(request).await }
     });
     let unlocked = Box::pin(unlocked).await;
-    let unlocked = unlocked.map_err(|error| which_zone(error, &request))?;
+    let unlocked = unlocked.map_err(|failure| which_zone(failure, &request))?;
+    control::await_propagation(app, admin).await;
     let (zones, name) = (unlocked.zones, &request.name);
     if app.out.json {
         app.out.object(&json::unlocked(name, &zones))?;
@@ -116,7 +111,10 @@ async fn unlock(
 }
 
 /// Where several zones wait, one has to be named.
-fn which_zone(error: Error, request: &wire::KeyspaceUnlockRequest) -> Failure {
+fn which_zone(failure: Failure, request: &wire::KeyspaceUnlockRequest) -> Failure {
+    let Failure::Client(error) = failure else {
+        return failure;
+    };
     if !request.zone.is_empty() || error.kind() != ErrorKind::InvalidArgument {
         return error.into();
     }

@@ -4,6 +4,7 @@ use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::json;
 
+use super::control::{self, Resend};
 use super::topology::topology;
 use super::{ask, copies, drain, elsewhere, retire};
 use crate::app::App;
@@ -12,7 +13,7 @@ use crate::exit::{Done, Failure, Outcome};
 use crate::human;
 
 pub(crate) async fn run(app: &mut App<'_>, command: NodeCommand) -> Outcome {
-    let admin = app.client().await?.admin();
+    let admin = control::connect(app).await?;
     match command {
         NodeCommand::List => list(app, &admin).await,
         NodeCommand::Add {
@@ -44,7 +45,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: NodeCommand) -> Outcome {
         }
         NodeCommand::Drain(args) => Box::pin(drain::run(app, &admin, args)).await,
         NodeCommand::Resume { name } => {
-            drain::ask(&admin, &name, true).await?;
+            drain::ask(app, &admin, &name, true).await?;
             told(app, &name, &format!("node {name} takes part again"))
         }
         NodeCommand::Remove { name, ask } => {
@@ -65,33 +66,36 @@ pub(crate) async fn run(app: &mut App<'_>, command: NodeCommand) -> Outcome {
 }
 
 async fn add(app: &mut App<'_>, admin: &Admin, request: wire::NodeAddRequest) -> Outcome {
-    let done = admin.any_node(|node| {
+    let done = control::change(admin, Resend::Safe, |node| {
         let request = request.clone();
         async move { node.node_add(request).await }
     });
     done.await?;
+    control::await_propagation(app, admin).await;
     let name = &request.name;
     let next = format!("node {name} may come: kv-node --join PEER_ADDRESS --node {name}");
     told(app, name, &next)
 }
 
 async fn address(app: &mut App<'_>, admin: &Admin, request: wire::NodeMoveRequest) -> Outcome {
-    let done = admin.any_node(|node| {
+    let done = control::change(admin, Resend::Safe, |node| {
         let request = request.clone();
         async move { node.node_move(request).await }
     });
     done.await?;
+    control::await_propagation(app, admin).await;
     let name = &request.name;
     told(app, name, &format!("node {name} is looked for there"))
 }
 
 async fn remove(app: &mut App<'_>, admin: &Admin, name: String) -> Outcome {
     let request = wire::NodeRemoveRequest { name };
-    let done = admin.any_node(|node| {
+    let done = control::change(admin, Resend::Safe, |node| {
         let request = request.clone();
         async move { node.node_remove(request).await }
     });
     let id = done.await?.id;
+    control::await_propagation(app, admin).await;
     let name = &request.name;
     // A node of an earlier release says so of whatever it has not heard of itself.
     let is_there = |nodes: &[wire::Node]| nodes.iter().any(|node| node.name == *name);
@@ -113,7 +117,7 @@ pub(crate) async fn zone(app: &mut App<'_>, command: ZoneCommand) -> Outcome {
         ZoneCommand::Retire(args) => return Box::pin(retire::run(app, &admin, args)).await,
         ZoneCommand::Add { name, witness } => {
             let request = wire::ZoneAddRequest { name: name.clone() };
-            let done = admin.any_node(|node| {
+            let done = control::change(&admin, Resend::Safe, |node| {
                 let request = request.clone();
                 async move {
                     if witness {
@@ -131,7 +135,7 @@ pub(crate) async fn zone(app: &mut App<'_>, command: ZoneCommand) -> Outcome {
                 ask::agree(app, &format!("This removes zone {name}")).await?;
             }
             let request = wire::ZoneRemoveRequest { name: name.clone() };
-            let done = admin.any_node(|node| {
+            let done = control::change(&admin, Resend::Safe, |node| {
                 let request = request.clone();
                 async move { node.zone_remove(request).await }
             });
@@ -142,6 +146,7 @@ pub(crate) async fn zone(app: &mut App<'_>, command: ZoneCommand) -> Outcome {
             (name, line)
         }
     };
+    control::await_propagation(app, &admin).await;
     if app.out.json {
         app.out.object(&json!({"zone": name}))?;
     } else {

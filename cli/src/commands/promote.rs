@@ -3,7 +3,8 @@
 use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
 
-use super::{alter, ask};
+use super::survey::Survey;
+use super::{alter, ask, control};
 use crate::app::App;
 use crate::args::{DivergenceArgs, PromoteArgs};
 use crate::exit::{Done, Outcome};
@@ -28,8 +29,9 @@ pub(super) async fn promote(app: &mut App<'_>, args: PromoteArgs) -> Outcome {
         ..wire::KeyspaceAlterRequest::default()
     };
     let wait = (!args.no_wait && !args.cancel).then_some(args.wait);
-    let keyspace = Box::pin(alter::carry_out(app, &admin, request, wait)).await?;
-    super::keyspace::show(app, std::slice::from_ref(&keyspace))?;
+    let begun = Box::pin(alter::begin(&admin, request)).await?;
+    let (keyspace, lagging) = Box::pin(alter::finish(app, &admin, begun, wait)).await?;
+    alter::show(app, &keyspace, &lagging, &[])?;
     if let Some(divergence) = keyspace.divergence.as_ref().filter(|_| !app.out.json) {
         app.out
             .line(&human::divergence(&keyspace.name, divergence))?;
@@ -53,18 +55,11 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
             give_up_return: true,
             ..wire::KeyspaceAlterRequest::default()
         };
-        Box::pin(alter::carry_out(app, &admin, request, None)).await?;
+        Box::pin(alter::begin(&admin, request)).await?;
+        control::await_propagation(app, &admin).await;
     }
-    let request = wire::KeyspaceShowRequest {
-        name: args.keyspace.clone(),
-    };
-    let shown = admin
-        .any_node(|node| {
-            let request = request.clone();
-            async move { node.keyspace_show(request).await }
-        })
-        .await?;
-    let keyspace = shown.keyspace.unwrap_or_default();
+    let survey = Survey::take(&admin).await;
+    let keyspace = alter::keyspace_by(&survey, &admin, &args.keyspace).await?;
     let Some(divergence) = keyspace.divergence else {
         app.out.hint("no mirror of it was promoted");
         return Ok(Done::AsAsked);
@@ -80,6 +75,7 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
         list(
             app,
             &admin,
+            &survey,
             (&keyspace.name, shard),
             args.limit.unwrap_or(u64::MAX),
         )
@@ -92,6 +88,7 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
 async fn list(
     app: &mut App<'_>,
     admin: &Admin,
+    survey: &Survey,
     (keyspace, shard): (&str, u32),
     limit: u64,
 ) -> Outcome {
@@ -103,12 +100,11 @@ async fn list(
     let mut left = limit;
     let mut counted = false;
     loop {
-        let page = admin
-            .any_node(|node| {
-                let request = request.clone();
-                async move { node.returned(request).await }
-            })
-            .await?;
+        let page = control::read_by(survey, admin, |node| {
+            let request = request.clone();
+            async move { node.returned(request).await }
+        })
+        .await?;
         if !counted && page.writes > 0 {
             if app.out.json {
                 app.out.object(&json::returned_counts(shard, &page))?;

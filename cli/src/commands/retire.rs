@@ -1,14 +1,15 @@
 //! `zone retire`: the others go on without a zone that is lost for good. They do so by themselves; this waits, and tells how far they are.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::json;
 
 use super::ask;
+use super::control::{self, Progress, Resend};
 use super::measure::POLL_INTERVAL;
-use super::topology::topology;
+use super::topology::topology_by;
 use crate::app::App;
 use crate::args::RetireArgs;
 use crate::exit::{Done, Failure, Outcome};
@@ -31,32 +32,48 @@ pub(super) async fn run(app: &mut App<'_>, admin: &Admin, args: RetireArgs) -> O
         name: name.clone(),
         force,
     };
-    let done = admin.any_node(|node| {
+    let done = control::change(admin, Resend::Safe, |node| {
         let request = request.clone();
         async move { node.zone_retire(request).await }
     });
-    if done.await?.id == 0 {
-        return told(app, &name, "gone");
-    }
-    if no_wait {
-        return told(app, &name, "retiring");
-    }
+    let state = if done.await?.id == 0 {
+        "gone"
+    } else if no_wait {
+        "retiring"
+    } else {
+        await_removal(app, admin, &name, wait).await?;
+        "retired"
+    };
+    report(app, admin, &name, state).await
+}
+
+/// Waits until the zone has left the majority's catalog. The zone's own nodes never learn of that.
+async fn await_removal(
+    app: &mut App<'_>,
+    admin: &Admin,
+    name: &str,
+    wait: Duration,
+) -> Result<(), Failure> {
     let until = Instant::now() + wait;
-    let mut last = String::new();
-    while let Some(zone) = found(&topology(admin).await?, &name) {
-        let progress = progress(&zone).unwrap_or_default();
-        if Instant::now() >= until {
-            return Err(Failure::other(format!(
-                "{progress}. The others go on by themselves: kv zone retire {name} waits again"
-            )));
+    let mut polls = Progress::default();
+    let mut last = format!("zone {name} is being retired");
+    loop {
+        if let Some(survey) = polls.poll(app, admin).await {
+            let Some(zone) = found(&topology_by(&survey, admin).await?, name) else {
+                return Ok(());
+            };
+            if let Some(progress) = progress(&zone).filter(|progress| *progress != last) {
+                app.out.hint(&progress);
+                last = progress;
+            }
         }
-        if progress != last {
-            app.out.hint(&progress);
-            last = progress;
+        if Instant::now() >= until {
+            return Err(polls.timed_out(format!(
+                "{last}. The others go on by themselves: kv zone retire {name} waits again"
+            )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    told(app, &name, "retired")
 }
 
 fn found(topology: &wire::TopologyResponse, name: &str) -> Option<wire::Zone> {
@@ -79,9 +96,12 @@ pub(super) fn progress(zone: &wire::Zone) -> Option<String> {
     ))
 }
 
-fn told(app: &mut App<'_>, name: &str, state: &str) -> Outcome {
+async fn report(app: &mut App<'_>, admin: &Admin, name: &str, state: &str) -> Outcome {
+    let lagging = control::await_propagation(app, admin).await;
     if app.out.json {
-        app.out.object(&json!({"zone": name, "state": state}))?;
+        let mut result = json!({"zone": name, "state": state});
+        lagging.add_to(&mut result);
+        app.out.object(&result)?;
         return Ok(Done::AsAsked);
     }
     let line = match state {

@@ -4,6 +4,7 @@ use meridian_client::proto::admin::v1 as wire;
 use serde_json::json;
 
 use super::ask;
+use super::control::{self, Resend};
 use crate::app::App;
 use crate::args::UpgradeCommand;
 use crate::exit::{Done, Outcome};
@@ -23,9 +24,11 @@ pub(crate) async fn run(app: &mut App<'_>, command: UpgradeCommand) -> Outcome {
 async fn finish(app: &mut App<'_>) -> Outcome {
     let admin = app.client().await?.admin();
     let finish = wire::UpgradeFinishRequest {};
-    let finished = admin
-        .any_node(|node| async move { node.upgrade_finish(finish).await })
-        .await?;
+    let finished = control::change(&admin, Resend::Safe, |node| async move {
+        node.upgrade_finish(finish).await
+    });
+    let finished = finished.await?;
+    control::await_propagation(app, &admin).await;
     if app.out.json {
         app.out.object(&json!({"level": finished.level}))?;
     } else {

@@ -11,6 +11,11 @@ pub(super) fn promises(before: &Policy, after: &Policy) -> Vec<String> {
     let fewer = !after.zones.is_empty()
         && (before.zones.is_empty() || after.zones.len() < before.zones.len());
     let lines = [
+        (!has_independent_writers(before) && has_independent_writers(after)).then(|| {
+            "locks, conditional writes and transactions hold within one zone only: two zones can grant the same lock, with the same \
+             fencing token, and both can pass the same condition. --mode sync, or --mode snapshot --home ZONE, keeps them global"
+                .to_owned()
+        }),
         was("sync").then(|| {
             "writes are acknowledged before another zone has them: the last ones are lost with their zone".to_owned()
         }),
@@ -26,6 +31,11 @@ pub(super) fn promises(before: &Policy, after: &Policy) -> Vec<String> {
             .then(|| "more is lost with the home zone: it is mirrored less often".to_owned()),
     ];
     lines.into_iter().flatten().collect()
+}
+
+/// Whether several zones accept writes without coordination. An empty list means all zones.
+fn has_independent_writers(policy: &Policy) -> bool {
+    policy.mode == "async" && policy.zones.len() != 1
 }
 
 /// Whether a bound is wider than it was; 0: there is none.
@@ -52,9 +62,9 @@ mod tests {
             policy("async", &["a", "b"]),
         );
         let told = promises(&sync, &async_);
-        assert_eq!(told.len(), 2, "{told:?}");
-        assert!(told[0].contains("before another zone has them"));
-        assert!(told[1].contains("a, b"));
+        assert_eq!(told.len(), 3, "{told:?}");
+        assert!(told[1].contains("before another zone has them"));
+        assert!(told[2].contains("a, b"));
         let bounded = Policy {
             max_lag_ms: 500,
             ..async_.clone()
@@ -67,5 +77,29 @@ mod tests {
         let (sync, async_) = (policy("sync", &["a", "b"]), policy("async", &["a", "b"]));
         assert!(promises(&async_, &sync).is_empty());
         assert!(promises(&sync, &sync).is_empty());
+    }
+
+    #[test]
+    fn locks_are_warned_about_exactly_when_they_stop_being_global() {
+        let global = [
+            policy("sync", &["a", "b", "c"]),
+            policy("snapshot", &["a", "b"]),
+            policy("async", &["a"]),
+        ];
+        let per_zone = policy("async", &["a", "b"]);
+        let warns = |before, after| {
+            promises(before, after)
+                .iter()
+                .any(|line| line.contains("same lock"))
+        };
+        for before in &global {
+            assert!(warns(before, &per_zone), "{before:?}");
+            assert!(!warns(&per_zone, before), "{before:?}");
+            assert!(
+                global.iter().all(|after| !warns(before, after)),
+                "{before:?}"
+            );
+        }
+        assert!(!warns(&per_zone, &per_zone));
     }
 }

@@ -17,10 +17,11 @@ use crate::exit::{Done, Failure, Outcome};
 use crate::{human, password};
 use words::{grant_json, may, told};
 
-/// Asks one node after the other for a change.
+/// Sends a change to the control group. Its response lists the nodes that lag.
 macro_rules! change {
     ($admin:expr, $call:ident, $request:ident) => {{
-        let asked = $admin.any_node(|node: meridian_client::NodeAdmin| {
+        use $crate::commands::control::{Resend, change};
+        let asked = change($admin, Resend::Never, |node: meridian_client::NodeAdmin| {
             let request = $request.clone();
             async move { node.$call(request).await }
         });
@@ -74,12 +75,12 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
             };
             let user = name.clone();
             let request = wire::UserPasswordRequest { user, password };
-            let answer = change!(admin, user_password, request);
+            let answer = change!(&admin, user_password, request);
             tell(app, (&name, line), &answer)
         }
         UserCommand::Revoke { name } => {
             let request = wire::UserRevokeRequest { user: name.clone() };
-            let answer = change!(admin, user_revoke, request);
+            let answer = change!(&admin, user_revoke, request);
             tell(app, (&name, "has no valid certificate any more"), &answer)?;
             tell_life(app, &name, &answer);
             Ok(Done::AsAsked)
@@ -90,7 +91,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
                 ask::agree(app, &what).await?;
             }
             let request = wire::UserDeleteRequest { user: name.clone() };
-            let answer = change!(admin, user_delete, request);
+            let answer = change!(&admin, user_delete, request);
             tell(app, (&name, "is deleted"), &answer)
         }
     }

@@ -18,26 +18,26 @@ pub(crate) async fn run(app: &mut App<'_>, command: RoleCommand) -> Outcome {
         RoleCommand::List => return roles(app, &admin).await,
         RoleCommand::Create { name } => {
             let request = wire::RoleCreateRequest { role: name.clone() };
-            (name, change!(admin, role_create, request))
+            (name, change!(&admin, role_create, request))
         }
         RoleCommand::Delete { name, ask } => {
             if ask::is_due(app, ask) {
                 ask::agree(app, &format!("Nobody will have role {name} any more")).await?;
             }
             let request = wire::RoleDeleteRequest { role: name.clone() };
-            (name, change!(admin, role_delete, request))
+            (name, change!(&admin, role_delete, request))
         }
         RoleCommand::Grant(args) => {
             let (role, grant) = granted(app, args)?;
             let named = role.clone();
             let request = wire::RoleGrantRequest { role: named, grant };
-            (role, change!(admin, role_grant, request))
+            (role, change!(&admin, role_grant, request))
         }
         RoleCommand::Revoke(args) => {
             let (role, grant) = granted(app, args)?;
             let named = role.clone();
             let request = wire::RoleRevokeRequest { role: named, grant };
-            (role, change!(admin, role_revoke, request))
+            (role, change!(&admin, role_revoke, request))
         }
     };
     let listed = list(&admin).await?;

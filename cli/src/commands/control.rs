@@ -1,0 +1,339 @@
+//! Reads and changes of the catalog that follow the control group's majority, whichever node `kv` contacted first.
+
+use std::time::{Duration, Instant};
+
+use meridian_client::{Admin, Effect, Error, NodeAdmin, reason};
+use serde_json::Value;
+
+use super::survey::Survey;
+use super::topology::topology_by;
+use crate::app::App;
+use crate::exit::Failure;
+use crate::settings::Settings;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long the control group may be without a leader before that counts as a lost quorum: enough for an election.
+const ELECTION_WAIT: Duration = Duration::from_secs(4);
+
+/// How long a change may take to reach a node that is connected to the leader.
+const PROPAGATION_WAIT: Duration = Duration::from_secs(10);
+
+/// The same for any other node: it may receive the change through a relay.
+const RELAY_WAIT: Duration = Duration::from_millis(500);
+
+/// Whether a change may be sent again after an attempt with an unknown outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Resend {
+    /// It is idempotent.
+    Safe,
+    /// A second attempt would be rejected if the first one took effect.
+    Never,
+}
+
+fn node_named(admin: &Admin, name: &str) -> Option<NodeAdmin> {
+    admin.nodes().into_iter().find(|node| node.node == name)
+}
+
+/// Whether another node may succeed where one has returned this error.
+fn is_transient(error: &Error) -> bool {
+    error.is_retryable() || error.reason() == reason::UNIMPLEMENTED
+}
+
+/// An admin client that knows the majority's nodes.
+///
+/// The usual client has the node list of its first endpoint. If that node lags, for example because its zone was retired, a command that
+/// waits for all nodes would wait for removed ones and miss added ones.
+pub(super) async fn connect(app: &mut App<'_>) -> Result<Admin, Failure> {
+    let admin = app.client().await?.admin();
+    let survey = Survey::take(&admin).await;
+    let behind: Vec<&str> = survey.behind(survey.revision().unwrap_or(0)).collect();
+    if behind.is_empty() {
+        return Ok(admin);
+    }
+    let (known, members) = (admin.nodes(), topology_by(&survey, &admin).await?.nodes);
+    let is_member = |node: &NodeAdmin| members.iter().any(|member| member.name == node.node);
+    if known.len() == members.len() && known.iter().all(is_member) {
+        return Ok(admin);
+    }
+    let current = known
+        .iter()
+        .filter(|node| is_member(node) && !behind.contains(&node.node.as_str()));
+    let settings = Settings {
+        endpoints: current
+            .map(|node| format!("{}={}", node.node, node.addr))
+            .collect(),
+        zone: None,
+        ..app.settings.clone()
+    };
+    Ok(app.clients.client(&settings).await?.admin())
+}
+
+/// Reads from the node with the newest catalog.
+pub(super) async fn read<T, F>(admin: &Admin, call: impl Fn(NodeAdmin) -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    read_by(&Survey::take(admin).await, admin, call).await
+}
+
+/// Reads from the node with the newest catalog in `survey`, or from the next one if that fails.
+pub(super) async fn read_by<T, F>(
+    survey: &Survey,
+    admin: &Admin,
+    call: impl Fn(NodeAdmin) -> F,
+) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let mut first_error = None;
+    let names = survey.newest_first().into_iter();
+    for node in names.filter_map(|name| node_named(admin, name)) {
+        match Box::pin(call(node)).await {
+            Err(error) if is_transient(&error) => first_error = first_error.or(Some(error)),
+            result => return result,
+        }
+    }
+    match first_error {
+        Some(error) => Err(error),
+        None => Box::pin(admin.any_node(call)).await,
+    }
+}
+
+/// The failed attempts of one change.
+#[derive(Debug)]
+struct Attempts {
+    resend: Resend,
+    /// The first error after which the change may have taken effect.
+    uncertain: Option<Error>,
+}
+
+impl Attempts {
+    /// Records a failure. Returns the error to report if no later attempt succeeds, and whether another attempt is allowed.
+    fn record(&mut self, error: Error) -> (Error, bool) {
+        if error.effect() == Effect::None {
+            if !is_transient(&error) {
+                return (error, false);
+            }
+            return (self.uncertain.clone().unwrap_or(error), true);
+        }
+        // One resend covers a node that was partitioned just before the survey; each attempt may take the whole timeout.
+        let may_resend = self.resend == Resend::Safe && self.uncertain.is_none();
+        (self.uncertain.get_or_insert(error).clone(), may_resend)
+    }
+}
+
+/// Sends a change to a node that reaches the control leader, and to the next one after a transient failure.
+pub(super) async fn change<T, F>(
+    admin: &Admin,
+    resend: Resend,
+    call: impl Fn(NodeAdmin) -> F,
+) -> Result<T, Failure>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let began = Instant::now();
+    let mut survey = Survey::take(admin).await;
+    let first = survey.first_choice();
+    let Some(mut node) = first.and_then(|name| node_named(admin, name)) else {
+        return Ok(Box::pin(admin.any_node(call)).await?);
+    };
+    let mut attempts = Attempts {
+        resend,
+        uncertain: None,
+    };
+    let mut tried = Vec::new();
+    loop {
+        // Only the first attempt can be made without a quorum, and its node gets another one after an election.
+        tried.extend(survey.has_quorum().then(|| node.node.clone()));
+        let (error, may_continue) = match Box::pin(call(node)).await {
+            Ok(response) => return Ok(response),
+            Err(error) => attempts.record(error),
+        };
+        if !may_continue && error.effect() == Effect::None {
+            return Err(error.into());
+        }
+        let leaderless_since = if survey.has_quorum() {
+            Instant::now()
+        } else {
+            began
+        };
+        survey = await_quorum(admin, leaderless_since + ELECTION_WAIT).await;
+        let is_untried = |name: &&str| may_continue && !tried.iter().any(|tried| tried == name);
+        let next = survey.connected().find(is_untried);
+        node = match (
+            next.and_then(|name| node_named(admin, name)),
+            survey.missing_quorum(),
+        ) {
+            (Some(next), _) => next,
+            (None, Some(advice)) => return Err(Failure::Unreached { error, advice }),
+            (None, None) => return Err(error.into()),
+        };
+    }
+}
+
+/// The first survey that finds a quorum, or the first one after `until`.
+async fn await_quorum(admin: &Admin, until: Instant) -> Survey {
+    loop {
+        let survey = Survey::take(admin).await;
+        if survey.missing_quorum().is_none() || Instant::now() >= until {
+            return survey;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Follows the catalog while a command waits for the cluster to finish a change.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// The highest revision seen so far.
+    revision: Option<u64>,
+    quorum_lost_at: Option<Instant>,
+    /// Set once the quorum has been missing for longer than an election.
+    missing_quorum: Option<String>,
+}
+
+impl Progress {
+    /// Takes a survey, and reports a lost quorum once. Returns `None` if the responding nodes only have states older than one seen before.
+    pub(super) async fn poll(&mut self, app: &mut App<'_>, admin: &Admin) -> Option<Survey> {
+        let survey = Survey::take(admin).await;
+        let missing = survey.missing_quorum();
+        let since = self.quorum_lost_at.unwrap_or_else(Instant::now);
+        self.quorum_lost_at = missing.as_ref().map(|_| since);
+        let missing = missing.filter(|_| since.elapsed() >= ELECTION_WAIT);
+        if let (None, Some(missing)) = (&self.missing_quorum, &missing) {
+            app.out.hint(&format!("note: {missing}"));
+        }
+        self.missing_quorum = missing;
+        let is_stale = survey.revision().is_some() && survey.revision() < self.revision;
+        self.revision = self.revision.max(survey.revision());
+        (!is_stale).then_some(survey)
+    }
+
+    /// The failure of a wait that has timed out.
+    pub(super) fn timed_out(&self, message: String) -> Failure {
+        Failure::other(match &self.missing_quorum {
+            Some(missing) => format!("{message}\n{missing}"),
+            None => message,
+        })
+    }
+}
+
+/// The members of the cluster that are not known to have a committed change.
+#[derive(Debug, Default)]
+pub(super) struct Lagging {
+    behind: Vec<String>,
+    unresponsive: Vec<String>,
+}
+
+impl Lagging {
+    /// Adds both lists to a command's JSON result.
+    pub(super) fn add_to(&self, result: &mut Value) {
+        result["lagging_nodes"] = self.behind.clone().into();
+        result["unresponsive_nodes"] = self.unresponsive.clone().into();
+    }
+
+    fn report(&self, app: &mut App<'_>) {
+        if !self.behind.is_empty() {
+            app.out.hint(&format!(
+                "note: the majority has this change, but these nodes lag and act on the previous state until they catch up: {}",
+                self.behind.join(", ")
+            ));
+        }
+        if !self.unresponsive.is_empty() {
+            app.out.hint(&format!(
+                "note: these nodes did not respond, and may not have this change yet: {}",
+                self.unresponsive.join(", ")
+            ));
+        }
+    }
+}
+
+/// Waits until the nodes have the majority's catalog, so that the next command may go to any of them, and reports those that do not.
+pub(super) async fn await_propagation(app: &mut App<'_>, admin: &Admin) -> Lagging {
+    let began = Instant::now();
+    let mut survey = Survey::take(admin).await;
+    let Some(revision) = survey.revision() else {
+        return Lagging::default();
+    };
+    let topology = topology_by(&survey, admin).await;
+    // Removed nodes never catch up. The change has succeeded, so without a topology every known node is listed instead of failing.
+    let is_member = |name: &&str| {
+        topology.as_ref().map_or(true, |topology| {
+            let mut nodes = topology.nodes.iter();
+            nodes.any(|node| node.name == *name && !node.awaited)
+        })
+    };
+    loop {
+        let behind: Vec<&str> = survey.behind(revision).filter(is_member).collect();
+        let is_imminent = survey.connected().any(|name| behind.contains(&name));
+        let wait = if is_imminent {
+            PROPAGATION_WAIT
+        } else {
+            RELAY_WAIT
+        };
+        if behind.is_empty() || began.elapsed() >= wait {
+            let unresponsive = survey.unresponsive().filter(is_member);
+            let lagging = Lagging {
+                behind: behind.into_iter().map(str::to_owned).collect(),
+                unresponsive: unresponsive.map(str::to_owned).collect(),
+            };
+            lagging.report(app);
+            return lagging;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        survey = Survey::take(admin).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_client::proto::kv::v1 as kv;
+
+    use super::*;
+
+    fn error(reason: &str, effect: kv::Effect, retryable: bool) -> Error {
+        Error::from(kv::Error {
+            reason: reason.to_owned(),
+            effect: effect.into(),
+            retryable,
+            ..kv::Error::default()
+        })
+    }
+
+    /// The reported reason after each of these errors, and whether the change is sent again.
+    fn decisions(resend: Resend, reasons: &[&str]) -> Vec<(String, bool)> {
+        let mut attempts = Attempts {
+            resend,
+            uncertain: None,
+        };
+        let decide = |reason: &&str| {
+            let (error, may_continue) = attempts.record(match *reason {
+                "NO_QUORUM" => error(reason, kv::Effect::None, true),
+                "DEADLINE_EXCEEDED" => error(reason, kv::Effect::Unknown, true),
+                _ => error(reason, kv::Effect::None, false),
+            });
+            (error.reason().to_owned(), may_continue)
+        };
+        reasons.iter().map(decide).collect()
+    }
+
+    #[test]
+    fn an_idempotent_change_is_resent_once_and_its_unknown_outcome_is_never_hidden() {
+        let reasons = ["DEADLINE_EXCEEDED", "NO_QUORUM", "DEADLINE_EXCEEDED"];
+        let expected = [true, true, false].map(|again| (reasons[0].to_owned(), again));
+        assert_eq!(decisions(Resend::Safe, &reasons), expected);
+    }
+
+    #[test]
+    fn any_other_change_is_resent_only_after_an_error_without_effect() {
+        let made = decisions(Resend::Never, &["NO_QUORUM", "DEADLINE_EXCEEDED"]);
+        assert_eq!((made[0].1, made[1].1), (true, false));
+    }
+
+    #[test]
+    fn a_rejection_is_final() {
+        let made = decisions(Resend::Safe, &["INVALID_ARGUMENT"]);
+        assert_eq!(made, [("INVALID_ARGUMENT".to_owned(), false)]);
+    }
+}

@@ -1,0 +1,237 @@
+//! A survey of all nodes: the catalog revision of each, and which of them reach the leader of the control group.
+//!
+//! `kv` may reach nodes that are partitioned from the majority, so no single node's catalog can be assumed current. A node applies only
+//! committed entries, so the highest revision is the majority's state, as far as any responding node has it.
+
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use meridian_client::Admin;
+use meridian_client::proto::admin::v1 as wire;
+use tokio::time::{Instant, timeout_at};
+
+/// How long the remaining nodes are awaited once a quorum is known. A frozen node must not cost every command its whole timeout.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// The part of a node's status that concerns the catalog.
+#[derive(Clone, Debug, Default)]
+pub(super) struct NodeState {
+    /// `None` for releases that do not report it.
+    revision: Option<u64>,
+    /// The node that it believes to lead the control group.
+    leader: Option<String>,
+    is_leader_silent: bool,
+}
+
+impl NodeState {
+    fn of(status: &wire::StatusResponse) -> Self {
+        let leader = Some(status.control_leader.clone()).filter(|name| !name.is_empty());
+        let mut silent = status.peers.iter().filter(|peer| peer.silent_ms > 0);
+        Self {
+            revision: status.copies.as_ref().map(|copies| copies.revision),
+            is_leader_silent: silent.any(|peer| peer.node == status.control_leader),
+            leader,
+        }
+    }
+}
+
+/// Every known node by name, those of the client's zone first, with its state if it responded.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Survey {
+    nodes: Vec<(String, Option<NodeState>)>,
+}
+
+impl Survey {
+    /// Requests the status of all nodes concurrently.
+    pub(super) async fn take(admin: &Admin) -> Self {
+        let nodes = admin.nodes();
+        let names = nodes.iter().map(|node| (node.node.clone(), None));
+        let mut survey = Self {
+            nodes: names.collect(),
+        };
+        let requests = nodes.iter().enumerate().map(|(index, node)| async move {
+            (index, node, node.status(wire::StatusRequest {}).await)
+        });
+        let mut pending: FuturesUnordered<_> = requests.collect();
+        // The zone that receives a request is the default home of a keyspace, so a slow response must not skip the client's zone.
+        let home = nodes.first().map(|node| &node.zone);
+        let mut home_pending = nodes.iter().filter(|node| Some(&node.zone) == home).count();
+        let mut deadline = None;
+        loop {
+            let next = match deadline {
+                Some(deadline) => timeout_at(deadline, pending.next()).await.ok().flatten(),
+                None => pending.next().await,
+            };
+            let Some((index, node, status)) = next else {
+                return survey;
+            };
+            if Some(&node.zone) == home {
+                let others = if status.is_ok() { 0 } else { home_pending };
+                home_pending = others.saturating_sub(1);
+            }
+            // A node that fails is listed as unresponsive. If all fail, the caller's own request reports the reason.
+            if let Some((_, state)) = survey.nodes.get_mut(index) {
+                *state = status.as_ref().ok().map(NodeState::of);
+            }
+            let is_decided = home_pending == 0 && survey.has_quorum();
+            deadline = is_decided.then(|| deadline.unwrap_or_else(|| Instant::now() + GRACE));
+        }
+    }
+
+    fn responses(&self) -> impl Iterator<Item = (&str, &NodeState)> {
+        let nodes = self.nodes.iter();
+        nodes.filter_map(|(name, state)| Some((name.as_str(), state.as_ref()?)))
+    }
+
+    /// Whether a node reaches the leader. A learner keeps believing in a leader that has stepped down, so that leader's own state counts.
+    fn is_connected(&self, state: &NodeState) -> bool {
+        let Some(leader) = state.leader.as_deref() else {
+            return false;
+        };
+        let own = self.responses().find(|(name, _)| *name == leader);
+        !state.is_leader_silent && own.is_none_or(|(_, own)| own.leader == state.leader)
+    }
+
+    /// The nodes that reach the leader of the control group.
+    pub(super) fn connected(&self) -> impl Iterator<Item = &str> {
+        let connected = self
+            .responses()
+            .filter(|(_, state)| self.is_connected(state));
+        connected.map(|(name, _)| name)
+    }
+
+    /// Whether the control group has a leader. A leader steps down within an election timeout of losing its quorum.
+    pub(super) fn has_quorum(&self) -> bool {
+        self.connected().next().is_some()
+    }
+
+    /// The node to send a change to. Without a quorum it is one that knows no leader, if possible: that one rejects the change, whereas
+    /// forwarding it to a lost leader would leave the outcome unknown.
+    pub(super) fn first_choice(&self) -> Option<&str> {
+        let leaderless = || {
+            let best = self
+                .responses()
+                .min_by_key(|(_, state)| state.leader.is_some());
+            best.map(|(name, _)| name)
+        };
+        self.connected().next().or_else(leaderless)
+    }
+
+    /// The responding nodes, those with the newest catalog first.
+    pub(super) fn newest_first(&self) -> Vec<&str> {
+        let mut nodes: Vec<_> = self.responses().collect();
+        nodes.sort_by_key(|(_, state)| {
+            std::cmp::Reverse((state.revision, self.is_connected(state)))
+        });
+        nodes.into_iter().map(|(name, _)| name).collect()
+    }
+
+    /// The highest catalog revision of any node.
+    pub(super) fn revision(&self) -> Option<u64> {
+        let revisions = self.responses().filter_map(|(_, state)| state.revision);
+        revisions.max()
+    }
+
+    /// The responding nodes whose catalog is older than `revision`.
+    pub(super) fn behind(&self, revision: u64) -> impl Iterator<Item = &str> {
+        let is_behind = move |state: &NodeState| state.revision.is_some_and(|own| own < revision);
+        let behind = self.responses().filter(move |(_, state)| is_behind(state));
+        behind.map(|(name, _)| name)
+    }
+
+    /// The nodes that did not respond.
+    pub(super) fn unresponsive(&self) -> impl Iterator<Item = &str> {
+        let silent = self.nodes.iter().filter(|(_, state)| state.is_none());
+        silent.map(|(name, _)| name.as_str())
+    }
+
+    /// The explanation for an operator, if nodes responded and none of them reaches a leader.
+    pub(super) fn missing_quorum(&self) -> Option<String> {
+        let responded: Vec<&str> = self.responses().map(|(name, _)| name).collect();
+        if responded.is_empty() || self.has_quorum() {
+            return None;
+        }
+        let silent: Vec<&str> = self.unresponsive().collect();
+        let silent = if silent.is_empty() {
+            String::new()
+        } else {
+            format!(", and no response from {}", silent.join(", "))
+        };
+        Some(format!(
+            "the control group has no quorum: no leader is reachable from {}{silent}. Keyspaces, nodes, zones and users cannot change \
+             until a majority of its voters is connected again",
+            responded.join(", ")
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The state of a node with this revision, which names this leader and has lost contact with these peers.
+    fn state(revision: u64, leader: &str, silent: &[&str]) -> NodeState {
+        let peer = |name: &&str| wire::PeerStatus {
+            node: (*name).to_owned(),
+            silent_ms: 4_000,
+            ..wire::PeerStatus::default()
+        };
+        NodeState::of(&wire::StatusResponse {
+            control_leader: leader.to_owned(),
+            peers: silent.iter().map(peer).collect(),
+            copies: Some(wire::Copies {
+                revision,
+                ..wire::Copies::default()
+            }),
+            ..wire::StatusResponse::default()
+        })
+    }
+
+    /// Nodes `n1`, `n2` and so on.
+    fn survey<const N: usize>(states: [Option<NodeState>; N]) -> Survey {
+        let names = (1..).map(|number| format!("n{number}"));
+        Survey {
+            nodes: names.zip(states).collect(),
+        }
+    }
+
+    #[test]
+    fn a_partitioned_first_node_is_neither_read_nor_sent_changes() {
+        for partitioned in [state(4, "", &["n2", "n3"]), state(4, "n3", &["n2", "n3"])] {
+            let majority = Some(state(9, "n3", &["n1"]));
+            let survey = survey([Some(partitioned), majority.clone(), majority]);
+            assert_eq!(survey.first_choice(), Some("n2"));
+            assert_eq!(survey.newest_first(), ["n2", "n3", "n1"]);
+            assert_eq!(survey.revision(), Some(9));
+            assert_eq!(survey.behind(9).collect::<Vec<_>>(), ["n1"]);
+            assert_eq!(survey.missing_quorum(), None);
+        }
+    }
+
+    #[test]
+    fn a_learner_beside_a_leader_that_stepped_down_is_no_quorum() {
+        let survey = survey([Some(state(4, "n2", &[])), Some(state(4, "", &[])), None]);
+        assert_eq!(survey.first_choice(), Some("n2"));
+        let message = survey.missing_quorum().unwrap();
+        assert!(
+            message.contains("from n1, n2, and no response from n3"),
+            "{message}"
+        );
+    }
+
+    #[test]
+    fn a_leader_that_only_other_nodes_reach_is_a_quorum() {
+        assert!(survey([Some(state(4, "n2", &[])), None]).has_quorum());
+    }
+
+    #[test]
+    fn nothing_is_concluded_from_missing_responses_or_revisions() {
+        let silent = survey([None, None]);
+        assert_eq!(
+            (silent.first_choice(), silent.missing_quorum()),
+            (None, None)
+        );
+        let old = survey([Some(NodeState::default()), Some(state(9, "n2", &[]))]);
+        assert_eq!(old.behind(9).count(), 0);
+    }
+}
