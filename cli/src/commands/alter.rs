@@ -26,14 +26,21 @@ pub(super) async fn run(app: &mut App<'_>, admin: &Admin, alter: AlterArgs) -> O
         ..wire::KeyspaceAlterRequest::default()
     };
     let wait = (!alter.no_wait && !alter.cancel).then_some(alter.wait);
-    let before = policy_of(admin, &alter.name).await?;
+    let survey = Survey::take(admin).await;
+    let before = keyspace_by(&survey, admin, &alter.name).await?;
+    let before = before.policy.unwrap_or_default();
     let begun = Box::pin(begin(admin, request)).await?;
     let altering = begun.altering.as_ref();
     let after = altering.map_or(&begun.policy, |altering| &altering.to);
-    let warnings = weaker::promises(&before, &after.clone().unwrap_or_default());
+    let mut warnings = weaker::promises(&before, &after.clone().unwrap_or_default());
     // Before the wait: the alter can still be cancelled, and continues even if the wait fails.
     for line in &warnings {
         app.out.hint(&format!("warning: from now on {line}"));
+    }
+    let is_moving = altering.is_some() && !alter.cancel;
+    if let Some(line) = weaker::without_handover(survey.level()).filter(|_| is_moving) {
+        app.out.hint(&format!("warning: {line}"));
+        warnings.push(line);
     }
     let (keyspace, lagging) = Box::pin(finish(app, admin, begun, wait)).await?;
     show(app, &keyspace, &lagging, &warnings)?;

@@ -21,6 +21,8 @@ pub(super) struct NodeState {
     /// The node that it believes to lead the control group.
     leader: Option<String>,
     is_leader_silent: bool,
+    /// The feature level of the cluster, by its catalog.
+    level: u32,
 }
 
 impl NodeState {
@@ -31,6 +33,7 @@ impl NodeState {
             revision: status.copies.as_ref().map(|copies| copies.revision),
             is_leader_silent: silent.any(|peer| peer.node == status.control_leader),
             leader,
+            level: status.level,
         }
     }
 }
@@ -130,6 +133,11 @@ impl Survey {
     pub(super) fn revision(&self) -> Option<u64> {
         let revisions = self.responses().filter_map(|(_, state)| state.revision);
         revisions.max()
+    }
+
+    /// The highest feature level that any node reports for the cluster.
+    pub(super) fn level(&self) -> Option<u32> {
+        self.responses().map(|(_, state)| state.level).max()
     }
 
     /// The responding nodes whose catalog is older than `revision`.

@@ -33,6 +33,18 @@ pub(super) fn promises(before: &Policy, after: &Policy) -> Vec<String> {
     lines.into_iter().flatten().collect()
 }
 
+/// The feature level from which an alter hands over leases and transaction op ids.
+const HANDOVER_LEVEL: u32 = 11;
+
+/// The warning for an alter that moves a keyspace while the cluster is at feature level `level`, if that is too low for the handover.
+pub(super) fn without_handover(level: Option<u32>) -> Option<String> {
+    let level = level.filter(|level| *level < HANDOVER_LEVEL)?;
+    Some(format!(
+        "the cluster is at feature level {level}: a lock that is held during this move can be granted a second time, and a \
+         transaction that is retried across it can commit twice. To prevent that, upgrade all nodes and run `kv upgrade finish` first"
+    ))
+}
+
 /// Whether several zones accept writes without coordination. An empty list means all zones.
 fn has_independent_writers(policy: &Policy) -> bool {
     policy.mode == "async" && policy.zones.len() != 1
@@ -77,6 +89,13 @@ mod tests {
         let (sync, async_) = (policy("sync", &["a", "b"]), policy("async", &["a", "b"]));
         assert!(promises(&async_, &sync).is_empty());
         assert!(promises(&sync, &sync).is_empty());
+    }
+
+    #[test]
+    fn a_move_is_warned_about_only_below_the_handover_level() {
+        assert!(without_handover(Some(10)).is_some_and(|line| line.contains("kv upgrade finish")));
+        assert_eq!(without_handover(Some(11)), None);
+        assert_eq!(without_handover(None), None);
     }
 
     #[test]
