@@ -64,7 +64,7 @@ impl KvService {
         };
         let (keyspace, shard) = (found.id, found.shard_of(&lease.name));
         let place = (keyspace, shard, Verdict::of_node());
-        let request = Request::LeaseEnd { keyspace, lease };
+        let request = Request::AtHome(Box::new(Request::LeaseEnd { keyspace, lease }));
         // Otherwise it ends by itself, as nobody renews it.
         drop(self.ask_about_lease(place, request, timeout).await);
     }
@@ -77,7 +77,8 @@ impl KvService {
         let lease = leases::lease_from_wire(asked.lease.unwrap_or_default())?;
         let place = self.place_of((&asked.keyspace, rights), (Right::Write, &lease.name))?;
         let keyspace = place.0;
-        let request = Request::LeaseRenew { keyspace, lease };
+        // A failover can move the home away from the holder's zone.
+        let request = Request::AtHome(Box::new(Request::LeaseRenew { keyspace, lease }));
         let answer = self.ask_about_lease(place, request, timeout);
         self.held(answer.await?)
     }
@@ -90,7 +91,7 @@ impl KvService {
         let lease = leases::lease_from_wire(asked.lease.unwrap_or_default())?;
         let place = self.place_of((&asked.keyspace, rights), (Right::Write, &lease.name))?;
         let keyspace = place.0;
-        let request = Request::LeaseEnd { keyspace, lease };
+        let request = Request::AtHome(Box::new(Request::LeaseEnd { keyspace, lease }));
         let answer = self.ask_about_lease(place, request, timeout);
         let Response::LeaseEnded = answer.await? else {
             return Err(Failure::unexpected_answer());

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meridian_proto::admin::v1 as admin;
 use meridian_proto::kv::v1 as kv;
 use tonic::{Code, Request, Status};
 use tonic_types::StatusExt as _;
@@ -84,6 +85,70 @@ fn put(key: &str) -> kv::Put {
         value: "1".into(),
         ..kv::Put::default()
     }
+}
+
+/// Alters `default` to a snapshot keyspace with its home in the zone of node `home`, and waits until all nodes know that.
+async fn move_home(cluster: &Cluster, home: usize) {
+    let status = cluster
+        .admin(home)
+        .await
+        .status(admin::StatusRequest::default())
+        .await;
+    let zone = status.unwrap().into_inner().zone;
+    let request = admin::KeyspaceAlterRequest {
+        name: "default".into(),
+        policy: Some(admin::Policy {
+            mode: "snapshot".into(),
+            home: zone.clone(),
+            ..admin::Policy::default()
+        }),
+        ..admin::KeyspaceAlterRequest::default()
+    };
+    let altered = eventually(async || cluster.admin(0).await.keyspace_alter(request.clone()).await);
+    altered.await.unwrap();
+    for node in 0..3 {
+        let moved = eventually(async || {
+            let request = admin::KeyspaceShowRequest {
+                name: "default".into(),
+            };
+            let shown = cluster.admin(node).await.keyspace_show(request).await;
+            let policy = shown
+                .unwrap()
+                .into_inner()
+                .keyspace
+                .unwrap()
+                .policy
+                .unwrap();
+            if policy.home == zone {
+                Ok(())
+            } else {
+                Err(policy)
+            }
+        });
+        moved.await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_holder_in_the_former_home_zone_keeps_its_lease_after_a_failover() {
+    let cluster = Cluster::start(&[1, 1, 1], &[]);
+    move_home(&cluster, 0).await;
+    let held = cluster
+        .acquired(0, &acquisition("l", LONG_MS, 1, false))
+        .await;
+    move_home(&cluster, 1).await;
+    eventually(async || cluster.renew(0, &held).await)
+        .await
+        .unwrap();
+    let second = acquisition("l", LONG_MS, 2, false);
+    let rejected = cluster.acquire(1, second.clone()).await.unwrap_err();
+    assert_eq!(reason(&rejected), "LEASE_HELD");
+    cluster.end(0, &held).await.unwrap();
+    assert!(cluster.acquired(1, &second).await.token > held.token);
+    assert_eq!(
+        reason(&cluster.renew(0, &held).await.unwrap_err()),
+        "LEASE_LOST"
+    );
 }
 
 #[tokio::test]
