@@ -64,7 +64,7 @@ impl Counts {
         if act.by.is_some() {
             return;
         }
-        // A deposed home that is still running and the promoted one can each run the same operation (protocol rule 25).
+        // A write that the old home ran after the promoted cut runs again when it is retried (`docs/design/snapshot.md`).
         let dots = self.resets.entry(id).or_default();
         if !dots.contains_key(&seen.dot) {
             if dots.values().any(|first| *first != era) {

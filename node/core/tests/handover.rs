@@ -12,7 +12,7 @@ use bytes::Bytes;
 use meridian_causal::{Content, OpId, ZoneId};
 use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
 use meridian_core::api::request::{
-    AlterAsk, KeyspaceAlter, Query, Read, ReadLevel, Request, Response, Write,
+    AlterAsk, KeyspaceAlter, Query, Read, ReadLevel, Request, Response,
 };
 use meridian_core::api::transaction::{Action, Transaction};
 use meridian_core::api::write::WriteIntent;
@@ -268,39 +268,36 @@ fn op_ids_and_leases_of_several_pages_arrive_completely() {
 }
 
 #[test]
-fn a_retry_from_before_a_promotion_does_not_run_again_even_after_a_later_alter() {
-    let mut world = cluster(Mode::Snapshot);
-    let Request::Write(put) = world.request_to_write(0, KEYS[0], "early") else {
-        panic!("not a write")
-    };
-    world.call(0, Request::Write(put.clone())).unwrap();
-    let op_id = world.op_id(1);
-    assert_eq!(world.transact(0, op_id, &KEYS, "early"), Ok(false));
-    world.run(3_000);
-    world.start_alter(AlterAsk::Promote {
-        zone: ZoneId(2),
-        force: true,
-    });
-    world.finish_alter();
-    world.run(10_000);
-    assert_eq!(world.transact(1, world.op_id(2), &KEYS, "late"), Ok(false));
-    let retry = |world: &mut World| {
-        let retried = world.transact(1, op_id, &KEYS[..1], "early");
-        assert_eq!(retried, Err(Error::OutcomeUnknown { op_id }));
-        let put = Write {
-            keyspace: world.keyspace(1),
-            ..put.clone()
+fn a_transaction_in_a_promoted_cut_does_not_run_again_even_if_stamps_are_ahead_of_the_clock() {
+    for ahead_ms in [0, 3_600_000] {
+        let mut world = cluster(Mode::Snapshot);
+        let stamped = |world: &World, id| OpId {
+            stamp_ms: world.now().wall_ms + ahead_ms,
+            id,
         };
-        let op_id = put.op_id;
+        let op_id = stamped(&world, 1);
+        assert_eq!(world.transact(0, op_id, &KEYS, "early"), Ok(false));
+        world.run(5_000);
+        let issued_ms = stamped(&world, 0).stamp_ms;
+        for node in &mut world.nodes {
+            node.core.as_mut().unwrap().stamps_are(issued_ms);
+        }
+        world.start_alter(AlterAsk::Promote {
+            zone: ZoneId(2),
+            force: true,
+        });
+        world.finish_alter();
+        world.run(10_000);
         assert_eq!(
-            world.call(1, Request::Write(put)),
-            Err(Error::OutcomeUnknown { op_id })
+            world.transact(1, stamped(&world, 2), &KEYS, "late"),
+            Ok(false)
         );
+        let unknown = Err(Error::OutcomeUnknown { op_id });
+        assert_eq!(world.transact(1, op_id, &KEYS[..1], "early"), unknown);
+        world.alter(to_mode(Mode::Sync));
+        assert_eq!(world.transact(1, op_id, &KEYS[..1], "early"), unknown);
         assert_eq!(world.values(), [["late"], ["late"]]);
-    };
-    retry(&mut world);
-    world.alter(to_mode(Mode::Sync));
-    retry(&mut world);
+    }
 }
 
 #[test]

@@ -9,7 +9,7 @@
 //! * `Ready` is reported of a group whose vector covers the final vectors of all old groups of its shard, and that has adopted their
 //!   transaction op ids and leases (`calls::handover`).
 
-use meridian_causal::ZoneId;
+use meridian_causal::{VersionVector, ZoneId};
 
 use crate::api::request::Request;
 use crate::catalog::level::Level;
@@ -22,6 +22,7 @@ use crate::membership::Members;
 use crate::node::Node;
 use crate::replication;
 use crate::shard::Shard;
+use crate::time::reading::NEAR_MS;
 
 /// A round of sealing that is not done after this long is given up: the old groups refuse writes meanwhile, and whoever is
 /// missing may be so for good.
@@ -218,16 +219,26 @@ impl Group {
             // What it then refuses goes by its level.
             let is_risen = meta.level >= node.catalog.level;
             if !is_founded && is_risen && self.queued() == 0 && promotion.shown.is_some() {
-                // The mirror has the writes of its cut but not their op ids, so a retry must not run again.
-                if meta.level < Level::AGREED_TIME || self.forget_before(node.stamped()) {
-                    self.enqueue(Op::Found { base });
-                }
+                self.found_promoted(node, base);
             }
             is_founded
         } else {
             is_new && self.keeps_up(node, before.id)? && self.is_handover_caught_up(node)
         };
         (is_new && is_filled).then_some(AlterReport::Filled)
+    }
+
+    /// Proposes the base of a group that was filled from a promoted mirror.
+    ///
+    /// The group's op id floors are clock times: that of the cut, and for adds that of this entry. After a period of wrong clocks, op ids
+    /// are stamped ahead of the clock and would pass both floors. Then a floor is taken from the stamps as well.
+    fn found_promoted(&mut self, node: &Node, base: VersionVector) {
+        let stamped = node.stamped();
+        let is_ahead = stamped.stamp_ms > node.now.wall_ms.saturating_add(NEAR_MS);
+        let needs_floor = is_ahead && node.catalog.level >= Level::AGREED_TIME;
+        if !needs_floor || self.forget_before(stamped) {
+            self.enqueue(Op::Found { base });
+        }
     }
 
     /// Whether a group of a successor has nearly all that the old groups have, and takes what they write as it comes.

@@ -15,7 +15,7 @@ pub(super) type Offset = i64;
 pub(super) const WALL_MS_MAX: u64 = 1 << 45;
 
 /// A clock that differs by less from what it should read was not set.
-pub(super) const NEAR_MS: u64 = 1_000;
+pub(crate) const NEAR_MS: u64 = 1_000;
 
 /// The highest of so long a time counts, and of the one before: also a machine that stood still is found out.
 const SHIFT_MS: u64 = 10_000;
