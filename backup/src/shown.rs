@@ -14,7 +14,7 @@ use meridian_proto::admin::v1::BackupVersion;
 /// What of a key's versions, the oldest write of a moment first, is shown where the newest one counts. None where the key is deleted.
 pub fn newest(versions: Vec<BackupVersion>) -> Vec<BackupVersion> {
     let set = set_of(&versions);
-    let shown = set.newest(Sameness::Value);
+    let shown = set.newest_only(Sameness::Value);
     if !shown.has_live() {
         return Vec::new();
     }
@@ -82,6 +82,18 @@ mod tests {
         assert_eq!(shown(&[("a", 5, 1), ("b", 5, 0)]), ["a"]);
         assert_eq!(shown(&[("a", 5, 0), ("b", 5, 0)]), ["b"]);
         assert_eq!(shown(&[("a", 5, 0)]), ["a"]);
+    }
+
+    #[test]
+    fn neither_an_older_delete_nor_an_equal_value_with_another_expiry_is_a_second_version() {
+        assert_eq!(shown(&[("", 4, 0), ("a", 5, 0)]), ["a"]);
+        let version = |written_at_ms| BackupVersion {
+            value: "a".into(),
+            written_at_ms,
+            expires_at_ms: written_at_ms + 600,
+            ..BackupVersion::default()
+        };
+        assert_eq!(newest(vec![version(4), version(5)]), [version(5)]);
     }
 
     #[test]

@@ -41,6 +41,29 @@ impl SiblingSet {
         Cow::Owned(Self::of_parts(newest.context().clone(), live))
     }
 
+    /// Returns the one version that a client reads, or no live version if a delete is the newest.
+    ///
+    /// [`newest_alone`](Self::newest_alone) keeps concurrent writes of the same value, because none of them has lost. If their expiry
+    /// times differ they are still separate versions, so this keeps only the newest, whose expiry ends the key. The context covers them all.
+    pub fn newest_only(&self, sameness: Sameness) -> Cow<'_, Self> {
+        let alone = self.newest_alone(sameness);
+        if alone.siblings().len() < 2 {
+            return alone;
+        }
+        let versions = alone.versions_by(match sameness {
+            Sameness::Operation => Sameness::Operation,
+            Sameness::Content | Sameness::Value => Sameness::Content,
+        });
+        let live = versions.iter().filter(|version| version.is_live());
+        let newest =
+            live.max_by_key(|version| version.newest().map(|one| (one.written_at, one.dot)));
+        let Some(newest) = newest.filter(|_| versions.len() > 1) else {
+            return alone;
+        };
+        let siblings = newest.siblings().iter().copied().cloned().collect();
+        Cow::Owned(Self::of_parts(alone.context().clone(), siblings))
+    }
+
     /// The live siblings that are not shown, oldest first.
     pub fn lost(&self, sameness: Sameness) -> Vec<Dot> {
         self.beside_newest(sameness, Sibling::is_live)

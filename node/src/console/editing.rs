@@ -46,7 +46,7 @@ pub(super) async fn edit(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
         text::bytes(asked, "id")?,
         (&*edit.keyspace, Instant::now() + TIMEOUT),
     );
-    let found = settling::read(visitor, place, &key).await?;
+    let found = settling::read(visitor, place, settling::current(&key)).await?;
     let before = replaced(&found, &edit.dots)?;
     let ended_ms = before.map_or(0, |version| version.expires_at_ms);
     let value = edit

@@ -45,7 +45,7 @@ async fn settle_one(
     let (key, context) = (text::bytes(item, "id")?, text::bytes(item, "context")?);
     let wish = Wish::of(item)?;
     let shown = visitor.context(keyspace, (&key, &context))?;
-    let found = read(visitor, (keyspace, until), &key).await?;
+    let found = read(visitor, (keyspace, until), every_version(&key)).await?;
     let left = wish.left_of(&found.siblings, &shown)?;
     write(
         visitor,
@@ -60,11 +60,11 @@ async fn settle_one(
 pub(super) async fn read(
     visitor: &Visitor<'_>,
     (keyspace, until): (&str, Instant),
-    key: &Bytes,
+    get: kv::Get,
 ) -> Result<kv::GetResponse, Status> {
     let get = kv::GetRequest {
         keyspace: keyspace.to_owned(),
-        get: Some(every_version(key)),
+        get: Some(get),
     };
     until_done(until, || {
         let (mut kv, get) = (visitor.kv(), get.clone());
@@ -74,15 +74,22 @@ pub(super) async fn read(
 }
 
 /// As it is now: an older state may lack what was shown.
-fn every_version(key: &Bytes) -> kv::Get {
+pub(super) fn current(key: &Bytes) -> kv::Get {
     kv::Get {
         key: key.clone(),
         level: Some(kv::ReadLevel {
             kind: kv::read_level::Kind::Linearizable.into(),
             ..kv::ReadLevel::default()
         }),
-        every_version: true,
         ..kv::Get::default()
+    }
+}
+
+/// Returns a linearizable read that also includes the losers of `--conflicts newest`.
+fn every_version(key: &Bytes) -> kv::Get {
+    kv::Get {
+        every_version: true,
+        ..current(key)
     }
 }
 

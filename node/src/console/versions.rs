@@ -36,7 +36,6 @@ pub(super) async fn versions(visitor: &Visitor<'_>, asked: &Value) -> Result<Val
         let get = Some(kv::Get {
             key: key.clone(),
             level,
-            every_version: true,
             ..kv::Get::default()
         });
         let mut request = Request::new(kv::GetRequest {

@@ -42,6 +42,8 @@ mod measures;
 #[cfg(test)]
 mod messages;
 #[cfg(test)]
+mod newest;
+#[cfg(test)]
 mod old_disk;
 #[cfg(test)]
 mod one_zone;

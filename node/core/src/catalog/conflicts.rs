@@ -32,15 +32,18 @@ impl Conflicts {
         self.shown_by(set, Sameness::Value)
     }
 
-    /// What a client reads: where the newest version counts, no delete stands beside it.
+    /// Returns the versions that a client reads. With `Newest` this is never a conflict, so every read path must go through it.
     pub fn read(self, set: &SiblingSet) -> Cow<'_, SiblingSet> {
         self.read_by(set, Sameness::Value)
     }
 
-    /// What a write or a transaction is compared with: what a client reads. Groups at earlier feature levels see a delete beside it.
+    /// What a write or a transaction is compared with: what a client reads. Groups at earlier feature levels see a delete beside it,
+    /// or equal values with other expiry times, because every replica must apply an entry in the same way.
     pub(crate) fn compared(self, set: &SiblingSet, level: Level) -> Cow<'_, SiblingSet> {
         if level < Level::AGREED_TIME {
             self.shown(set)
+        } else if level < Level::SINGLE_VERSION && self.shows_newest() {
+            set.newest_alone(Sameness::Value)
         } else {
             self.read(set)
         }
@@ -50,7 +53,7 @@ impl Conflicts {
     pub fn read_by(self, set: &SiblingSet, sameness: Sameness) -> Cow<'_, SiblingSet> {
         match self {
             Self::Siblings => Cow::Borrowed(set),
-            Self::Newest { .. } => set.newest_alone(sameness),
+            Self::Newest { .. } => set.newest_only(sameness),
         }
     }
 
@@ -62,11 +65,11 @@ impl Conflicts {
         }
     }
 
-    /// Whether somebody may want to look at a key.
+    /// Returns whether a client that reads the key receives a conflict.
     pub fn is_conflict(self, set: &SiblingSet) -> bool {
         match self {
             Self::Siblings => set.is_conflict(),
-            Self::Newest { .. } => !set.lost(Sameness::Value).is_empty(),
+            Self::Newest { .. } => false,
         }
     }
 

@@ -75,6 +75,9 @@ impl Level {
     /// Hellos carry the age of recent contacts with nodes that count as unreachable. Of the same release.
     pub const CONTACT_AGES: Self = Self::HANDOVER;
 
+    /// With `--conflicts newest`, conditions see equal values with different expiry times as one version. Of the same release.
+    pub const SINGLE_VERSION: Self = Self::HANDOVER;
+
     /// The newest that this release knows.
     pub const NEWEST: Self = Self::HANDOVER;
 

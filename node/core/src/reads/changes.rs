@@ -235,7 +235,7 @@ impl Window<'_> {
         }
         let set = versions::load(read, self.place, &change.key)?;
         if is_change {
-            let has_lost = set.lost(Sameness::Value).contains(&change.dot);
+            let has_lost = set.lost_or_over(Sameness::Value).contains(&change.dot);
             return Ok(Some(change).filter(|_| !has_lost));
         }
         let shown = set.newest(Sameness::Value);
@@ -273,6 +273,10 @@ impl Window<'_> {
                 transaction: None,
                 expired: true,
             });
+            let change = match change {
+                Some(change) => window.shown(read, change)?,
+                None => None,
+            };
             window.found.insert(number, change);
             Ok(ControlFlow::Continue(()))
         })

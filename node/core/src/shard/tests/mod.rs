@@ -14,6 +14,7 @@ mod living;
 mod maps;
 mod merges;
 mod newest;
+mod newest_reads;
 mod op_ids;
 mod tombstones;
 mod transactions;

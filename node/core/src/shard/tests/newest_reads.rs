@@ -1,0 +1,263 @@
+//! With `--conflicts newest`, every read path returns at most one version, whatever the zones have written concurrently.
+
+use meridian_causal::{FieldChange, MapChange, NotCounted, Sameness, Version};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use super::*;
+use crate::api::request::{Answer, Filter, Query};
+use crate::api::transaction::Compare;
+use crate::catalog::conflicts::Conflicts;
+use crate::catalog::level::Level;
+use crate::reads::changes::{self, Changes, PageLimits, Position, Selection};
+use crate::reads::serve_at;
+
+const NEWEST: Conflicts = Conflicts::Newest { keep_ms: 1_000_000 };
+
+#[derive(Clone, Debug)]
+enum Action {
+    /// A write with an optional TTL in milliseconds.
+    Write(Content, Option<u64>),
+    /// Receives the effects of this zone.
+    Pull(usize),
+    /// Logs the expiry of every version that is due.
+    Expire,
+}
+
+fn content() -> impl Strategy<Value = Content> {
+    let field = |name: &str, change| {
+        Content::Fields(Box::new(MapChange {
+            fields: [(bytes(name), change)].into_iter().collect(),
+            renews: false,
+        }))
+    };
+    prop::sample::select(vec![
+        value("hello"),
+        value("hello"),
+        value("other"),
+        value("5"),
+        Content::Tombstone,
+        Content::Add(1),
+        Content::AddAndExpire(2),
+        Content::Same,
+        field("f", FieldChange::Put(bytes("hello"))),
+        field("f", FieldChange::Delete),
+        field("n", FieldChange::Add(1)),
+    ])
+}
+
+fn action() -> impl Strategy<Value = Action> {
+    let ttl_ms = prop::option::of(prop::sample::select(vec![25, 60, 600_000]));
+    prop_oneof![
+        5 => (content(), ttl_ms).prop_map(|(content, ttl_ms)| Action::Write(content, ttl_ms)),
+        3 => (0..3_usize).prop_map(Action::Pull),
+        1 => Just(Action::Expire),
+    ]
+}
+
+fn zones<const N: usize>(level: Level) -> [Zone; N] {
+    std::array::from_fn(|index| {
+        let mut zone = Zone::new(u16::try_from(index).unwrap() + 1);
+        zone.entry(vec![Op::Rise { level }, Op::Conflicts(NEWEST)]);
+        zone
+    })
+}
+
+fn write(zone: &mut Zone, content: Content, expires_at_ms: Option<u64>) -> WriteOutcome {
+    let op = WriteOp {
+        key: bytes("k"),
+        content,
+        intent: WriteIntent::Blind,
+        op_id: zone.new_op_id(),
+        expires_at_ms,
+        waiter: Waiter::default(),
+    };
+    zone.entry(vec![Op::Write(op)]).outcomes.remove(0).2
+}
+
+fn expire(zone: &mut Zone, now_ms: u64) {
+    zone.clock_ms = zone.clock_ms.max(now_ms);
+    let keys = zone.shard.due(&zone.engine, now_ms, 100).unwrap();
+    zone.entry(vec![Op::Expire { keys }]);
+}
+
+fn query(zone: &Zone, query: &Query, now_ms: Option<u64>) -> Answer {
+    serve_at(&zone.engine, (PLACE.keyspace, 1), query, now_ms).unwrap()
+}
+
+/// Returns the stored set of the key as a get, a transaction's read and the Redis commands receive it.
+fn get(zone: &Zone, now_ms: Option<u64>) -> SiblingSet {
+    let Answer::Key(set) = query(zone, &Query::Get { key: bytes("k") }, now_ms) else {
+        panic!("a get returns a key");
+    };
+    set
+}
+
+/// Returns the stored set of the key as scans, parts and exports receive it.
+fn scan(zone: &Zone, keys_only: bool, now_ms: Option<u64>) -> SiblingSet {
+    let scan = Query::Scan {
+        shard: PLACE.shard,
+        from: Bytes::new(),
+        to: None,
+        limit: 10,
+        filter: Filter::Live,
+        keys_only,
+    };
+    let Answer::Page { mut keys, .. } = query(zone, &scan, now_ms) else {
+        panic!("a scan returns a page");
+    };
+    keys.pop().map(|(_, set)| set).unwrap_or_default()
+}
+
+/// Returns the value and the expiry time that a client receives, after checking that there is no second version.
+fn visible(stored: &SiblingSet) -> Option<(Bytes, Option<u64>)> {
+    let read = NEWEST.read(stored);
+    assert!(
+        !read.is_conflict() && !NEWEST.is_conflict(stored),
+        "{stored:?}"
+    );
+    let version = read.versions().into_iter().find(Version::is_live)?;
+    Some((version.value()?, version.expires_at_ms()))
+}
+
+fn check_reads(zone: &Zone, now_ms: Option<u64>) {
+    let found = visible(&get(zone, now_ms));
+    assert_eq!(visible(&scan(zone, false, now_ms)), found);
+    let bare = scan(zone, true, now_ms);
+    let bare = NEWEST.read_by(&bare, Sameness::Operation);
+    assert!(!bare.is_conflict_by(Sameness::Operation), "{bare:?}");
+    assert_eq!(bare.has_live(), found.is_some());
+}
+
+/// A comparison with the value that a read returns must hold.
+fn check_comparison(zone: &Zone) {
+    let key = bytes("k");
+    let compare = match visible(&get(zone, None)) {
+        Some((value, _)) => Compare::Value { key, value },
+        None => Compare::Absent { key },
+    };
+    let validate = Query::Validate {
+        shard: PLACE.shard,
+        compare: vec![compare],
+    };
+    assert_eq!(query(zone, &validate, None), Answer::Holds(true));
+}
+
+/// Returns for each watch event of the key whether it reports a value.
+fn watch(zone: &Zone) -> Vec<bool> {
+    let group = zone.shard.group();
+    let present = changes::present(&zone.engine, group).unwrap().unwrap();
+    let start = Position {
+        change: 0,
+        ..present
+    };
+    let limits = PageLimits {
+        changes: u64::MAX,
+        bytes: usize::MAX,
+    };
+    let page = changes::page(
+        &zone.engine,
+        group,
+        start,
+        &Selection::Key(bytes("k")),
+        limits,
+    );
+    let Changes::Page { changes, .. } = page.unwrap() else {
+        panic!("no change was trimmed");
+    };
+    changes
+        .iter()
+        .map(|change| change.content.is_live())
+        .collect()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 400, rng_seed: RngSeed::Fixed(61), ..ProptestConfig::default() })]
+
+    #[test]
+    fn no_read_returns_a_conflict(steps in prop::collection::vec((0..3_usize, action()), 1..24)) {
+        let mut zones = zones::<3>(Level::NEWEST);
+        for (now_ms, (at, action)) in (10_000..).step_by(10).zip(steps) {
+            zones[at].clock_ms = now_ms;
+            match action {
+                Action::Write(content, ttl_ms) => {
+                    let outcome = write(&mut zones[at], content, ttl_ms.map(|ttl_ms| now_ms + ttl_ms));
+                    prop_assert_ne!(outcome, WriteOutcome::NotCounted(NotCounted::Conflict));
+                }
+                Action::Pull(from) => {
+                    if let Ok([zone, source]) = zones.get_disjoint_mut([at, from]) {
+                        zone.pull_all(source);
+                    }
+                }
+                Action::Expire => expire(&mut zones[at], now_ms),
+            }
+            check_reads(&zones[at], None);
+            check_reads(&zones[at], Some(now_ms));
+            check_comparison(&zones[at]);
+        }
+        replicate(&mut zones);
+        for zone in &zones {
+            check_reads(zone, None);
+            check_comparison(zone);
+        }
+    }
+}
+
+/// Returns the zone of the later one of two concurrent writes, after it has received the earlier one.
+fn concurrent(level: Level, writes: [(Content, Option<u64>); 2]) -> Zone {
+    let mut zones = zones::<2>(level);
+    for ((zone, clock_ms), (content, expires_at_ms)) in
+        zones.iter_mut().zip([5_000, 6_000]).zip(writes)
+    {
+        zone.clock_ms = clock_ms;
+        write(zone, content, expires_at_ms);
+    }
+    replicate(&mut zones);
+    let [_, later] = zones;
+    later
+}
+
+fn equal_values(level: Level, expiries: [Option<u64>; 2]) -> Zone {
+    concurrent(level, expiries.map(|expiry| (value("hello"), expiry)))
+}
+
+#[test]
+fn of_equal_values_the_expiry_of_the_newest_is_returned_and_takes_effect() {
+    let mut zone = equal_values(Level::NEWEST, [None, Some(9_000)]);
+    assert_eq!(
+        visible(&get(&zone, None)),
+        Some((bytes("hello"), Some(9_000)))
+    );
+    expire(&mut zone, 9_000);
+    assert_eq!(visible(&get(&zone, None)), None);
+    assert_eq!(watch(&zone).last(), Some(&false));
+}
+
+#[test]
+fn a_write_with_the_context_of_a_read_replaces_all_equal_values() {
+    let mut zone = equal_values(Level::NEWEST, [Some(8_000), Some(9_000)]);
+    let context = NEWEST.read(&get(&zone, None)).read_context();
+    zone.written("k", value("next"), WriteIntent::IfContext(context));
+    assert_eq!(zone.values("k"), ["next"]);
+}
+
+#[test]
+fn a_value_condition_holds_for_equal_values_once_every_replica_applies_it_that_way() {
+    let is_written = |level, expected| {
+        let mut zone = equal_values(level, [Some(8_000), Some(9_000)]);
+        let outcome = zone.write("k", value("next"), WriteIntent::IfValue(bytes(expected)));
+        matches!(outcome, WriteOutcome::Written { .. })
+    };
+    assert!(is_written(Level::SINGLE_VERSION, "hello"));
+    assert!(!is_written(Level::SINGLE_VERSION, "other"));
+    assert!(!is_written(Level::AGREED_TIME, "hello"));
+}
+
+#[test]
+fn a_watch_reports_neither_the_expiry_nor_the_delete_of_a_loser() {
+    let mut zone = equal_values(Level::NEWEST, [Some(8_000), Some(900_000)]);
+    expire(&mut zone, 8_000);
+    assert_eq!(watch(&zone), [true]);
+    let writes = [(Content::Tombstone, None), (value("hello"), None)];
+    assert_eq!(watch(&concurrent(Level::NEWEST, writes)), [true]);
+}
