@@ -10,14 +10,12 @@ use object_store::prefix::PrefixStore;
 use object_store::{ClientOptions, ObjectStore, RetryConfig, StaticCredentialProvider};
 
 use super::Patience;
+use super::addressing::{Endpoint, VIRTUAL_HOSTED, parse_setting};
 use super::transport::Transport;
 use crate::exit::Failure;
 
 /// Where buckets are if nothing says so, as everywhere.
 const REGION: &str = "us-east-1";
-
-/// Services that find a bucket by the host's name alone.
-const BY_HOST: &[&str] = &[".aliyuncs.com", ".myqcloud.com"];
 
 /// What stands for credentials elsewhere.
 const UNREAD: &[&str] = &[
@@ -46,10 +44,14 @@ pub(super) fn open(
     let environment = |name: &str| environment(name).filter(|value| !value.is_empty());
     let credential = credential(bucket, environment)?;
     let region = environment("AWS_REGION").or_else(|| environment("AWS_DEFAULT_REGION"));
+    let virtual_hosted = environment(VIRTUAL_HOSTED)
+        .map(|value| parse_setting(&value))
+        .transpose()?;
     let mut builder = AmazonS3Builder::new()
         .with_credentials(Arc::new(StaticCredentialProvider::new(credential)))
         .with_bucket_name(bucket)
         .with_region(region.unwrap_or_else(|| REGION.to_owned()))
+        .with_virtual_hosted_style_request(virtual_hosted == Some(true))
         .with_http_connector(Transport::new(environment)?)
         .with_retry(RetryConfig {
             max_retries: patience.retries,
@@ -59,7 +61,7 @@ pub(super) fn open(
         // Not every service knows the call that deletes many.
         .with_disable_bulk_delete(true);
     if let Some((name, url)) = endpoint(environment) {
-        let endpoint = Endpoint::of(bucket, (name, &url))?;
+        let endpoint = Endpoint::of(bucket, (name, &url), virtual_hosted)?;
         let options = ClientOptions::new().with_allow_http(endpoint.is_plain);
         builder = builder
             .with_client_options(options)
@@ -109,41 +111,6 @@ fn credential(
     Err(Failure::usage(format!(
         "s3://{bucket} needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_SESSION_TOKEN where there is one{unread}"
     )))
-}
-
-/// A service that is not Amazon's, or a part of it.
-struct Endpoint {
-    url: String,
-    /// It is asked by plain text.
-    is_plain: bool,
-    /// The host's name begins with the bucket's.
-    has_bucket: bool,
-}
-
-impl Endpoint {
-    /// What is no address would only fail later, and not say why.
-    fn of(bucket: &str, (name, url): (&str, &str)) -> Result<Self, Failure> {
-        let (scheme, rest) = url.split_once("://").unwrap_or_default();
-        let is_host = !rest.is_empty() && !rest.contains(char::is_whitespace);
-        if !(is_host && ["http", "https"].contains(&scheme)) {
-            return Err(Failure::usage(format!(
-                "{name} is {url:?}: write https://HOST or http://HOST:PORT"
-            )));
-        }
-        let host = rest.split(['/', ':']).next().unwrap_or_default();
-        let has_bucket = host.starts_with(&format!("{bucket}."));
-        let wants_bucket = BY_HOST.iter().any(|service| host.ends_with(service));
-        let url = if wants_bucket && !has_bucket {
-            format!("{scheme}://{bucket}.{rest}")
-        } else {
-            url.to_owned()
-        };
-        Ok(Self {
-            url: url.trim_end_matches('/').to_owned(),
-            is_plain: scheme == "http",
-            has_bucket: has_bucket || wants_bucket,
-        })
-    }
 }
 
 #[cfg(test)]
@@ -198,19 +165,9 @@ mod tests {
     }
 
     #[test]
-    fn a_service_that_knows_buckets_by_the_host_is_asked_so() {
-        for (url, asked, has_bucket) in [
-            ("https://a:9000/", "https://a:9000", false),
-            ("https://b.a.example", "https://b.a.example", true),
-            (
-                "https://oss-eu-central-1.aliyuncs.com",
-                "https://b.oss-eu-central-1.aliyuncs.com",
-                true,
-            ),
-        ] {
-            let endpoint = Endpoint::of("b", ("AWS_ENDPOINT_URL", url)).unwrap();
-            assert_eq!((&*endpoint.url, endpoint.has_bucket), (asked, has_bucket));
-        }
+    fn an_invalid_addressing_style_is_rejected() {
+        assert!(with((VIRTUAL_HOSTED, "true")).is_ok());
+        assert_eq!(with((VIRTUAL_HOSTED, "maybe")).unwrap_err().code(), 2);
     }
 
     #[test]

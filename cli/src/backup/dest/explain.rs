@@ -64,7 +64,7 @@ fn advice(code: &str, answer: &str) -> Option<String> {
             format!("the bucket is in another region: set AWS_REGION to {region}")
         }
         "SecondLevelDomainForbidden" | "PathStyleDomainForbidden" => {
-            "this service wants the bucket in the host's name: set AWS_ENDPOINT_URL to https://BUCKET.HOST".to_owned()
+            "this service wants the bucket in the host's name: set AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true".to_owned()
         }
         _ if is_said(&["without LOCATION"]) => {
             "the bucket is in another region: set AWS_REGION to its own".to_owned()

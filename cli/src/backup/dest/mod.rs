@@ -3,6 +3,7 @@
 //! Invariants: what is not marked as a place of backups is never written to, unless it is empty; a put is there as a whole and on the disk,
 //! or not at all.
 
+mod addressing;
 mod bucket;
 mod claim;
 mod explain;
