@@ -67,7 +67,7 @@ impl ClientBuilder {
     }
 
     /// The zone whose nodes are asked first. Without one, the zone of the nearest endpoint that is up; of several that are about as
-    /// near, the one that is given first.
+    /// near, the one that is given first. A witness is never chosen.
     #[must_use]
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.zone = Some(zone.into());
@@ -142,7 +142,7 @@ impl ClientBuilder {
     }
 
     /// Makes the client: learns the topology from an endpoint. Until the deadline it waits for one that answers; what waiting cannot mend, as a
-    /// certificate that is refused, is told at once.
+    /// certificate that is refused, is told at once. The client stays with the cluster that responds: it sends no request to a node of another one.
     pub async fn connect(self) -> Result<Client, Error> {
         if self.endpoints.is_empty() || self.endpoints.len() > ENDPOINTS_MAX {
             return Err(Error::invalid(format!(
@@ -155,7 +155,7 @@ impl ClientBuilder {
         let finds_zone = self.zone.is_none();
         let topology = first_contact(&endpoints, (&links, self.timeout), finds_zone).await?;
         let routes = Routes::new(&topology, self.zone.as_deref(), |place| links.to(place))?;
-        links.forget_strangers();
+        links.retain(&routes);
         let keyspace = self.keyspace.clone();
         Ok(Client::from_parts(
             Inner::new(self, endpoints, (links, routes)),

@@ -15,6 +15,7 @@ use crate::discover::discover;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
 use crate::execute::{Execution, may_leave_zone};
+use crate::identity::Identity;
 use crate::ids::SessionToken;
 use crate::link::{Link, Reply};
 use crate::place::{Place, Wire};
@@ -29,7 +30,6 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 /// What all clones of a client share.
 pub(crate) struct Inner {
     endpoints: Endpoints,
-    pub(crate) zone: Option<String>,
     pub(crate) stay_in_zone: bool,
     pub(crate) forward: bool,
     pub(crate) timeout: Duration,
@@ -56,25 +56,34 @@ impl Links {
     }
 
     pub(crate) fn to(&self, place: &Place) -> Result<Arc<Link>, Error> {
-        let place = self.wire.told_apart(place);
         let mut links = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(link) = links.get(&place) {
+        if let Some(link) = links.get(place) {
             return Ok(Arc::clone(link));
         }
-        let link = Arc::new(Link::new(&place, &self.wire)?);
-        links.insert(place, Arc::clone(&link));
+        // Reusing the connection to an endpoint saves a short-lived client a second one.
+        let endpoint = links.get(&Place::anybody_at(&place.addr));
+        let link = Arc::new(match endpoint.filter(|_| self.wire.is_plain()) {
+            Some(endpoint) => endpoint.renamed(place),
+            None => Link::new(place, &self.wire)?,
+        });
+        links.insert(place.clone(), Arc::clone(&link));
         Ok(link)
     }
 
-    /// Leaves connections that were made before it was known who answers there.
-    pub(crate) fn forget_strangers(&self) {
+    /// Restricts all links to the cluster of this server.
+    pub(crate) fn pin_cluster(&self, server: Identity) {
+        self.wire.pin_cluster(server);
+    }
+
+    /// Drops the links to endpoints and to nodes that `routes` no longer lists.
+    pub(crate) fn retain(&self, routes: &Routes) {
         let mut links = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let nodes: Vec<String> = links
-            .keys()
-            .filter(|place| place.node.is_some())
-            .map(|place| place.addr.clone())
-            .collect();
-        links.retain(|place, _| place.node.is_some() || !nodes.contains(&place.addr));
+        links.retain(|_, link| {
+            routes
+                .nodes
+                .iter()
+                .any(|node| Arc::ptr_eq(&node.link, link))
+        });
     }
 }
 
@@ -86,7 +95,6 @@ impl Inner {
     ) -> Self {
         Self {
             endpoints,
-            zone: builder.zone,
             stay_in_zone: builder.stay_in_zone,
             forward: builder.forward,
             timeout: builder.timeout,
@@ -99,7 +107,16 @@ impl Inner {
         }
     }
 
-    pub(crate) fn routes(&self) -> Arc<Routes> {
+    /// Returns the current routes. While the home zone has no nodes, no failed connection can trigger a refresh, so this does.
+    pub(crate) fn routes(self: &Arc<Self>) -> Arc<Routes> {
+        let routes = self.known_routes();
+        if !routes.has_home_nodes() {
+            self.refresh_soon();
+        }
+        routes
+    }
+
+    fn known_routes(&self) -> Arc<Routes> {
         Arc::clone(&self.routes.read().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -109,6 +126,10 @@ impl Inner {
 
     /// Asks for the topology in the background, unless that was done a moment ago.
     pub(crate) fn refresh_soon(self: &Arc<Self>) {
+        // Accessors such as `Client::zone` may be called outside a runtime.
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else {
+            return;
+        };
         {
             let mut refreshed = self
                 .refreshed
@@ -120,7 +141,7 @@ impl Inner {
             *refreshed = Instant::now();
         }
         let inner = Arc::clone(self);
-        tokio::spawn(async move {
+        runtime.spawn(async move {
             if let Err(error) = inner.refresh().await {
                 tracing::debug!(%error, "topology not refreshed");
             }
@@ -129,15 +150,15 @@ impl Inner {
 
     /// Asks the nodes known so far, and the endpoints, for the topology.
     pub(crate) async fn refresh(&self) -> Result<(), Error> {
-        let known = self.routes();
+        let known = self.known_routes();
         let nodes = known.nodes.iter();
         let nodes: Vec<Place> = nodes
             .map(|node| Place::of(&node.name, &node.addr))
             .collect();
         let topology = discover(&self.endpoints, &nodes, (&self.links, self.timeout)).await?;
-        let zone = self.zone.as_deref().unwrap_or(&known.home);
-        let routes = Routes::new(&topology, Some(zone), |place| self.links.to(place))?;
-        self.links.forget_strangers();
+        // The home zone is kept even if it was retired, because it may be rebuilt.
+        let routes = Routes::with_home(&topology, &known.home, |place| self.links.to(place))?;
+        self.links.retain(&routes);
         *self.routes.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(routes);
         Ok(())
     }

@@ -15,9 +15,11 @@ use crate::admin::NodeAdmin;
 use crate::client::Links;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
+use crate::identity::Identity;
 use crate::place::{CONNECT_TIME_MAX, Place};
 use crate::reason;
 use crate::retry::backoff;
+use crate::routes::is_witness;
 
 /// Where it is no matter who answers, each is asked so much later than the one before: one answer is enough.
 const HEAD_START: Duration = Duration::from_millis(15);
@@ -49,6 +51,7 @@ pub(crate) async fn discover(
 }
 
 /// Asks the endpoints until one answers or the time is over. `finds_zone`: the client's zone will be that of whoever answers.
+/// Pins the cluster of the first node that responds.
 pub(crate) async fn first_contact(
     endpoints: &Endpoints,
     (links, time): (&Links, Duration),
@@ -67,8 +70,48 @@ pub(crate) async fn first_contact(
         until,
         head_start,
     };
-    let topology = asking.run(&places, true).await?;
-    Ok(endpoints.seen_from_here(topology))
+    let topology = endpoints.seen_from_here(asking.run(&places, true).await?);
+    links.pin_cluster(Identity::of(&topology));
+    if finds_zone && is_witness(&topology, &topology.zone) {
+        let of_data_zone = topology_of_data_zone(endpoints, &topology, asking).await;
+        // With every other zone down, operators still need a client, to see the status and to retire a zone.
+        return Ok(of_data_zone.unwrap_or(topology));
+    }
+    Ok(topology)
+}
+
+/// Requests the topology from the nearest node that is not a witness. Of equally near nodes, endpoints are preferred in their order.
+async fn topology_of_data_zone(
+    endpoints: &Endpoints,
+    of_witness: &wire::TopologyResponse,
+    asking: Asking<'_>,
+) -> Option<wire::TopologyResponse> {
+    let nodes = of_witness.nodes.iter();
+    let nodes = nodes.filter(|node| !is_witness(of_witness, &node.zone));
+    let mut places: Vec<Place> = nodes
+        .map(|node| Place::of(&node.name, &node.addr))
+        .collect();
+    places.sort_by_key(|place| {
+        let mut given = endpoints.places().iter();
+        given
+            .position(|given| given.addr == place.addr)
+            .unwrap_or(usize::MAX)
+    });
+    let nearest = tokio::time::timeout_at(asking.until, nearest(&places))
+        .await
+        .ok()??;
+    places.get_mut(..=nearest)?.rotate_right(1);
+    let asking = Asking {
+        head_start: HEAD_START_OF_ZONE,
+        ..asking
+    };
+    match asking.run(&places, false).await {
+        Ok(topology) => Some(endpoints.seen_from_here(topology)),
+        Err(error) => {
+            tracing::debug!(%error, "only a witness responds");
+            None
+        }
+    }
 }
 
 /// Which of several places takes a connection first; of those that are about as near, the first.
@@ -160,7 +203,9 @@ impl Asking<'_> {
         sleep(wait).await;
         let left = self.until.saturating_duration_since(Instant::now());
         let answer = match NodeAdmin::of_nobody_known(place, self.links, left) {
-            Ok(node) => topology_of(&node).await,
+            Ok(node) => topology_of(&node)
+                .await
+                .and_then(|topology| check_name(place, topology)),
             Err(error) => Err(error),
         };
         Said {
@@ -168,6 +213,24 @@ impl Asking<'_> {
             attempt,
             answer,
         }
+    }
+}
+
+/// Checks the name of an endpoint `NODE=HOST:PORT`. Channels do that only once a cluster is pinned.
+fn check_name(
+    place: &Place,
+    topology: wire::TopologyResponse,
+) -> Result<wire::TopologyResponse, Error> {
+    let expected = Identity {
+        node: place.node.clone().unwrap_or_default(),
+        ..Identity::default()
+    };
+    match expected.check(&Identity::of(&topology)) {
+        Ok(()) => Ok(topology),
+        Err(mismatch) => Err(Error::unreachable(format!(
+            "cannot reach {}: {mismatch}",
+            place.addr
+        ))),
     }
 }
 

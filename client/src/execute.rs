@@ -115,8 +115,12 @@ impl<'a> Execution<'a> {
                 Err(error)
             }
         };
-        if result.is_err() {
+        if let Err(error) = &result {
             self.tried.push(node.addr.clone());
+            if error.reason() == reason::NOT_ADMITTED {
+                // The node may have been removed, and its zone rebuilt with other nodes.
+                self.inner.refresh_soon();
+            }
         }
         let effectless = is_read(&self.operation);
         match result {

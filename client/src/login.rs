@@ -5,12 +5,13 @@ use base64::engine::general_purpose::STANDARD;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
-use tonic::{Request, Status, transport};
+use tonic::{Request, Status};
 
+use crate::channel::VerifiedChannel;
 use crate::error::Error;
 
 /// A connection whose calls say who makes them.
-pub(crate) type Channel = InterceptedService<transport::Channel, Login>;
+pub(crate) type Channel = InterceptedService<VerifiedChannel, Login>;
 
 /// Nobody is named without one.
 #[derive(Clone, Debug, Default)]
@@ -30,7 +31,7 @@ impl Login {
     }
 
     /// Calls over a connection, in this name.
-    pub(crate) fn over(&self, channel: transport::Channel) -> Channel {
+    pub(crate) fn over<C>(&self, channel: C) -> InterceptedService<C, Self> {
         InterceptedService::new(channel, self.clone())
     }
 }

@@ -1,15 +1,15 @@
 //! Where a node is, who must answer there, and how it is connected to.
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_tls::{Dial, Files, Keeper, connector};
-use tokio::time::timeout;
+use meridian_tls::{Dial, Files, Keeper};
 use tonic::transport::Endpoint;
 
+use crate::channel::{Dialer, PinnedCluster, VerifiedChannel};
 use crate::error::Error;
+use crate::identity::Identity;
 use crate::login::{Channel, Login};
 
 pub(crate) const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
@@ -46,6 +46,7 @@ impl Place {
 pub(crate) struct Wire {
     keeper: Option<Arc<Keeper>>,
     login: Login,
+    cluster: PinnedCluster,
 }
 
 impl Wire {
@@ -59,7 +60,7 @@ impl Wire {
         let keeper = Keeper::open(files).map_err(|error| Error::invalid(error.to_string()))?;
         Ok(Self {
             keeper: Some(Arc::new(keeper)),
-            login: Login::default(),
+            ..Self::default()
         })
     }
 
@@ -68,51 +69,47 @@ impl Wire {
         Self { login, ..self }
     }
 
-    /// A certificate says who answers; by plain text nobody can tell, and one connection to an address is enough.
-    pub(crate) fn told_apart(&self, place: &Place) -> Place {
-        match self.keeper {
-            Some(_) => place.clone(),
-            None => Place::anybody_at(&place.addr),
-        }
+    /// Restricts all channels, including existing ones, to the cluster of this server. Only the first call has an effect.
+    pub(crate) fn pin_cluster(&self, server: Identity) {
+        self.cluster.get_or_init(|| server);
     }
 
-    /// A channel to a node, connected when first used.
+    /// Returns whether a connection can serve any node name. With TLS it cannot, because the TLS handshake checks the name.
+    pub(crate) const fn is_plain(&self) -> bool {
+        self.keeper.is_none()
+    }
+
+    /// Returns a channel with a connection of its own, which is opened when first used.
     pub(crate) fn channel(&self, place: &Place) -> Result<Channel, Error> {
+        Ok(self.channel_over(self.dialer(place)?, place))
+    }
+
+    /// Returns a channel to `place` that uses the connections of `dialer`.
+    pub(crate) fn channel_over(&self, dialer: Arc<Dialer>, place: &Place) -> Channel {
+        self.login.over(VerifiedChannel {
+            dialer,
+            cluster: Arc::clone(&self.cluster),
+            node: place.node.as_deref().unwrap_or_default().into(),
+            login: self.login.clone(),
+        })
+    }
+
+    pub(crate) fn dialer(&self, place: &Place) -> Result<Arc<Dialer>, Error> {
         let addr = &place.addr;
         let endpoint = Endpoint::from_shared(format!("http://{addr}")).map_err(|reason| {
             Error::invalid(format!("{addr:?} is not an address HOST:PORT: {reason}"))
         })?;
         let endpoint = endpoint
-            .tcp_nodelay(true)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true);
-        let Some(keeper) = &self.keeper else {
-            let channel = endpoint.connect_timeout(CONNECT_TIME_MAX).connect_lazy();
-            return Ok(self.login.over(channel));
-        };
-        let dial = Dial {
+        let tls = self.keeper.as_ref().map(|keeper| Dial {
             keeper: Arc::clone(keeper),
             node: place.node.clone(),
-        };
-        let channel = endpoint.connect_with_connector_lazy(connector(move |authority| {
-            let dial = dial.clone();
-            async move {
-                // Whoever connects has just lost a connection, or begins: a moment to see whether the certificate is new.
-                dial.keeper.refresh();
-                // The transport's own limit does not say that no connection was made, and so that nothing was done.
-                let connected = timeout(CONNECT_TIME_MAX, dial.connect(&authority)).await;
-                connected.unwrap_or_else(|_late| {
-                    Err(io::Error::new(
-                        io::ErrorKind::TimedOut,
-                        "no connection in time",
-                    ))
-                })
-            }
-        }));
-        Ok(self.login.over(channel))
+        });
+        Ok(Arc::new(Dialer::new(endpoint, tls)))
     }
 }
 
@@ -123,6 +120,7 @@ mod tests {
     use meridian_proto::admin::v1::KeyspaceDeleteRequest;
     use meridian_tls::authority::Authority;
     use tokio::net::{TcpSocket, TcpStream};
+    use tokio::time::timeout;
 
     use super::*;
     use crate::admin::NodeAdmin;

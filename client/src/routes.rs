@@ -23,6 +23,8 @@ pub(crate) struct RouteNode {
     pub(crate) zone: String,
     pub(crate) addr: String,
     pub(crate) link: Arc<Link>,
+    /// The node's zone stores no keys.
+    is_witness: bool,
 }
 
 struct KeyspaceRoutes {
@@ -60,10 +62,20 @@ impl Routes {
         wanted_zone: Option<&str>,
         link_to: impl Fn(&Place) -> Result<Arc<Link>, Error>,
     ) -> Result<Self, Error> {
-        let home = wanted_zone.unwrap_or(&topology.zone).to_owned();
+        let home = wanted_zone.unwrap_or_else(|| default_zone(topology));
         if !topology.zones.iter().any(|zone| zone.name == home) {
-            return Err(unknown_zone(&home, topology));
+            return Err(unknown_zone(home, topology));
         }
+        Self::with_home(topology, home, link_to)
+    }
+
+    /// Like [`new`](Self::new), but the home zone need not exist.
+    pub(crate) fn with_home(
+        topology: &TopologyResponse,
+        home: &str,
+        link_to: impl Fn(&Place) -> Result<Arc<Link>, Error>,
+    ) -> Result<Self, Error> {
+        let home = home.to_owned();
         let mut listed: Vec<_> = topology.nodes.iter().collect();
         listed.sort_by_key(|node| (node.zone != home, node.id));
         let mut nodes = Vec::with_capacity(listed.len());
@@ -73,6 +85,7 @@ impl Routes {
                 zone: node.zone.clone(),
                 addr: node.addr.clone(),
                 link: link_to(&Place::of(&node.name, &node.addr))?,
+                is_witness: is_witness(topology, &node.zone),
             });
         }
         let home_nodes = nodes.iter().filter(|node| node.zone == home).count();
@@ -97,6 +110,10 @@ impl Routes {
             }
         }
         Ok(routes)
+    }
+
+    pub(crate) const fn has_home_nodes(&self) -> bool {
+        self.home_nodes > 0
     }
 
     /// The shard of `key`, when the keyspace is known.
@@ -157,7 +174,7 @@ impl Routes {
     }
 
     /// Everybody who may be asked, best first: the leader, the zone's other nodes, then (only with
-    /// [`Reach::Anywhere`]) the other zones' nodes.
+    /// [`Reach::Anywhere`]) the other zones' nodes, except witnesses.
     pub(crate) fn order(
         &self,
         keyspace: &str,
@@ -180,10 +197,29 @@ impl Routes {
             order.sort_by_key(|node| node.name != leader.name);
         }
         if *reach == Reach::Anywhere {
-            order.extend(away);
+            order.extend(away.iter().filter(|node| !node.is_witness));
         }
         order
     }
+}
+
+/// Returns whether a zone only votes on the catalog and stores no keys.
+pub(crate) fn is_witness(topology: &TopologyResponse, zone: &str) -> bool {
+    topology
+        .zones
+        .iter()
+        .any(|known| known.witness && known.name == zone)
+}
+
+/// Returns the responding node's zone or, if that is a witness, the first zone that has nodes and stores keys.
+fn default_zone(topology: &TopologyResponse) -> &str {
+    if !is_witness(topology, &topology.zone) {
+        return &topology.zone;
+    }
+    let mut zones = topology.nodes.iter().map(|node| &node.zone);
+    zones
+        .find(|zone| !is_witness(topology, zone))
+        .unwrap_or(&topology.zone)
 }
 
 fn unknown_zone(zone: &str, topology: &TopologyResponse) -> Error {

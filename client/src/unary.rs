@@ -36,7 +36,7 @@ pub(crate) struct Whom<'a> {
 
 /// Asks one node.
 pub(crate) async fn once<T, F>(
-    inner: &Inner,
+    inner: &Arc<Inner>,
     (whom, time): (Whom<'_>, Duration),
     call: impl FnOnce(Attempt) -> F,
 ) -> Result<T, Error>

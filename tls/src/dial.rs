@@ -61,7 +61,7 @@ impl Dial {
     /// # Errors
     /// Nobody answers, or not who should: [`Trouble::of`] tells them apart.
     pub async fn connect(&self, authority: &str) -> io::Result<Explained<TlsStream<TcpStream>>> {
-        let stream = reach(authority).await?;
+        let stream = connect_plain(authority).await?;
         let config = config(&self.keeper.current(), self.node.clone());
         let config = config.map_err(io::Error::other)?;
         let connecting = TlsConnector::from(Arc::new(config)).connect(name(authority), stream);
@@ -74,7 +74,10 @@ impl Dial {
 }
 
 /// Connects as gRPC does by plain text: within a time limit, which the addresses of a name share.
-async fn reach(authority: &str) -> io::Result<TcpStream> {
+///
+/// # Errors
+/// The name does not resolve, or no address accepts the connection in time.
+pub async fn connect_plain(authority: &str) -> io::Result<TcpStream> {
     let uri: Uri = format!("http://{authority}")
         .parse()
         .map_err(io::Error::other)?;

@@ -38,7 +38,7 @@ mod unsaid;
 pub use accept::{Accepted, Application, Shown, accept};
 pub use credentials::{Credentials, Own};
 pub use description::Description;
-pub use dial::{Dial, connector};
+pub use dial::{Dial, connect_plain, connector};
 pub use explained::Explained;
 pub use files::{Files, TlsError};
 pub use identity::{Identity, Role};

@@ -22,6 +22,7 @@ use tokio::time::timeout_at;
 use tonic::metadata::MetadataValue;
 
 use crate::MESSAGE_SIZE_BYTES_MAX;
+use crate::channel::Dialer;
 use crate::error::Error;
 use crate::login::Channel;
 use crate::place::{Place, Wire};
@@ -60,6 +61,7 @@ struct LastFailure {
 pub(crate) struct Link {
     place: Place,
     wire: Wire,
+    dialer: Arc<Dialer>,
     channel: Channel,
     session: RwLock<Option<Arc<Session>>>,
     opening: tokio::sync::Mutex<Option<LastFailure>>,
@@ -70,15 +72,25 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn new(place: &Place, wire: &Wire) -> Result<Self, Error> {
-        Ok(Self {
+        Ok(Self::over(wire.dialer(place)?, place, wire))
+    }
+
+    /// Returns a link to `place` that shares this link's connection. Both must have the same address.
+    pub(crate) fn renamed(&self, place: &Place) -> Self {
+        Self::over(Arc::clone(&self.dialer), place, &self.wire)
+    }
+
+    fn over(dialer: Arc<Dialer>, place: &Place, wire: &Wire) -> Self {
+        Self {
             place: place.clone(),
             wire: wire.clone(),
-            channel: wire.channel(place)?,
+            channel: wire.channel_over(Arc::clone(&dialer), place),
+            dialer,
             session: RwLock::new(None),
             opening: tokio::sync::Mutex::new(None),
             born: Instant::now(),
             shunned_until_ms: AtomicU64::new(0),
-        })
+        }
     }
 
     pub(crate) fn channel(&self) -> Channel {

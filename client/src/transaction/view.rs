@@ -123,7 +123,7 @@ async fn open(inner: &Arc<Inner>, keyspace: &str) -> Result<wire::ViewOpenRespon
 }
 
 /// Once: a view that is not closed is closed after its time.
-pub(crate) async fn close(inner: &Inner, view: Bytes) -> Result<(), Error> {
+pub(crate) async fn close(inner: &Arc<Inner>, view: Bytes) -> Result<(), Error> {
     let call = |attempt: Attempt| async move {
         let request = attempt.request(wire::ViewCloseRequest { view });
         KvClient::new(attempt.channel).view_close(request).await

@@ -107,7 +107,7 @@ pub(crate) struct Node {
     pub(crate) name: &'static str,
     pub(crate) addr: SocketAddr,
     pub(crate) script: Arc<Mutex<Script>>,
-    topology: Arc<Mutex<admin::TopologyResponse>>,
+    pub(crate) topology: Arc<Mutex<admin::TopologyResponse>>,
 }
 
 impl Node {

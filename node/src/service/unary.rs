@@ -141,6 +141,11 @@ impl Kv for KvService {
     ) -> Result<Response<kv::HelloResponse>, Status> {
         Ok(Response::new(kv::HelloResponse {
             cluster: self.calls.shared.cluster.clone(),
+            cluster_id: if self.calls.shared.is_member() {
+                format!("{:032x}", self.calls.shared.catalog().cluster_id)
+            } else {
+                String::new()
+            },
             served_by: Some(self.calls.shared.served_by()),
             stamp_ms: self.calls.shared.clock.stamp_ms(),
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -30,6 +30,8 @@ mod grants;
 #[cfg(test)]
 mod health;
 #[cfg(test)]
+mod identity;
+#[cfg(test)]
 mod joining;
 #[cfg(test)]
 mod leases;

@@ -1,0 +1,257 @@
+//! A gRPC channel that checks the server's identity on every connection before it sends a request on it.
+//!
+//! A tonic channel reconnects silently, possibly to another server. Here each tonic channel may connect only once, so an identity that
+//! was received on it remains true. When its connection closes, the next request creates a new channel and repeats the handshake.
+//!
+//! Invariant: a request is sent only after the handshake and the check. If either fails, the request has had no effect.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, poll_fn};
+use futures::{StreamExt as _, stream};
+use http_body_util::{BodyStream, StreamBody};
+use meridian_tls::{Dial, connect_plain, connector};
+use tokio::sync::OnceCell;
+use tokio::time::timeout;
+use tonic::body::Body;
+use tonic::codegen::Service;
+use tonic::codegen::http::{Request, Response};
+use tonic::transport::{self, Endpoint};
+use tonic::{ConnectError, Status};
+
+use crate::identity::{Handshake, Identity, handshake};
+use crate::login::Login;
+use crate::place::CONNECT_TIME_MAX;
+
+/// Longest time to connect and receive the identity: one more round trip than connecting alone.
+const HANDSHAKE_TIME_MAX: Duration = CONNECT_TIME_MAX.saturating_add(Duration::from_secs(1));
+
+/// The calls that may be sent to a node that has not joined a cluster yet. They change nothing, and they report why it has not.
+const DIAGNOSTIC_CALLS: [&str; 2] = ["/admin.v1.Admin/Status", "/grpc.health.v1.Health/Check"];
+
+/// The cluster that a client connected to first. It is empty until then, and nothing is checked.
+pub(crate) type PinnedCluster = Arc<OnceLock<Identity>>;
+
+/// Opens connections to one address, and keeps the current one.
+#[derive(Debug)]
+pub(crate) struct Dialer {
+    endpoint: Endpoint,
+    /// `None` for plain text.
+    tls: Option<Dial>,
+    current: Mutex<Option<Arc<Connection>>>,
+}
+
+/// A tonic channel that connects at most once.
+#[derive(Debug)]
+struct Connection {
+    channel: transport::Channel,
+    /// Set when tonic tries to reconnect.
+    is_closed: Arc<AtomicBool>,
+    identity: OnceCell<Identity>,
+}
+
+impl Dialer {
+    pub(crate) fn new(endpoint: Endpoint, tls: Option<Dial>) -> Self {
+        Self {
+            endpoint,
+            tls,
+            current: Mutex::default(),
+        }
+    }
+
+    fn connection(&self) -> Arc<Connection> {
+        let mut current = lock(&self.current);
+        current.take_if(|connection| connection.is_closed());
+        Arc::clone(current.get_or_insert_with(|| Arc::new(self.open())))
+    }
+
+    /// Makes the next request connect again, because the expected server may have returned to the address by then.
+    fn discard(&self, connection: &Arc<Connection>) {
+        lock(&self.current).take_if(|current| Arc::ptr_eq(current, connection));
+    }
+
+    fn open(&self) -> Connection {
+        let is_closed = Arc::default();
+        let channel = match self.tls.clone() {
+            None => self.connect_once(&is_closed, |authority| async move {
+                connect_plain(&authority).await
+            }),
+            Some(dial) => self.connect_once(&is_closed, move |authority| {
+                let dial = dial.clone();
+                async move {
+                    // A new connection is the occasion to load a renewed certificate.
+                    dial.keeper.refresh();
+                    dial.connect(&authority).await
+                }
+            }),
+        };
+        Connection {
+            channel,
+            is_closed,
+            identity: OnceCell::new(),
+        }
+    }
+
+    /// Returns a channel that calls `connect` until it has succeeded once. Any later attempt fails and sets `is_closed`.
+    fn connect_once<F, S>(
+        &self,
+        is_closed: &Arc<AtomicBool>,
+        connect: impl Fn(String) -> F + Clone + Send + Sync + 'static,
+    ) -> transport::Channel
+    where
+        F: Future<Output = io::Result<S>> + Send + 'static,
+        S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
+    {
+        let (has_connected, is_closed) = (Arc::new(AtomicBool::new(false)), Arc::clone(is_closed));
+        self.endpoint
+            .connect_with_connector_lazy(connector(move |authority| {
+                let (has_connected, is_closed) =
+                    (Arc::clone(&has_connected), Arc::clone(&is_closed));
+                let connecting = connect(authority);
+                async move {
+                    if has_connected.load(Ordering::Acquire) {
+                        is_closed.store(true, Ordering::Release);
+                        return Err(io::Error::other("the connection was closed"));
+                    }
+                    // The transport's own timeout would not show that no connection was made, and so that the request had no effect.
+                    let stream = timeout(CONNECT_TIME_MAX, connecting)
+                        .await
+                        .unwrap_or_else(|_late| Err(timed_out()))?;
+                    has_connected.store(true, Ordering::Release);
+                    Ok(stream)
+                }
+            }))
+    }
+}
+
+impl Connection {
+    fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Runs the handshake, unless it has completed on this connection. Concurrent callers share one handshake.
+    async fn identify(&self, login: &Login) -> Result<Handshake, Status> {
+        let identity = self.identity.get_or_try_init(|| async {
+            match handshake(&self.channel, login).await {
+                Ok(Handshake::Complete(identity)) => Ok(identity),
+                incomplete => Err(incomplete),
+            }
+        });
+        match timeout(HANDSHAKE_TIME_MAX, identity).await {
+            Ok(Ok(identity)) => Ok(Handshake::Complete(identity.clone())),
+            Ok(Err(incomplete)) => incomplete.map_err(|status| {
+                // A status without a source is the server's own response, which keeps its reason.
+                if std::error::Error::source(&status).is_some() {
+                    not_sent(status)
+                } else {
+                    status
+                }
+            }),
+            Err(_late) => Err(not_sent(timed_out())),
+        }
+    }
+}
+
+/// A channel to one node of the pinned cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct VerifiedChannel {
+    pub(crate) dialer: Arc<Dialer>,
+    pub(crate) cluster: PinnedCluster,
+    /// The expected node's name. Empty if any node of the cluster will do.
+    pub(crate) node: Arc<str>,
+    pub(crate) login: Login,
+}
+
+impl VerifiedChannel {
+    async fn send(self, request: Request<Body>) -> Result<Response<Body>, Status> {
+        let (head, body) = request.into_parts();
+        let unsent = Arc::new(Mutex::new(Some(body)));
+        let attempt = || Request::from_parts(head.clone(), lazy_body(&unsent));
+        let connection = self.dialer.connection();
+        let response = self.send_on(&connection, attempt()).await;
+        // Only a request reveals that an idle connection has closed. A request whose body was never read can be sent again.
+        if response.is_err() && connection.is_closed() && lock(&unsent).is_some() {
+            return self.send_on(&self.dialer.connection(), attempt()).await;
+        }
+        response
+    }
+
+    async fn send_on(
+        &self,
+        connection: &Arc<Connection>,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, Status> {
+        let is_diagnostic = DIAGNOSTIC_CALLS.contains(&request.uri().path());
+        self.verify(connection, is_diagnostic).await?;
+        let mut channel = connection.channel.clone();
+        let sent = async {
+            poll_fn(|context| channel.poll_ready(context)).await?;
+            channel.call(request).await
+        };
+        sent.await
+            .map_err(|error| Status::from_error(Box::new(error)))
+    }
+
+    async fn verify(
+        &self,
+        connection: &Arc<Connection>,
+        is_diagnostic: bool,
+    ) -> Result<(), Status> {
+        let Some(cluster) = self.cluster.get() else {
+            return Ok(());
+        };
+        let (found, verdict) = match connection.identify(&self.login).await? {
+            Handshake::Complete(found) => (found, Ok(())),
+            Handshake::NotAdmitted(found, _) if is_diagnostic => (found, Ok(())),
+            Handshake::NotAdmitted(found, rejection) => (found, Err(rejection)),
+            // The request receives its own denial, which names the permission that it needs.
+            Handshake::Denied => return Ok(()),
+        };
+        let expected = Identity {
+            node: self.node.to_string(),
+            ..cluster.clone()
+        };
+        if let Err(mismatch) = expected.check(&found) {
+            self.dialer.discard(connection);
+            return Err(not_sent(mismatch));
+        }
+        verdict
+    }
+}
+
+impl Service<Request<Body>> for VerifiedChannel {
+    type Response = Response<Body>;
+    type Error = Status;
+    type Future = BoxFuture<'static, Result<Response<Body>, Status>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        Box::pin(self.clone().send(request))
+    }
+}
+
+/// Returns a body that takes its content out of `unsent` when the transport first reads it.
+fn lazy_body(unsent: &Arc<Mutex<Option<Body>>>) -> Body {
+    let unsent = Arc::clone(unsent);
+    let body = stream::once(async move { lock(&unsent).take().unwrap_or_default() });
+    Body::new(StreamBody::new(body.flat_map(BodyStream::new)))
+}
+
+fn not_sent(cause: impl std::error::Error + Send + Sync + 'static) -> Status {
+    Status::from_error(Box::new(ConnectError(Box::new(cause))))
+}
+
+fn timed_out() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "no connection in time")
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
