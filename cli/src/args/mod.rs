@@ -281,7 +281,7 @@ pub(crate) enum UpgradeCommand {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct WaitArgs {
-    /// Ask until nothing is left to hand over (lag) or all zones are equal (digest), for at most this long
+    /// Wait at most this long until earlier writes are replicated (lag) or all zones are equal (digest)
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) wait: Option<Duration>,
 }

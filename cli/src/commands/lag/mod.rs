@@ -1,6 +1,8 @@
 //! `lag`: what each zone has not yet handed to each other one.
 
-use std::time::Instant;
+mod backlog;
+
+use std::time::{Duration, Instant};
 
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, NodeAdmin};
@@ -8,23 +10,56 @@ use meridian_client::{Admin, NodeAdmin};
 use super::measure::{self, POLL_INTERVAL, Told, Untold};
 use crate::app::App;
 use crate::args::WaitArgs;
-use crate::exit::Outcome;
+use crate::exit::{Failure, Outcome};
 use crate::{human, json};
+use backlog::Backlog;
 
 pub(crate) async fn lag(app: &mut App<'_>, args: WaitArgs) -> Outcome {
     let admin = app.client().await?.admin();
     let keyspace = app.settings.keyspace.clone().unwrap_or_default();
-    let until = Instant::now() + args.wait.unwrap_or_default();
+    let began = Instant::now();
+    let until = began + args.wait.unwrap_or_default();
+    let mut backlog = Backlog::default();
     loop {
+        let waited = began.elapsed();
         let told = ask(&admin, &keyspace).await;
         let (rows, failed) = (rows(&told), untold(&told));
-        let settled = failed.is_empty() && rows.iter().all(|row| row.entries == 0);
+        for row in told.iter().flat_map(|told| &told.rows).flatten() {
+            backlog.observe(row, waited);
+        }
+        let pending: Vec<_> = rows
+            .iter()
+            .filter(|row| !backlog.is_complete(row))
+            .collect();
+        let settled = failed.is_empty() && pending.is_empty();
         if settled || Instant::now() >= until {
             show(app, &rows)?;
-            return measure::finish(app, &failed, settled || args.wait.is_none());
+            let timed_out = args.wait.filter(|_| !settled);
+            if let Some(wait) = timed_out {
+                app.out
+                    .failure(&Failure::Other(timeout_message(wait, &pending)));
+            }
+            return measure::finish(app, &failed, timed_out.is_none());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+fn timeout_message(wait: Duration, pending: &[&wire::LagRow]) -> String {
+    let streams = pending
+        .iter()
+        .map(|row| format!("{} from {} to {}", row.keyspace, row.from, row.to));
+    let cause = if pending.is_empty() {
+        "not every zone has reported its lag".to_owned()
+    } else {
+        let streams: Vec<String> = streams.collect();
+        format!(
+            "earlier writes are not yet replicated: {}",
+            streams.join(", ")
+        )
+    };
+    let wait = humantime::format_duration(wait);
+    format!("timed out after {wait}: {cause}. kv status shows unreachable nodes and zones")
 }
 
 async fn ask(admin: &Admin, keyspace: &str) -> Vec<Told<wire::LagRow>> {
@@ -112,6 +147,13 @@ mod tests {
         assert_eq!(measured(&row), ["5 ms", "2662", "0"]);
         row.untold_shards = 1;
         assert_eq!(measured(&row), ["not known", "at most 2662", "not known"]);
+    }
+
+    #[test]
+    fn a_timeout_names_the_keyspaces_and_zones_that_are_behind() {
+        let message = timeout_message(Duration::from_secs(30), &[&row("a", "k", 5)]);
+        assert!(message.starts_with("timed out after 30s") && message.contains("k from a to b"));
+        assert!(timeout_message(Duration::ZERO, &[]).contains("not every zone"));
     }
 
     #[test]

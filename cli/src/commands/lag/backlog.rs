@@ -1,0 +1,88 @@
+//! Tracks the writes that were acknowledged before `kv lag --wait` started, until every zone has them.
+//!
+//! Under load the lag is rarely zero in all shards at one moment. So a stream is also complete once its oldest unreplicated write is
+//! younger than the wait.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use meridian_client::proto::admin::v1 as wire;
+
+/// How much younger than the wait the oldest write must be. Its age may be too low if the clock of an earlier leader was ahead, and
+/// clocks that differ by more than this raise an alert.
+const CLOCK_MARGIN: Duration = Duration::from_secs(1);
+
+/// The sending zone, the receiving zone and the keyspace.
+type Stream = (String, String, String);
+
+/// The replication streams that have delivered all earlier writes.
+#[derive(Debug, Default)]
+pub(super) struct Backlog(BTreeSet<Stream>);
+
+impl Backlog {
+    /// Records a row that was requested `waited` after the wait started.
+    pub(super) fn observe(&mut self, row: &wire::LagRow, waited: Duration) {
+        // Entries that have left the outbox have neither bytes nor an age.
+        let has_age = row.untold_shards == 0 && row.bytes > 0;
+        let age = Duration::from_millis(row.lag_ms).saturating_add(CLOCK_MARGIN);
+        if row.entries == 0 || (has_age && age < waited) {
+            self.0.insert(stream(row));
+        }
+    }
+
+    /// Returns whether the receiving zone of this row has all writes that were acknowledged before the wait started.
+    pub(super) fn is_complete(&self, row: &wire::LagRow) -> bool {
+        self.0.contains(&stream(row))
+    }
+}
+
+fn stream(row: &wire::LagRow) -> Stream {
+    (row.from.clone(), row.to.clone(), row.keyspace.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(entries: u64, lag_ms: u64) -> wire::LagRow {
+        wire::LagRow {
+            entries,
+            lag_ms,
+            bytes: 100 * entries,
+            ..wire::LagRow::default()
+        }
+    }
+
+    /// Returns whether the wait is over after each row. The rows are one second apart.
+    fn completion(rows: [wire::LagRow; 3]) -> [bool; 3] {
+        let (mut backlog, mut waited) = (Backlog::default(), Duration::ZERO);
+        rows.map(|row| {
+            backlog.observe(&row, waited);
+            waited += Duration::from_secs(1);
+            backlog.is_complete(&row)
+        })
+    }
+
+    #[test]
+    fn later_writes_do_not_extend_the_wait() {
+        let busy = [row(5, 40), row(7, 40), row(5, 40)];
+        assert_eq!(completion(busy), [false, false, true]);
+        let once_empty = [row(5, 40), row(0, 0), row(5, 9_000)];
+        assert_eq!(completion(once_empty), [false, true, true]);
+    }
+
+    #[test]
+    fn a_write_from_before_the_wait_keeps_it_open() {
+        let stalled = [row(1, 0), row(9, 1_000), row(9, 2_000)];
+        assert_eq!(completion(stalled), [false; 3]);
+    }
+
+    #[test]
+    fn entries_of_unknown_age_keep_the_wait_open() {
+        let (mut untold, mut trimmed) = (row(5, 0), row(5, 0));
+        (untold.untold_shards, trimmed.bytes) = (1, 0);
+        for row in [untold, trimmed] {
+            assert_eq!(completion([row.clone(), row.clone(), row]), [false; 3]);
+        }
+    }
+}
