@@ -124,6 +124,9 @@ struct Common {
     /// Whether clients have caches in a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     caches: Alters,
+    /// Whether bytes of value files are flipped in a run: by-seed, always or never.
+    #[arg(long, default_value = "by-seed")]
+    corruption: Alters,
     /// Plant a bug that the checkers must find.
     #[arg(long)]
     plant: Option<Plant>,
@@ -191,6 +194,7 @@ impl Common {
             backups: self.backups,
             retires: self.retires,
             caches: self.caches,
+            corruption: self.corruption,
             planted,
         }
     }

@@ -20,6 +20,7 @@ fn report((seed, mode): (u64, Mode), topology: Topology, planted: PlantedBugs) -
         backups: Alters::Never,
         retires: Alters::Never,
         caches: Alters::Never,
+        corruption: Alters::Never,
         planted,
     };
     run(options, Trace::default())
@@ -52,6 +53,7 @@ fn what_a_home_learns_to_be_deleted_by_comparing_goes_from_its_mirrors() {
         backups: Alters::Never,
         retires: Alters::Never,
         caches: Alters::Never,
+        corruption: Alters::Never,
         planted: PlantedBugs::default(),
     };
     let report = run(options, Trace::default());
@@ -72,6 +74,7 @@ fn what_was_read_of_one_log_does_not_fit_the_next() {
         backups: Alters::Never,
         retires: Alters::Never,
         caches: Alters::Never,
+        corruption: Alters::Never,
         planted: PlantedBugs::default(),
     };
     let report = run(options, Trace::default());
@@ -121,6 +124,7 @@ fn anti_entropy_that_a_move_overtakes_does_not_wait_for_ever() {
             backups: Alters::Never,
             retires: Alters::Never,
             caches: Alters::Never,
+            corruption: Alters::Never,
             planted: PlantedBugs::default(),
         };
         run(options, Trace::default()).line()
@@ -140,6 +144,7 @@ fn line_of_sync((seed, topology): (u64, Topology)) -> Option<String> {
         backups: Alters::Never,
         retires: Alters::Never,
         caches: Alters::Never,
+        corruption: Alters::Never,
         planted: PlantedBugs::default(),
     };
     run(options, Trace::default()).line()

@@ -23,6 +23,7 @@ fn report((seed, mode): (u64, Mode), topology: Topology, planted: PlantedBugs) -
         backups: Alters::Always,
         retires: Alters::Never,
         caches: Alters::Never,
+        corruption: Alters::Never,
         planted,
     };
     run(options, Trace::default())

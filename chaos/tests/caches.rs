@@ -23,6 +23,7 @@ fn report((seed, mode): (u64, Mode), planted: PlantedBugs) -> Report {
         backups: Alters::Never,
         retires: Alters::Never,
         caches: Alters::Always,
+        corruption: Alters::Never,
         planted,
     };
     run(options, Trace::default())

@@ -22,6 +22,7 @@ fn report(seed: u64, mode: Mode, planted: PlantedBugs) -> Report {
         backups: Alters::Never,
         retires: Alters::Never,
         caches: Alters::Never,
+        corruption: Alters::Never,
         planted,
     };
     let scenario = Scenario {

@@ -19,6 +19,7 @@ fn options(seed: u64, mode: Mode, planted: PlantedBugs) -> Options {
         backups: Alters::Never,
         retires: Alters::Never,
         caches: Alters::Never,
+        corruption: Alters::Never,
         planted,
     }
 }

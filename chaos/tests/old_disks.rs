@@ -22,6 +22,7 @@ fn run(seed: u64, topology: Topology, mode: Mode, planted: PlantedBugs) -> Finis
         backups: Alters::Never,
         retires: Alters::Never,
         caches: Alters::Never,
+        corruption: Alters::Never,
         planted,
     });
     scenario.faults.weights = [0; FaultKind::ALL.len()];

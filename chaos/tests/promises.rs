@@ -54,6 +54,7 @@ const NO_BUGS: PlantedBugs = PlantedBugs {
     ends_stay_here: false,
     record_before_value: false,
     collect_what_is_named: false,
+    store_stand_ins: false,
 };
 
 /// Seconds of load in which a bug of transactions is looked for: most need a node to die at the right stage.
@@ -75,6 +76,7 @@ fn report_of((seed, seconds): (u64, u64), topology: Topology, planted: PlantedBu
             backups: Alters::Never,
             retires: Alters::Never,
             caches: Alters::Never,
+            corruption: Alters::Never,
             planted,
         },
         Trace::default(),

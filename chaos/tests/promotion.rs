@@ -24,6 +24,7 @@ fn report(seed: u64, planted: PlantedBugs) -> Report {
         backups: Alters::Never,
         retires: Alters::Never,
         caches: Alters::Never,
+        corruption: Alters::Never,
         planted,
     };
     run(options, Trace::default())
@@ -56,6 +57,7 @@ fn expect_kept(seed: u64, topology: Topology) {
         backups: Alters::Never,
         retires: Alters::Never,
         caches: Alters::Never,
+        corruption: Alters::Never,
         planted: PlantedBugs::default(),
     };
     assert_eq!(run(options, Trace::default()).line(), None);

@@ -22,6 +22,7 @@ fn report(seed: u64, topology: Topology, planted: PlantedBugs) -> Report {
         backups: Alters::Never,
         retires: Alters::Always,
         caches: Alters::Never,
+        corruption: Alters::Never,
         planted,
     };
     run(options, Trace::default())

@@ -19,6 +19,7 @@ fn run(seed: u64, topology: Topology, mode: Mode) -> Finished {
         backups: Alters::Never,
         retires: Alters::Never,
         caches: Alters::Never,
+        corruption: Alters::Never,
         planted: PlantedBugs::default(),
     });
     scenario.faults.weights = [0; FaultKind::ALL.len()];

@@ -38,6 +38,7 @@ fn trace_of((seed, alters): (u64, Alters), topology: Topology) -> Vec<u8> {
         backups: meridian_chaos::sim::scenario::Alters::Always,
         retires: meridian_chaos::sim::scenario::Alters::BySeed,
         caches: meridian_chaos::sim::scenario::Alters::BySeed,
+        corruption: meridian_chaos::sim::scenario::Alters::BySeed,
         planted: PlantedBugs::default(),
     };
     let report = run(options, Trace::to(Box::new(shared.clone()), false));

@@ -19,6 +19,7 @@ fn report(seed: u64, topology: Topology, planted: PlantedBugs) -> Report {
         backups: Alters::Never,
         retires: Alters::Never,
         caches: Alters::Never,
+        corruption: Alters::Never,
         planted,
     };
     run(options, Trace::default())
@@ -64,6 +65,7 @@ fn a_number_that_a_part_has_used_for_another_cut_holds_no_mirror_up() {
         backups: Alters::Never,
         retires: Alters::Never,
         caches: Alters::Never,
+        corruption: Alters::Never,
         planted: PlantedBugs::default(),
     };
     assert_eq!(run(options, Trace::default()).line(), None);

@@ -29,6 +29,7 @@ fn report_of((seed, seconds): (u64, u64), topology: Topology, planted: PlantedBu
             backups: Alters::Never,
             retires: Alters::Never,
             caches: Alters::Never,
+            corruption: Alters::Never,
             planted,
         },
         Trace::default(),
@@ -108,7 +109,7 @@ fn a_commit_counted_in_one_zone_is_found() {
     let line = found.line().unwrap_or_default();
     assert!(
         line.contains(
-            "--mode sync --alters never --members never --backups never --retires never --caches never --plant commit-in-one-zone"
+            "--mode sync --alters never --members never --backups never --retires never --caches never --corruption never --plant commit-in-one-zone"
         ),
         "{line}"
     );

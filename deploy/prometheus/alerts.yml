@@ -82,6 +82,13 @@ groups:
           summary: "the disk of {{ $labels.node }} is nearly full"
           todo: "Add room, or delete something. Puts are refused before deletes are."
 
+      - alert: MeridianDamagedValues
+        expr: meridian_damaged_records > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "the store of {{ $labels.node }} holds damaged values"
+          todo: "The node's log names the keys. Overwrite or delete them, or replace the node's disk."
+
       - alert: MeridianOldConflicts
         expr: increase(meridian_reads_in_conflict_total[10m]) > 0
         for: 1h

@@ -59,3 +59,22 @@ tests:
             exp_annotations:
               summary: "the last whole backup of carts is 3d 0h 0m 0s old"
               todo: "journalctl -u meridian-backup says why there is no newer one. kv backup create DEST makes one now."
+
+  - name: n1 finds a damaged value, and the key is overwritten two minutes later
+    interval: 15s
+    input_series:
+      - series: 'meridian_damaged_records{zone="us-east", node="n1"}'
+        values: "0 1+0x8 0+0x10"
+      - series: 'meridian_damaged_records{zone="us-east", node="n2"}'
+        values: "0+0x20"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: MeridianDamagedValues
+        exp_alerts:
+          - exp_labels: { severity: ticket, zone: us-east, node: n1 }
+            exp_annotations:
+              summary: "the store of n1 holds damaged values"
+              todo: "The node's log names the keys. Overwrite or delete them, or replace the node's disk."
+      - eval_time: 4m
+        alertname: MeridianDamagedValues
+        exp_alerts: []

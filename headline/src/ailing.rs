@@ -18,9 +18,13 @@ pub(crate) fn findings(survey: &Survey<'_>) -> Vec<Finding> {
     let mut found: Vec<Finding> = survey.topology.zones.iter().filter_map(retiring).collect();
     for status in survey.statuses() {
         found.extend(
-            [disk(status), certificate(status, survey.now_ms)]
-                .into_iter()
-                .flatten(),
+            [
+                disk(status),
+                damage(status),
+                certificate(status, survey.now_ms),
+            ]
+            .into_iter()
+            .flatten(),
         );
         found.extend(status.clocks_apart.iter().map(clock));
         found.extend(
@@ -84,6 +88,12 @@ fn disk(status: &pb::StatusResponse) -> Option<Finding> {
         _ => return None,
     };
     Some(Finding::bad(format!("The disk of {} is {how}", status.node), advice).at(&status.node))
+}
+
+fn damage(status: &pb::StatusResponse) -> Option<Finding> {
+    let what = format!("The store of {} holds damaged values", status.node);
+    let advice = "Its log names the keys. Overwrite or delete them, or replace the node's disk.";
+    (status.damaged_records > 0).then(|| Finding::warn(what, advice).at(&status.node))
 }
 
 fn certificate(status: &pb::StatusResponse, now_ms: u64) -> Option<Finding> {

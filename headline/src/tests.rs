@@ -226,3 +226,10 @@ fn another_day_has_its_date_and_many_names_their_number() {
     assert_eq!(words::moment(60_000, words::DAY_MS), "1970-01-01 00:01 UTC");
     assert_eq!(words::listed(&NODES), "a1, a2, b1 and 3 more");
 }
+
+#[test]
+fn a_node_with_damaged_values_is_named() {
+    let cluster = Cluster::well().with("b2", |one| one.damaged_records = 2);
+    let headline = cluster.says("The store of b2 holds damaged values: all else goes on.");
+    assert_eq!(headline.findings.len(), 1);
+}

@@ -72,6 +72,8 @@ pub(crate) struct Shared {
     disk: Mutex<Fitness>,
     /// Core threads that wait for the disk to have room.
     stalled: AtomicUsize,
+    /// Records that are known to refer to a damaged value.
+    damaged_records: AtomicUsize,
     health: watch::Sender<Arc<Health>>,
     /// Requests given to cores and not answered.
     in_flight: AtomicUsize,
@@ -116,6 +118,7 @@ impl Shared {
             closing: watch::Sender::new(false),
             disk: Mutex::default(),
             stalled: AtomicUsize::new(0),
+            damaged_records: AtomicUsize::new(0),
             health: watch::Sender::default(),
             in_flight: AtomicUsize::new(0),
             poisoned: watch::Sender::new(None),
@@ -282,10 +285,24 @@ impl Shared {
     /// How this node is, for its own cores and for other nodes.
     pub(crate) fn fitness(&self) -> Fitness {
         if self.is_draining() || self.resting.load(Ordering::Acquire) {
-            Fitness::Stopping
-        } else {
-            self.disk()
+            return Fitness::Stopping;
         }
+        // A shortage of space comes first, because the cores reject writes by it. It makes the node ineligible to lead as well.
+        let disk = self.disk();
+        if disk == Fitness::Fit && self.damaged_records() > 0 {
+            Fitness::Damaged
+        } else {
+            disk
+        }
+    }
+
+    pub(crate) fn learn_damaged_records(&self, count: usize) {
+        self.damaged_records.store(count, Ordering::Release);
+    }
+
+    /// The number of records that are known to refer to a damaged value.
+    pub(crate) fn damaged_records(&self) -> usize {
+        self.damaged_records.load(Ordering::Acquire)
     }
 
     pub(crate) fn learn_health(&self, health: Health) {

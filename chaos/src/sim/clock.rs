@@ -100,6 +100,7 @@ mod tests {
             backups: crate::sim::scenario::Alters::Never,
             retires: crate::sim::scenario::Alters::Never,
             caches: crate::sim::scenario::Alters::Never,
+            corruption: crate::sim::scenario::Alters::Never,
             planted: PlantedBugs::default(),
         };
         NodeClock::new(

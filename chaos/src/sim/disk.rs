@@ -4,12 +4,16 @@
 
 use std::sync::Arc;
 
+use meridian_causal::number_of;
 use meridian_core::config::PlantedBugs;
 use meridian_core::log::values;
 use meridian_storage::{
     ApartEngine, Batch, Durability, Engine, Files, MemoryEngine, MemoryFiles, PlantedValueBugs,
     StorageError, ValueOptions,
 };
+use rand::rngs::SmallRng;
+
+use crate::sim::rng::Draw;
 
 /// Writes between two looks at what can be collected.
 const WRITES_BETWEEN: u64 = 16;
@@ -84,6 +88,30 @@ impl SimDisk {
     /// See [`MemoryEngine::fail_next_write`].
     pub fn fail_next_write(&self, error: StorageError) {
         self.records.fail_next_write(error);
+    }
+
+    /// Flips a byte in one of the record's values. Returns false if none is stored in a value file.
+    ///
+    /// Numbers are left intact: they are in value files only here, where the threshold is 4 bytes instead of 4 KiB.
+    pub fn corrupt_value(&self, key: &[u8], rng: &mut SmallRng) -> Result<bool, StorageError> {
+        let locations = self.engine.value_locations(key)?;
+        let Some((file, range)) = rng.pick(&locations) else {
+            return Ok(false);
+        };
+        let mut value = vec![0; range.len()];
+        self.files.read(*file, range.start.into(), &mut value)?;
+        if number_of(&value).is_some() {
+            return Ok(false);
+        }
+        let start = usize::try_from(range.start).unwrap_or(usize::MAX);
+        self.files
+            .corrupt(*file, start.saturating_add(rng.index(value.len())));
+        Ok(true)
+    }
+
+    /// See [`MemoryFiles::restore`].
+    pub fn restore_value_files(&self) {
+        self.files.restore();
     }
 
     /// The power goes; see [`MemoryEngine::crash`].

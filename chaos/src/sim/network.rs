@@ -177,6 +177,7 @@ mod tests {
             backups: Alters::Never,
             retires: Alters::Never,
             caches: Alters::Never,
+            corruption: Alters::Never,
             planted: PlantedBugs::default(),
         });
         scenario.network = NetworkProfile::CALM;

@@ -321,7 +321,10 @@ impl SimNode {
             };
             self.entropy_rng.fill(&mut config.entropy);
             let engine: Arc<dyn Engine> = Arc::clone(self.disk.engine()) as Arc<dyn Engine>;
-            let core = Core::open(config, engine, now).map_err(|error| format!("{error:?}"))?;
+            let core = Core::open(config, engine, now).map_err(|error| {
+                self.slots.clear();
+                format!("{error:?}")
+            })?;
             self.clock.saw_stamp(virtual_ns, core.stamp_ms());
             self.slots.push(Slot {
                 core,
@@ -399,6 +402,14 @@ impl SimNode {
         }
     }
 
+    /// Undoes the damage to the value files of both its disks.
+    pub fn restore_value_files(&self) {
+        self.disk.restore_value_files();
+        if let Some((disk, _)) = &self.spare {
+            disk.restore_value_files();
+        }
+    }
+
     /// The next write fails with an unknown outcome.
     pub fn fail_next_write(&self) {
         self.disk.fail_next_write(StorageError::Io {
@@ -456,6 +467,12 @@ impl SimNode {
         }
         let before = out.observations.len();
         let Some(turn) = slot.core.turn(now, out) else {
+            if slot.core.is_poisoned() {
+                // Nothing of this turn is written or sent.
+                out.observations.truncate(before);
+                out.messages.clear();
+                return Next::Stop;
+            }
             slot.turning = false;
             return if slot.inbox.is_empty() {
                 Next::Idle

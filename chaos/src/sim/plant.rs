@@ -92,6 +92,8 @@ pub enum Plant {
     RecordBeforeValue,
     /// Files of large values are collected though records name them.
     CollectWhatIsNamed,
+    /// The stand-in for a damaged value is stored as if it were the value.
+    StoreStandIns,
     /// Comparing with another zone brings no field of a map.
     JoinDropsParts,
     /// The delete of a field takes with it what it had not seen.
@@ -148,6 +150,7 @@ impl Plant {
             Self::RetireWithoutComparing => &mut bugs.retire_without_comparing,
             Self::RecordBeforeValue => &mut bugs.record_before_value,
             Self::CollectWhatIsNamed => &mut bugs.collect_what_is_named,
+            Self::StoreStandIns => &mut bugs.store_stand_ins,
             Self::JoinDropsParts => &mut bugs.join_drops_parts,
             Self::DeletesUnseen => &mut bugs.deletes_unseen,
             Self::CompareInSilence => &mut bugs.compare_in_silence,

@@ -86,7 +86,7 @@ impl Report {
             .map_or_else(String::new, |plant| format!(" --plant {}", plant.name()));
         Some(format!(
             "FAIL seed={seed} topology={topology} check={check} at_ms={at} commit={commit} reproduce: kv-chaos sim --seed \
-             {seed} --seconds {seconds} --topology {topology} --mode {mode}{alters}{members}{backups}{retires}{caches}{planted}",
+             {seed} --seconds {seconds} --topology {topology} --mode {mode}{alters}{members}{backups}{retires}{caches}{corruption}{planted}",
             seed = self.options.seed,
             topology = self.topology,
             check = violation.check,
@@ -99,6 +99,7 @@ impl Report {
             backups = flag("backups", self.options.backups),
             retires = flag("retires", self.options.retires),
             caches = flag("caches", self.options.caches),
+            corruption = flag("corruption", self.options.corruption),
         ))
     }
 }

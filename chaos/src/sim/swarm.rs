@@ -136,6 +136,8 @@ impl Stats {
         self.batches_lost += other.batches_lost;
         self.comparisons += other.comparisons;
         self.snapshots += other.snapshots;
+        self.values_damaged += other.values_damaged;
+        self.damage_found += other.damage_found;
         self.mirrored += other.mirrored;
         self.generations += other.generations;
         self.leaders += other.leaders;
@@ -228,13 +230,15 @@ impl Stats {
             self.alters_line(),
             self.backups_line(),
             format!(
-                "events={} messages={} leaders={} comparisons={} snapshots={} mirrored={} generations={} batches-lost={} simulated={seconds}s \
+                "events={} messages={} leaders={} comparisons={} snapshots={} damaged={} damage-found={} mirrored={} generations={} batches-lost={} simulated={seconds}s \
                  longest-settling={}ms",
                 self.events,
                 self.messages,
                 self.leaders,
                 self.comparisons,
                 self.snapshots,
+                self.values_damaged,
+                self.damage_found,
                 self.mirrored,
                 self.generations,
                 self.batches_lost,

@@ -104,6 +104,7 @@ fn node_json((node, answer): &Answered, copies: &Copies) -> Value {
             "differences": status.differences,
             "refused": refused(status),
             "disk": status.disk,
+            "damaged_records": status.damaged_records,
             "clocks_apart": clocks_apart(status),
             "only_here": only_here::objects(status),
             "tls": status.tls,
@@ -273,7 +274,7 @@ pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
     let mut all_serve = copies.are_there();
     for (node, answer) in &answers {
         let (health, reason) = judged(answer.as_ref().ok());
-        all_serve &= health == SERVING;
+        all_serve &= health == SERVING && reason != DAMAGED;
         if app.out.json {
             let status = answer.as_ref().ok().and_then(|(_, status)| status.as_ref());
             app.out.object(&json!({
@@ -322,6 +323,9 @@ pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
 
 const SERVING: &str = "serving";
 
+/// The reason shown for a node that serves although its store is damaged. Like a missing replica, this makes `kv health` fail.
+const DAMAGED: &str = "its store holds damaged values; its log names the keys";
+
 /// How a node is, and why it does not serve if it does not. One that refuses some of its clients is not well, whatever its health service
 /// tells load balancers.
 fn judged(answer: Option<&(Health, Option<wire::StatusResponse>)>) -> (&'static str, &str) {
@@ -332,7 +336,10 @@ fn judged(answer: Option<&(Health, Option<wire::StatusResponse>)>) -> (&'static 
         .as_ref()
         .is_some_and(|status| !status.refused.is_empty());
     if *health == Health::Serving && !refuses {
-        return (SERVING, "");
+        let is_damaged = status
+            .as_ref()
+            .is_some_and(|status| status.damaged_records > 0);
+        return (SERVING, if is_damaged { DAMAGED } else { "" });
     }
     let reason = status.as_ref().map_or("", |status| &status.reason);
     ("not serving", reason)

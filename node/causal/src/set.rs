@@ -10,6 +10,8 @@
 use std::cmp::Ordering;
 use std::mem;
 
+use bytes::Bytes;
+
 use crate::codec::serde_by_bytes;
 use crate::{CausalContext, Content, Dot, Sibling, VersionVector};
 
@@ -226,6 +228,16 @@ impl SiblingSet {
             }
         }
         self.check();
+    }
+
+    /// Replaces the bytes of the value that the sibling `dot` holds, if it holds one. A store uses this to repair a damaged value.
+    pub fn replace_value(&mut self, dot: Dot, value: Bytes) {
+        let sibling = self.siblings.iter_mut().find(|sibling| sibling.dot == dot);
+        if let Some(Content::Value(held) | Content::ValueOver(held, _)) =
+            sibling.map(|sibling| &mut sibling.content)
+        {
+            *held = value;
+        }
     }
 
     fn is_valid(&self) -> bool {

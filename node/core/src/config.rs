@@ -222,6 +222,8 @@ pub struct PlantedBugs {
     pub record_before_value: bool,
     /// Files of large values are collected though records name them. Of the simulator's disks.
     pub collect_what_is_named: bool,
+    /// The stand-in for a damaged value is stored as if it were the value.
+    pub store_stand_ins: bool,
 }
 
 /// What one core is told when it is opened.

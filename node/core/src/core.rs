@@ -177,6 +177,12 @@ impl Core {
                     self.request((origin, deadline_ns), request);
                 }
             }
+            Input::ReadFailed { read, error } if self.poisoned => {
+                self.desk.out.replies.push((read.id, Err(error)));
+            }
+            Input::ReadFailed { read, error } => {
+                self.read_failed(Origin::Driver(read.id), *read, error);
+            }
             Input::Catalog(catalog) => self.adopt(catalog),
             Input::Clearance(clearance) => self.learn_clearance(clearance),
             Input::OldCopy => {
@@ -360,6 +366,11 @@ impl Core {
     /// A write failed: it may or may not be on disk, so nothing more is said or served (the store is poisoned).
     pub fn failed(&mut self, now: Now, out: &mut Outputs) {
         self.saying(now, out, Self::poison);
+    }
+
+    /// Whether the core has stopped for good, after a failed write or an entry that it could not apply. The driver must end the process.
+    pub const fn is_poisoned(&self) -> bool {
+        self.poisoned
     }
 
     pub(crate) fn poison(&mut self) {

@@ -376,6 +376,9 @@ impl From<StorageError> for Error {
             StorageError::Corruption { detail } | StorageError::Format { detail } => {
                 Self::Corruption { detail }
             }
+            StorageError::MissingValueFiles { .. } => Self::Corruption {
+                detail: error.to_string(),
+            },
             StorageError::Io { .. }
             | StorageError::Torn { .. }
             | StorageError::Poisoned

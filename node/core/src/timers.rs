@@ -80,6 +80,7 @@ impl Core {
         group.request_snapshot();
         self.desk.out.messages.extend(group.ask_page(now));
         self.after_raft(id);
+        self.reroute_failed_reads(id);
         self.with_replication(id, Group::replication_tick);
         if self
             .groups

@@ -92,6 +92,7 @@ fn node(node: &pb::Node, told: &ByNode<'_>) -> Value {
         "store_bytes": status.store_bytes,
         "clock_ahead_ms": ahead.clone().next(),
         "certificate_ends_ms": status.certificate_ends_ms,
+        "damaged_records": status.damaged_records,
         "certificate_trouble": status.certificate_trouble,
         "missing": missing.map(|missing| missing.copies).sum::<u32>(),
         "led": (!status.cores_silent).then(|| status.keyspaces.iter().map(|keyspace| keyspace.led).sum::<u32>()),

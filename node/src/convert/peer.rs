@@ -164,6 +164,7 @@ pub(crate) const fn fitness_to_wire(fitness: Fitness) -> pb::Fitness {
         Fitness::Low => pb::Fitness::Low,
         Fitness::Full => pb::Fitness::Full,
         Fitness::Stopping => pb::Fitness::Stopping,
+        Fitness::Damaged => pb::Fitness::Damaged,
     }
 }
 
@@ -174,6 +175,7 @@ pub(crate) fn fitness_from_wire(fitness: i32) -> Fitness {
         Ok(pb::Fitness::Low) => Fitness::Low,
         Ok(pb::Fitness::Full) => Fitness::Full,
         Ok(pb::Fitness::Stopping) => Fitness::Stopping,
+        Ok(pb::Fitness::Damaged) => Fitness::Damaged,
     }
 }
 

@@ -1,7 +1,7 @@
 //! What comes out of a core goes where it belongs: messages to links, answers to those who wait, reads to the store.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use meridian_core::Outputs;
 use meridian_core::api::address;
@@ -12,6 +12,7 @@ use meridian_core::catalog::mirrors::mirror_node;
 use meridian_core::error::Error;
 use meridian_core::ids::NodeId;
 
+use super::FailedRead;
 use super::replies::{Done, Replies, Ticket};
 use super::thread::CoreThread;
 
@@ -43,6 +44,14 @@ impl CoreThread {
 
     /// Hands out everything.
     pub(super) fn deliver_all(&mut self) {
+        self.deliver_outputs();
+        // A read that failed just now has produced a reply, or a message to another replica.
+        while !self.out.notices.is_empty() {
+            self.deliver_outputs();
+        }
+    }
+
+    fn deliver_outputs(&mut self) {
         self.deliver_messages();
         let Outputs {
             replies,
@@ -113,15 +122,17 @@ impl CoreThread {
             return;
         }
         if is_short(&released.query) {
-            let answer = self.core.read_released(&released, shards);
-            self.finish(
-                touched,
-                Done {
+            match self.core.read_released(&released, shards) {
+                Ok(answer) => {
+                    let (by, result) = (None, Ok(Response::Read(answer)));
+                    self.finish(touched, Done { ticket, by, result });
+                }
+                Err(error) => self.step_failed_read(FailedRead {
                     ticket,
-                    by: None,
-                    result: answer.map(Response::Read),
-                },
-            );
+                    read: released,
+                    error,
+                }),
+            }
         } else {
             self.serve_apart(ticket, released, shards);
         }
@@ -130,15 +141,26 @@ impl CoreThread {
     /// Whole ranges are read on the blocking pool; the core has pinned what they are to see.
     fn serve_apart(&self, ticket: Ticket, released: ReleasedRead, shards: u16) {
         let (engine, shared) = (Arc::clone(&self.engine), Arc::clone(&self.shared));
+        let (cores, index) = (Weak::clone(&self.cores), self.index);
         let serve = move || {
-            let answer = released.serve(&*engine, shards);
+            let (ticket, result) = match (released.serve(&*engine, shards), cores.upgrade()) {
+                (Err(error), Some(cores)) => {
+                    let read = released;
+                    let failed = Box::new(FailedRead {
+                        ticket,
+                        read,
+                        error,
+                    });
+                    let Some(unsent) = cores.return_read(index, failed) else {
+                        return;
+                    };
+                    (unsent.ticket, Err(unsent.error))
+                }
+                (answer, _) => (ticket, answer.map(Response::Read)),
+            };
             shared.finished(1);
-            Done {
-                ticket,
-                by: None,
-                result: answer.map(Response::Read),
-            }
-            .deliver();
+            let by = None;
+            Done { ticket, by, result }.deliver();
         };
         // The pool answers through the ticket; nobody waits for the task itself.
         drop(self.runtime.spawn_blocking(serve));
@@ -236,7 +258,9 @@ impl CoreThread {
                 self.shared.watched.changed(&[group]);
             }
             Notice::Damaged { detail } => {
-                tracing::error!(core, detail, "damaged bytes");
+                if let Some(suppressed) = self.damage_log.allow() {
+                    tracing::error!(core, detail, suppressed, "damaged bytes");
+                }
                 self.shared.metrics.damaged();
             }
             Notice::StoreFailed => self.shared.poison("the store failed a read".to_owned()),

@@ -26,6 +26,7 @@ use meridian_core::api::clearance::{Clearance, Denial};
 use meridian_core::api::detour::Detours;
 use meridian_core::api::fitness::Fitness;
 use meridian_core::api::message::PeerMessage;
+use meridian_core::api::output::ReleasedRead;
 use meridian_core::api::request::Request;
 use meridian_core::catalog::Catalog;
 use meridian_core::catalog::level::Announcement;
@@ -99,6 +100,8 @@ enum Work {
         messages: Vec<PeerMessage>,
         bytes: usize,
     },
+    /// A read that failed on the blocking pool.
+    ReadFailed(Box<FailedRead>),
     Catalog(Arc<Catalog>),
     Clearance(Clearance),
     Detours(Arc<Detours>),
@@ -113,6 +116,14 @@ enum Work {
         said: Option<Announcement>,
     },
     Stop,
+}
+
+/// A released read that the store could not serve. Its core decides whether another replica can.
+#[derive(Debug)]
+struct FailedRead {
+    ticket: Ticket,
+    read: ReleasedRead,
+    error: Error,
 }
 
 /// The way to one core.
@@ -272,6 +283,21 @@ impl Cores {
         }
     }
 
+    /// Returns a failed read to the core that released it. Hands it back if that core's thread has ended.
+    fn return_read(&self, index: u64, failed: Box<FailedRead>) -> Option<Box<FailedRead>> {
+        let inbox = usize::try_from(index)
+            .ok()
+            .and_then(|index| self.inboxes.get(index));
+        let Some(inbox) = inbox else {
+            return Some(failed);
+        };
+        let SendError(unsent) = inbox.send(Work::ReadFailed(failed)).err()?;
+        let Work::ReadFailed(failed) = unsent else {
+            return None;
+        };
+        Some(failed)
+    }
+
     /// Tells every core how a node is.
     pub(crate) fn tell_fitness(&self, node: NodeId, fitness: Fitness) {
         for inbox in &self.inboxes {
@@ -325,6 +351,7 @@ fn unsent_requests(error: Option<SendError<Work>>) -> Option<Vec<Submission>> {
     match error?.0 {
         Work::Requests(part) => Some(part),
         Work::Peer { .. }
+        | Work::ReadFailed(_)
         | Work::Catalog(_)
         | Work::Clearance(_)
         | Work::Detours(_)

@@ -63,6 +63,7 @@ impl CoreThread {
                         self.answer(ticket, refusal);
                     }
                 }
+                Ok(Work::ReadFailed(failed)) => self.answer(failed.ticket, failed.error),
                 Ok(Work::Peer { bytes, .. }) => {
                     self.depth.peer_bytes.fetch_sub(bytes, Ordering::Relaxed);
                 }

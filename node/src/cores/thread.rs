@@ -4,7 +4,7 @@
 //! looks again what has come, so that work which goes on for long (catching up with another zone) holds up nobody for long;
 //! unless what was written down waits to be applied.
 //! A disk that is full before the watch over it has noticed stalls the thread until there is room again (`stall`). Any other
-//! failed write ends the node.
+//! failed write ends the node, and so does a core that is poisoned or panics.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -23,9 +23,10 @@ use meridian_storage::{Engine, StorageError};
 use thiserror::Error as ThisError;
 
 use super::replies::Ticket;
-use super::{Cores, Depth, Inbox, Submission, Work};
+use super::{Cores, Depth, FailedRead, Inbox, Submission, Work};
 use crate::limits::{TURN_BYTES_MAX, TURN_INPUTS_MAX};
 use crate::links::Links;
+use crate::links::log_limit::LogLimit;
 use crate::shared::Shared;
 
 /// Why the cores did not start.
@@ -68,6 +69,8 @@ pub(super) struct CoreThread {
     pub(super) waiting: BTreeMap<u64, Ticket>,
     /// What came while the thread was stalled and must not be lost.
     pub(super) deferred: Vec<Work>,
+    /// Limits the log lines about damage, which every read of a damaged key would cause.
+    pub(super) damage_log: LogLimit,
     next_id: u64,
     tick: Duration,
 }
@@ -80,6 +83,12 @@ struct Taken {
 }
 
 impl Taken {
+    /// One input without a payload.
+    const ONE: Self = Self {
+        inputs: 1,
+        bytes: 0,
+    };
+
     fn add(&mut self, more: Self) {
         self.inputs += more.inputs;
         self.bytes += more.bytes;
@@ -168,6 +177,7 @@ fn open(
         out: Outputs::default(),
         waiting: BTreeMap::new(),
         deferred: Vec::new(),
+        damage_log: LogLimit::default(),
         next_id: 0,
         tick,
     })
@@ -194,6 +204,14 @@ fn spawn(thread: CoreThread) -> Result<JoinHandle<()>, StartError> {
         .name(format!("core-{index}"))
         .spawn(move || thread.run())
         .map_err(|source| StartError::Thread { index, source })
+}
+
+impl Drop for CoreThread {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.shared.poison(format!("core {} panicked", self.index));
+        }
+    }
 }
 
 impl CoreThread {
@@ -276,54 +294,56 @@ impl CoreThread {
                 }
                 Some(Taken { inputs, bytes })
             }
+            Work::ReadFailed(failed) => {
+                self.step_failed_read(*failed);
+                Some(Taken::ONE)
+            }
             Work::Catalog(catalog) => {
                 self.catalog = Arc::clone(&catalog);
                 self.core.step(now, Input::Catalog(catalog), &mut self.out);
-                Some(Taken {
-                    inputs: 1,
-                    ..Taken::default()
-                })
+                Some(Taken::ONE)
             }
             Work::Clearance(clearance) => {
                 let input = Input::Clearance(clearance);
                 self.core.step(now, input, &mut self.out);
-                Some(Taken {
-                    inputs: 1,
-                    ..Taken::default()
-                })
+                Some(Taken::ONE)
             }
             Work::Detours(detours) => {
                 self.core.step(now, Input::Detours(detours), &mut self.out);
-                Some(Taken {
-                    inputs: 1,
-                    ..Taken::default()
-                })
+                Some(Taken::ONE)
             }
             Work::OldCopy => {
                 self.core.step(now, Input::OldCopy, &mut self.out);
-                Some(Taken {
-                    inputs: 1,
-                    ..Taken::default()
-                })
+                Some(Taken::ONE)
             }
             Work::Fitness { node, fitness } => {
                 let input = Input::Fitness { node, fitness };
                 self.core.step(now, input, &mut self.out);
-                Some(Taken {
-                    inputs: 1,
-                    ..Taken::default()
-                })
+                Some(Taken::ONE)
             }
             Work::Announced { node, said } => {
                 let input = Input::Announced { node, said };
                 self.core.step(now, input, &mut self.out);
-                Some(Taken {
-                    inputs: 1,
-                    ..Taken::default()
-                })
+                Some(Taken::ONE)
             }
             Work::Stop => None,
         }
+    }
+
+    /// Lets the core reply to a read that the store could not serve.
+    pub(super) fn step_failed_read(
+        &mut self,
+        FailedRead {
+            ticket,
+            read,
+            error,
+        }: FailedRead,
+    ) {
+        self.waiting.insert(read.id.0, ticket);
+        let read = Box::new(read);
+        let now = self.shared.clock.now();
+        self.core
+            .step(now, Input::ReadFailed { read, error }, &mut self.out);
     }
 
     fn step_requests(&mut self, now: Now, part: Vec<Submission>) -> Taken {
@@ -356,6 +376,10 @@ impl CoreThread {
         for _ in 0..TURNS_MAX {
             let now = self.shared.clock.now();
             let Some(turn) = self.core.turn(now, &mut self.out) else {
+                if self.core.is_poisoned() {
+                    self.stop_node(format!("core {} could not apply an entry", self.index));
+                    return Next::Stop;
+                }
                 self.deliver_all();
                 return Next::Rest;
             };
@@ -396,15 +420,21 @@ impl CoreThread {
     fn fail(&mut self, error: &StorageError) -> Flow {
         tracing::error!(core = self.index, %error, "the store failed a write: the node stops");
         self.core.failed(self.shared.clock.now(), &mut self.out);
+        self.stop_node(format!("the store failed a write: {error}"));
+        Flow::Stop
+    }
+
+    /// Fails all pending requests of a poisoned core, and ends the process with exit code 1.
+    fn stop_node(&mut self, reason: String) {
         self.out.messages.clear();
         self.out.reads.clear();
+        // The last error is the cause, so it is logged whatever came before.
+        self.damage_log = LogLimit::default();
         self.deliver_all();
         for ticket in std::mem::take(&mut self.waiting).into_values() {
             self.answer(ticket, Error::Poisoned);
         }
-        self.shared
-            .poison(format!("the store failed a write: {error}"));
-        Flow::Stop
+        self.shared.poison(reason);
     }
 
     /// Tells the other cores and the services.

@@ -92,6 +92,7 @@ pub(crate) struct Metrics {
     dropped: Family<Direction, Counter>,
     refused_links: Counter,
     damaged: Counter,
+    damaged_records: Gauge,
     lag_seconds: Family<Pair, Gauge<f64, std::sync::atomic::AtomicU64>>,
     lag_entries: Family<Pair, Gauge>,
     lag_untold: Family<Pair, Gauge>,
@@ -141,6 +142,7 @@ impl Metrics {
             dropped: Family::default(),
             refused_links: Counter::default(),
             damaged: Counter::default(),
+            damaged_records: Gauge::default(),
             lag_seconds: Family::default(),
             lag_entries: Family::default(),
             lag_untold: Family::default(),
@@ -295,6 +297,11 @@ impl Metrics {
             "damaged",
             "Stored or received bytes that made no sense",
             self.damaged.clone(),
+        );
+        all.register(
+            "damaged_records",
+            "Stored records that are known to refer to a damaged value",
+            self.damaged_records.clone(),
         );
     }
 

@@ -90,12 +90,17 @@ impl Scraper {
         let refusing = health.refusals.iter().map(|refusal| refusal.shards.len());
         metrics.refusing.set(signed_size(refusing.sum()));
         metrics.disk.set(match self.calls.shared.disk() {
-            Fitness::Fit | Fitness::Stopping => 0,
+            Fitness::Fit | Fitness::Stopping | Fitness::Damaged => 0,
             Fitness::Low => 1,
             Fitness::Full => 2,
         });
-        if let Ok(bytes) = self.engine.size_bytes() {
-            metrics.store_bytes.set(signed(bytes));
+        let damaged = self.calls.shared.damaged_records();
+        metrics.damaged_records.set(signed_size(damaged));
+        match self.engine.size_bytes() {
+            Ok(bytes) => {
+                metrics.store_bytes.set(signed(bytes));
+            }
+            Err(error) => tracing::warn!(%error, "cannot measure the size of the store"),
         }
     }
 

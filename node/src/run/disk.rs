@@ -17,6 +17,7 @@ use meridian_storage::RocksOptions;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::calls::Calls;
+use crate::links::log_limit::LogLimit;
 use crate::task::AbortOnDrop;
 
 /// How often is looked: at 100 MB/s, 50 MB are written meanwhile.
@@ -46,10 +47,19 @@ async fn look(path: PathBuf, reserve: u64, calls: Arc<Calls>) {
     let mut ticks = interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut before = Fitness::Fit;
+    let failures = LogLimit::default();
     loop {
         ticks.tick().await;
         // Without an answer of the system nothing changes; the engine's own reserve still holds.
-        let Ok(room) = room(&path) else { continue };
+        let room = match room(&path) {
+            Ok(room) => room,
+            Err(error) => {
+                if failures.allow().is_some() {
+                    tracing::warn!(%error, "cannot measure the free disk space");
+                }
+                continue;
+            }
+        };
         calls.shared.metrics.has_room(room.free, room.total);
         let now = fitness(room, reserve, before);
         if now != before {
@@ -69,7 +79,9 @@ fn tell(fitness: Fitness, room: Room) {
             "the disk is nearly full: others lead where they can, puts are refused where not"
         ),
         Fitness::Full => tracing::error!(free_bytes, "the disk is full: nothing is taken in"),
-        Fitness::Fit | Fitness::Stopping => tracing::info!(free_bytes, "the disk has room again"),
+        Fitness::Fit | Fitness::Stopping | Fitness::Damaged => {
+            tracing::info!(free_bytes, "the disk has room again");
+        }
     }
 }
 

@@ -4,10 +4,11 @@
 //! lock the data directory, open the store, bind the sockets     (errors here cost nothing and are clear)
 //! start links and cores, serve                                  (READY once the cluster has admitted us)
 //! SIGTERM, SIGINT: refuse new work, answer what is open, end    (exit code 0)
-//! the store fails a write: answer everybody, end                (exit code 1)
+//! the store fails a write, a core stops: answer everybody, end  (exit code 1)
 //! ```
 
 mod clocks;
+mod damage;
 mod disk;
 mod founding;
 mod history;
@@ -103,6 +104,10 @@ const fn advice(error: &StorageError) -> &'static str {
             ". Where the zone serves writes while this node is down, its other nodes hold all that was acknowledged: \
              then start this one, once, with --accept-torn-log, which drops these bytes"
         }
+        StorageError::MissingValueFiles { .. } => {
+            ". No record was changed. Put the files back into store/values in the data directory. If they are lost, move the \
+             data directory away and start the node: it then recovers as after a lost disk"
+        }
         StorageError::Io { .. }
         | StorageError::Corruption { .. }
         | StorageError::DiskFull { .. }
@@ -177,6 +182,7 @@ async fn serve(config: NodeConfig) -> Result<(), RunError> {
     let servers = servers::start(&config, &node, ports).await?;
     let _clocks = clocks::watch(&node.calls.shared);
     let _disk = disk::watch(&dir.store(), &config.store, &node.calls);
+    let _damage = damage::watch(&node.calls, &node.engine);
     let _removed = removed::watch(&node.calls);
     let history = history::watch(&node.calls, &node.engine);
     let watch = ready::announce(&config, &node.calls, &servers);

@@ -56,7 +56,10 @@ impl AdminService {
                 .collect(),
             peers: status_others::peers(&self.calls, &catalog),
             waiting,
-            store_bytes: self.engine.0.size_bytes().unwrap_or_default(),
+            store_bytes: self.engine.0.size_bytes().unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot measure the size of the store");
+                0
+            }),
             differences: shared.differences(),
             level: catalog.level.0,
             level_known: shared.announcement.level.0,
@@ -70,6 +73,7 @@ impl AdminService {
             copies: copies.map(|copies| copies_to_wire(&catalog, &copies)),
             only_here: shared.only_here.iter().map(only_here).collect(),
             cores_silent,
+            damaged_records: u32::try_from(shared.damaged_records()).unwrap_or(u32::MAX),
         }
     }
 }
@@ -120,7 +124,7 @@ fn clocks_apart(shared: &Shared) -> Vec<pb::ClockStatus> {
 
 const fn disk(fitness: Fitness) -> &'static str {
     match fitness {
-        Fitness::Fit | Fitness::Stopping => "ok",
+        Fitness::Fit | Fitness::Stopping | Fitness::Damaged => "ok",
         Fitness::Low => "low",
         Fitness::Full => "full",
     }

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use crate::PartialRecord;
+
 /// One change of a [`Batch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
@@ -11,6 +13,13 @@ pub enum Op {
         key: Bytes,
         /// Its value from now on.
         value: Bytes,
+    },
+    /// Writes a record that keeps damaged values. They must have been read under the same key, from the same engine.
+    PutPartial {
+        /// The key.
+        key: Bytes,
+        /// The record from now on.
+        record: Box<PartialRecord>,
     },
     /// Removes a key, if it is there.
     Delete {
@@ -31,6 +40,7 @@ impl Op {
     fn size_bytes(&self) -> usize {
         match self {
             Self::Put { key, value } => key.len() + value.len(),
+            Self::PutPartial { key, record } => key.len() + record.bytes.len(),
             Self::Delete { key } => key.len(),
             Self::DeleteRange { from, to } => from.len() + to.len(),
         }
@@ -105,7 +115,8 @@ impl Batch {
         self.ops.iter()
     }
 
-    pub(crate) fn push(&mut self, op: Op) {
+    /// Adds a change.
+    pub fn push(&mut self, op: Op) {
         self.size_bytes += op.size_bytes();
         self.ops.push(op);
     }

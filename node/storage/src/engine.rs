@@ -7,10 +7,13 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::{Batch, StorageError};
+use crate::{Batch, DamagedRecord, PartialRecord, StorageError};
 
 /// What a scan calls with each key and its value; `Break` ends the scan.
 pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
+
+/// The visitor of [`Read::scan_partial`]. The third argument is true if the record contains a stand-in for a damaged value.
+pub type PartialVisitor<'a> = dyn FnMut(&[u8], &[u8], bool) -> ControlFlow<()> + 'a;
 
 /// Reading, from an engine (the newest state) or from a view (a fixed one).
 pub trait Read {
@@ -28,6 +31,21 @@ pub trait Read {
         to: &[u8],
         visit: &mut Visitor<'_>,
     ) -> Result<(), StorageError>;
+
+    /// Like [`Read::get`], but returns stand-ins for damaged large values. Damage to the record itself is still an error.
+    fn get_partial(&self, key: &[u8]) -> Result<Option<PartialRecord>, StorageError> {
+        Ok(self.get(key)?.map(PartialRecord::intact))
+    }
+
+    /// Like [`Read::scan`], but with stand-ins for damaged large values.
+    fn scan_partial(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut PartialVisitor<'_>,
+    ) -> Result<(), StorageError> {
+        self.scan(from, to, &mut |key, record| visit(key, record, false))
+    }
 }
 
 /// A state that does not change, whatever is written to the engine later.
@@ -54,6 +72,13 @@ pub trait Engine: Read + Send + Sync + 'static {
 
     /// From now on large values may be written in a way that releases before this one do not read. Until then, nothing is.
     fn keep_values_apart(&self) {}
+
+    /// The records that are known to refer to a damaged value. A record leaves the list shortly after it is replaced or deleted.
+    ///
+    /// Returns [`StorageError::Poisoned`] after a failed write, including one by a background thread.
+    fn damaged_records(&self) -> Result<Vec<DamagedRecord>, StorageError> {
+        Ok(Vec::new())
+    }
 }
 
 /// When a write returns.

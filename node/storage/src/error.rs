@@ -19,6 +19,12 @@ pub enum StorageError {
         /// Where, as far as it is known.
         detail: String,
     },
+    /// Records refer to value files that are not in the store's directory. No record was changed.
+    #[error("records refer to missing value files: {}", file_names(files))]
+    MissingValueFiles {
+        /// The numbers of the files.
+        files: Vec<u32>,
+    },
     /// The log ends in bytes that are no write, and does not say whether writes that were synced stood there. Nothing was touched.
     #[error(
         "{} holds no writes from byte {at} on: the power went while they were written, or the disk has lost some that were acknowledged",
@@ -55,11 +61,23 @@ pub enum StorageError {
     },
 }
 
+/// The first few names of some value files.
+fn file_names(files: &[u32]) -> String {
+    const NAMED_MAX: usize = 8;
+    let named = files.iter().take(NAMED_MAX);
+    let names: Vec<String> = named.map(|file| format!("{file:06}.values")).collect();
+    match files.len().saturating_sub(NAMED_MAX) {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
+    }
+}
+
 impl StorageError {
     /// True when the operation surely changed nothing on disk.
     pub fn has_no_effect(&self) -> bool {
         match self {
             Self::Torn { .. }
+            | Self::MissingValueFiles { .. }
             | Self::DiskFull { .. }
             | Self::Poisoned
             | Self::Locked { .. }
@@ -74,6 +92,7 @@ impl StorageError {
             Self::DiskFull { .. } => true,
             Self::Io { .. }
             | Self::Corruption { .. }
+            | Self::MissingValueFiles { .. }
             | Self::Torn { .. }
             | Self::Poisoned
             | Self::Locked { .. }

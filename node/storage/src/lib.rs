@@ -28,13 +28,18 @@ mod keys;
 mod memory;
 #[cfg(feature = "rocks")]
 mod rocks;
+mod tolerant;
 
-pub use apart::{ApartEngine, Files, Locate, MemoryFiles, PlantedValueBugs, ValueOptions};
+pub use apart::{
+    ApartEngine, DamagedRecord, DamagedValue, Files, Locate, MemoryFiles, PartialRecord,
+    PlantedValueBugs, ValueOptions, checksum,
+};
 pub use batch::{Batch, Op};
-pub use engine::{Durability, Engine, Read, View, Visitor};
+pub use engine::{Durability, Engine, PartialVisitor, Read, View, Visitor};
 pub use error::StorageError;
 pub use folder::create_folder;
 pub use keys::{LOG_FAMILY_FIRST, prefix_end};
 pub use memory::MemoryEngine;
 #[cfg(feature = "rocks")]
 pub use rocks::{DiskEngine, RocksEngine, RocksOptions};
+pub use tolerant::TolerantRead;

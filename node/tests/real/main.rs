@@ -22,6 +22,8 @@ mod connections;
 #[cfg(test)]
 mod cut_off;
 #[cfg(test)]
+mod damage;
+#[cfg(test)]
 mod forgotten;
 #[cfg(test)]
 mod founding;

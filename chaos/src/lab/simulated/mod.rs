@@ -57,6 +57,7 @@ impl Trial<'_> {
             backups: Alters::Never,
             retires: Alters::Never,
             caches: Alters::Never,
+            corruption: Alters::Never,
             planted: self.planted,
         };
         let report = play(options, self.scenario(&options), trace);

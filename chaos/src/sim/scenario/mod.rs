@@ -39,6 +39,8 @@ const MIXED_RELEASES_SHARE: f64 = 0.3;
 const WIPE_STREAM: u64 = 28;
 /// Share of seeds in which clients have caches.
 const CACHES_SHARE: f64 = 0.2;
+/// Share of seeds in which value files are damaged.
+const CORRUPTION_SHARE: f64 = 0.3;
 /// With nothing kept for caches, they would be told little but to forget everything.
 const CACHED_WATCH_BYTES: u64 = 4 << 10;
 /// Share of seeds in which a client makes backups.
@@ -104,6 +106,8 @@ pub struct Scenario {
     pub backup_pause_ns: Option<u64>,
     /// A client of each zone keeps what it has read until it is told of a change.
     pub has_caches: bool,
+    /// Bytes of value files are flipped, on one node at a time.
+    pub has_corruption: bool,
     /// A node is cut off from other zones until the world has settled with that.
     pub ends_cut_off: bool,
     /// Hours pass after the world has settled, and it is written to once more.
@@ -220,6 +224,9 @@ impl Scenario {
                 .or(streams.stream("scenario.backups", 0).chance(BACKUPS_SHARE))
                 .then_some(BACKUP_PAUSE_NS),
             has_caches,
+            has_corruption: options.corruption.or(streams
+                .stream("scenario.corruption", 0)
+                .chance(CORRUPTION_SHARE)),
             ends_cut_off: ends_cut_off && retires.is_none(),
             hours_pass,
             delays_ns: delays_ns(topology),
@@ -243,6 +250,7 @@ mod tests {
             backups: Alters::Never,
             retires: Alters::Never,
             caches: Alters::Never,
+            corruption: Alters::Never,
             planted: PlantedBugs::default(),
         }
     }

@@ -26,12 +26,14 @@ pub struct Options {
     pub retires: Alters,
     /// Whether a client of each zone keeps what it has read until it is told of a change.
     pub caches: Alters,
+    /// Whether bytes of value files are flipped in the run.
+    pub corruption: Alters,
     /// Bugs planted in every core.
     pub planted: PlantedBugs,
 }
 
 /// Whether something happens in a run: that the keyspace is altered, and mirrors are promoted where it has any; that nodes come and go;
-/// that backups are made; that a zone is lost for good; that clients have caches.
+/// that backups are made; that a zone is lost for good; that clients have caches; that value files are damaged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Alters {
     /// The seed says.

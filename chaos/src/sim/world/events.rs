@@ -69,7 +69,7 @@ impl World {
             } => return self.arrive(node, id, timeout_ns, *request),
             Event::Written { node, boot, core } => return self.written(node, boot, core),
             Event::Due { node, boot, core } => return self.due(node, boot, core),
-            Event::Serve { node, boot, read } => self.serve(node, boot, &read),
+            Event::Serve { node, boot, read } => return self.serve(node, boot, *read),
             Event::Answer { id, result } => self.answer(id, *result),
             Event::Wake { client } => self.wake(client),
             Event::Transact { client } => self.wake_transactor(client),
@@ -105,10 +105,21 @@ impl World {
         };
         let mut kept = machine.take_kept();
         self.watch(node, &mut kept)?;
+        let is_damaged = self.has_damaged_files(node);
         let Some(machine) = self.nodes.get_mut(node) else {
             return Ok(());
         };
-        machine.start(now).map_err(|error| {
+        let mut started = machine.start(now);
+        if is_damaged
+            && started
+                .as_ref()
+                .is_err_and(|error| error.contains("not applied yet"))
+        {
+            // A node must not start without a log entry that it has acknowledged. The operator restores the file.
+            machine.restore_value_files();
+            started = machine.start(now);
+        }
+        started.map_err(|error| {
             Violation::new(
                 "open",
                 now,
@@ -152,6 +163,7 @@ impl World {
             .map_or(MS, crate::sim::node::SimNode::tick_ns);
         self.queue.after(tick, Event::Tick { node, boot });
         self.follow_witnesses(node);
+        self.tick_corruption(node)?;
         for core in 0..cores {
             self.input(node, core, Input::Tick)?;
         }
@@ -270,15 +282,19 @@ impl World {
         self.drive(node, core)
     }
 
-    fn serve(&mut self, node: usize, boot: u64, (core, released): &(usize, ReleasedRead)) {
-        if self.current(node, boot).is_none() {
-            return;
-        }
-        let Some(machine) = self.nodes.get(node) else {
-            return;
+    fn serve(&mut self, node: usize, boot: u64, (core, read): (usize, ReleasedRead)) -> Checked {
+        let machine = self.current(node, boot).and(self.nodes.get(node));
+        let Some(machine) = machine else {
+            return Ok(());
         };
-        let result = machine.read_released(*core, (released, self.scenario.shards));
-        self.reply(released.id.0, result.map(Response::Read));
+        match machine.read_released(core, (&read, self.scenario.shards)) {
+            Ok(answer) => self.reply(read.id.0, Ok(Response::Read(answer))),
+            Err(error) => {
+                let read = Box::new(read);
+                return self.input(node, core, Input::ReadFailed { read, error });
+            }
+        }
+        Ok(())
     }
 
     fn trace_event(&mut self, event: &Event) {

@@ -298,6 +298,7 @@ impl World {
         self.healing = true;
         self.settle.begun_at = self.queue.now();
         self.network.heal_all();
+        self.restore_value_files();
         for machine in &mut self.nodes {
             machine.slow = 1;
             machine.stall_ns = 0;

@@ -15,6 +15,7 @@ mod backups;
 mod caching;
 mod clients;
 mod clocks;
+mod corruption;
 mod counting;
 mod cut_off;
 mod disks;
@@ -107,6 +108,10 @@ pub struct Stats {
     pub keys_touched: u64,
     /// Requests answered `DISK_FULL`.
     pub refused_for_room: u64,
+    /// Stored values in which a byte was flipped.
+    pub values_damaged: u64,
+    /// Reads and entries that failed on such a value.
+    pub damage_found: u64,
     /// Leaders that a group got.
     pub leaders: u64,
     /// Simulated nanoseconds, settling included.
@@ -162,6 +167,7 @@ pub struct World {
     counting: counting::Counting,
     locking: locking::Locking,
     caching: caching::Caching,
+    corruption: corruption::Corruption,
     restoring: Option<restoring::Restoring>,
     /// Nodes that stand still, each until some time.
     paused: BTreeMap<usize, u64>,
@@ -263,6 +269,7 @@ impl World {
             people: people::People::new(streams),
             counting: counting::Counting::new(usize::from(topology.zones), streams),
             locking: locking::Locking::new(usize::from(topology.zones), streams),
+            corruption: corruption::Corruption::new(streams),
             caching: caching::Caching::new(&scenario, streams),
             backups: scenario
                 .backup_pause_ns

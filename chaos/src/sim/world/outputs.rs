@@ -16,6 +16,9 @@ use crate::sim::node::{SimNode, node_index, zone_id};
 use crate::sim::rng::Draw;
 use crate::sim::violation::{Checked, Violation};
 
+/// How the message of [`Error::Corruption`] begins.
+const CORRUPTION_PREFIX: &str = "stored data is damaged: ";
+
 /// What a message answers, if it does; `own` is the node that sends it. What it sends on for another one, that one has said.
 pub(super) fn answer_in(message: &PeerMessage, own: NodeId) -> Option<&Result<Response, Error>> {
     match message {
@@ -231,6 +234,11 @@ impl World {
             }
             // Others count more writes of a zone that is retired than it ever made.
             Notice::Damaged { .. } if self.is_of_lost_zone(node) => {}
+            Notice::Damaged { detail }
+                if self.corruption.has_affected(node) && detail.starts_with(CORRUPTION_PREFIX) =>
+            {
+                self.stats.damage_found += 1;
+            }
             Notice::Damaged { detail } => {
                 let message = format!(
                     "n{} found damage, and nothing was damaged: {detail}",

@@ -15,14 +15,14 @@ impl World {
         if std::mem::replace(&mut machine.fitness, fitness) == fitness {
             return Ok(());
         }
-        self.tell_fitness(node, node, fitness)
+        self.tell_fitness(node, node, self.advertised_fitness(node))
     }
 
     /// A machine has started: its cores think that there is room.
     pub(super) fn look_at_disk(&mut self, node: usize) -> Checked {
-        match self.fitness_of(node) {
+        match self.advertised_fitness(node) {
             Fitness::Fit => Ok(()),
-            fitness @ (Fitness::Low | Fitness::Full | Fitness::Stopping) => {
+            fitness @ (Fitness::Low | Fitness::Full | Fitness::Stopping | Fitness::Damaged) => {
                 self.tell_fitness(node, node, fitness)
             }
         }
@@ -30,7 +30,7 @@ impl World {
 
     /// With every message comes how its sender is.
     pub(super) fn hear_fitness(&mut self, from: usize, to: usize) -> Checked {
-        let fitness = self.fitness_of(from);
+        let fitness = self.advertised_fitness(from);
         let Some(machine) = self.nodes.get_mut(to).filter(|_| from != to) else {
             return Ok(());
         };
@@ -41,13 +41,23 @@ impl World {
     }
 
     /// Tells the cores of a machine how another one is, or it itself.
-    fn tell_fitness(&mut self, to: usize, node: usize, fitness: Fitness) -> Checked {
+    pub(super) fn tell_fitness(&mut self, to: usize, node: usize, fitness: Fitness) -> Checked {
         let cores = self
             .nodes
             .get(to)
             .map_or(0, crate::sim::node::SimNode::cores);
         let node = self.id_of(node);
         (0..cores).try_for_each(|core| self.input(to, core, Input::Fitness { node, fitness }))
+    }
+
+    /// The condition that a node reports: a shortage of space comes before damage.
+    pub(super) fn advertised_fitness(&self, node: usize) -> Fitness {
+        let disk = self.fitness_of(node);
+        if disk == Fitness::Fit && self.corruption.is_reported_by(node) {
+            Fitness::Damaged
+        } else {
+            disk
+        }
     }
 
     fn fitness_of(&self, node: usize) -> Fitness {

@@ -19,6 +19,8 @@ pub enum Fitness {
     Full,
     /// It is about to end.
     Stopping,
+    /// Its store holds a damaged value. It accepts everything, but other nodes should lead.
+    Damaged,
 }
 
 /// The nodes that are not fit.

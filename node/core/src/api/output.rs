@@ -9,10 +9,10 @@ use meridian_storage::{Batch, Durability, View};
 use crate::api::clearance::Clearance;
 use crate::api::detour::Detours;
 use crate::api::fitness::Fitness;
-use crate::api::levels::ShownOf;
+use crate::api::levels::{Session, ShownOf};
 use crate::api::message::PeerMessage;
 use crate::api::mirror::MirrorStamp;
-use crate::api::request::{Query, Request, Response};
+use crate::api::request::{Query, ReadLevel, Request, Response};
 use crate::api::transaction::TransactionId;
 use crate::catalog::Catalog;
 use crate::catalog::level::Announcement;
@@ -40,6 +40,13 @@ pub enum Input {
         deadline_ns: u64,
         /// The request.
         request: Request,
+    },
+    /// The driver could not serve a released read. The core replies to it, with another replica's response if possible.
+    ReadFailed {
+        /// The read.
+        read: Box<ReleasedRead>,
+        /// Why it failed.
+        error: Error,
     },
     /// The catalog as core 0 has it; for the other cores of the node.
     Catalog(Arc<Catalog>),
@@ -93,6 +100,11 @@ pub struct Outputs {
 }
 
 impl Outputs {
+    /// Returns the result of a background task's read, or reports its error. The task tries again later.
+    pub(crate) fn reported<T>(&mut self, read: Result<T, Error>) -> Option<T> {
+        read.inspect_err(|error| self.unreadable(error)).ok()
+    }
+
     /// Something could not be read: either the bytes make no sense, or the disk has failed.
     pub(crate) fn unreadable(&mut self, error: &Error) {
         let detail = error.to_string();
@@ -123,6 +135,8 @@ pub struct ReleasedRead {
     pub(crate) shown: Option<ShownOf>,
     /// The generation of a mirror that is read.
     pub(crate) mirror: Option<MirrorStamp>,
+    /// The level and the session of the request, if another replica can serve it.
+    pub(crate) request: Option<(ReadLevel, Option<Box<Session>>)>,
 }
 
 /// A state of the engine that does not change, and records that count instead of its own.

@@ -101,14 +101,18 @@ impl Core {
             ended_by_ms,
             shown,
             mirror: None,
+            request: Some((read.level, read.session)),
         };
         match origin {
             Origin::Driver(id) => self.desk.out.reads.push(released(id)),
             Origin::Core => {}
             Origin::Peer(_, id) | Origin::Inner(id) => {
                 let shards = self.node.shards_of(read.keyspace);
-                let answer = self.read_released(&released(id), shards);
-                self.desk.answer(origin, answer.map(Response::Read));
+                let released = released(id);
+                match self.read_released(&released, shards) {
+                    Ok(answer) => self.desk.answer(origin, Ok(Response::Read(answer))),
+                    Err(error) => self.read_failed(origin, released, error),
+                }
             }
         }
     }

@@ -4,6 +4,7 @@ pub(crate) mod acks;
 pub(crate) mod answers;
 mod ask;
 mod backups;
+mod damaged_reads;
 mod handover;
 mod route;
 mod writable;

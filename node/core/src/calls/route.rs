@@ -152,6 +152,9 @@ impl Core {
     /// A request at the leader of its group, which nothing holds back.
     pub(crate) fn dispatch_now(&mut self, routed: Routed, request: Request) {
         let id = routed.group;
+        if let Err(error) = self.check_needed_values(id, &request) {
+            return self.desk.answer(routed.origin, Err(error));
+        }
         match request {
             Request::Write(write) => {
                 self.in_group(id, |group, lent| group.write(lent, &routed, (write, 1)));

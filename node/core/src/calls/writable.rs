@@ -94,7 +94,7 @@ impl Node {
         else {
             return false;
         };
-        let Ok(set) = versions::load(&*self.engine, group.into(), &write.key) else {
+        let Ok(set) = versions::load_tolerant(&*self.engine, group.into(), &write.key) else {
             return false;
         };
         let bytes = Content::size_bytes;

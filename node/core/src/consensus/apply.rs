@@ -37,7 +37,7 @@ enum Content {
 impl Group {
     /// No Raft snapshot is under way: what is stored here is the state that entries follow. Such a replica may lead meanwhile.
     pub(super) fn may_apply(&self) -> bool {
-        !self.log().installing() && !self.installed()
+        !self.needs_snapshot() && !self.installed()
     }
 
     /// Applies entries from the log, in order, up to what Raft handed out.
@@ -253,7 +253,11 @@ fn observe_stored(
         if key_of(key) != key {
             continue;
         }
-        let set = Whole::logged(work, group.into()).load(key)?;
+        let set = match Whole::logged(work, group.into()).load(key) {
+            // The digest needs the values. The intact replicas report it.
+            Err(Error::Corruption { .. }) if work.has_read_damage() => continue,
+            set => set?,
+        };
         out.observations.push(Observation::Stored {
             group,
             index,
@@ -282,7 +286,7 @@ fn observe_judged(
         if !is_judged {
             continue;
         }
-        let set = versions::load(context.work, group.into(), &write.key)?;
+        let set = versions::load_tolerant(context.work, group.into(), &write.key)?;
         let is_new = |dot: Dot| applied.effects.iter().any(|(new, _)| *new == dot);
         let found = set
             .siblings()

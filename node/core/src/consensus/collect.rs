@@ -89,7 +89,7 @@ impl Group {
         }
         let before = self.machine.applied();
         let seen = self.changes();
-        self.apply_committed(context, &mut collected)?;
+        self.apply_or_stall(context, &mut collected)?;
         if self.changes() != seen {
             context.out.changed.push(self.id);
         }
@@ -333,7 +333,7 @@ impl Group {
     /// An entry would be applied in a turn.
     pub(crate) fn has_applicable(&self) -> bool {
         let next = self.machine.applied().saturating_add(1);
-        !self.log().installing()
+        !self.needs_snapshot()
             && self.machine.applied() < self.apply_to
             && self.log().entry(next).is_some()
     }

@@ -1,4 +1,4 @@
-//! Leaving the lead to a voter that can make more of it: this node's disk is full, it is stopping or draining, or its replica is to
+//! Leaving the lead to a voter that can make more of it: this node's disk is full or damaged, it is stopping or draining, or its replica is to
 //! leave the group.
 //!
 //! From then on the leader sends clients' writes on to its successor. It lets what is under way be answered, so that nobody has
@@ -33,6 +33,7 @@ pub(super) struct Handover {
 impl Group {
     /// Begins to hand the lead over if it is time to, and if it may. Called by ticks.
     pub(crate) fn hand_over(&mut self, may_begin: bool) -> bool {
+        self.damage.tick(self.leads());
         if !self.leads() || self.should_lead() {
             (self.handover.waited, self.handover.pause) = (0, 0);
             return false;
@@ -75,12 +76,26 @@ impl Group {
         if able.is_empty() && self.handover.leaves {
             able = self.voters().filter(|voter| self.is_near(*voter)).collect();
         }
+        if able.is_empty() && self.cannot_serve() {
+            return self.next_with_other_damage();
+        }
         let home = self.spanning.as_ref().and_then(|spanning| spanning.home);
         let at_home = |voter: &&ReplicaId| home.is_some() && self.zone_of(**voter) == home;
         let homely: Vec<ReplicaId> = able.iter().filter(at_home).copied().collect();
         let from = if homely.is_empty() { able } else { homely };
         let turn = usize::from(self.id.shard.0).checked_rem(from.len())?;
         from.get(turn).copied()
+    }
+
+    /// A voter on a node that has damage too, which is probably in other records. Voters follow one another by id, so that leadership
+    /// reaches each of them.
+    fn next_with_other_damage(&self) -> Option<ReplicaId> {
+        let may_lead = |voter: &ReplicaId| {
+            let is_damaged = self.unfit.get(&voter.node()) == Some(&Fitness::Damaged);
+            self.is_near(*voter) && (is_damaged || self.needs_snapshot())
+        };
+        let candidates = self.voters().filter(may_lead);
+        candidates.min_by_key(|voter| (*voter < self.replica, *voter))
     }
 
     /// Whether another voter could lead at once: it is heard, has nearly the whole log, and can make use of it.
@@ -100,7 +115,12 @@ impl Group {
 
     /// Whether nobody is to lead instead of this replica.
     fn should_lead(&self) -> bool {
-        !self.handover.leaves && self.is_fit(self.replica.node())
+        !self.handover.leaves && !self.cannot_serve() && self.is_fit(self.replica.node())
+    }
+
+    /// Whether a read of this replica has just failed, or it needs a Raft snapshot, which a leader cannot get.
+    fn cannot_serve(&self) -> bool {
+        self.damage.wants_transfer() || self.needs_snapshot()
     }
 
     pub(super) fn is_fit(&self, node: NodeId) -> bool {
@@ -113,7 +133,7 @@ impl Group {
         let lacks = |node: NodeId| match self.unfit.get(&node) {
             Some(Fitness::Low) => takes_room,
             Some(Fitness::Full) => true,
-            Some(Fitness::Fit | Fitness::Stopping) | None => false,
+            Some(Fitness::Fit | Fitness::Stopping | Fitness::Damaged) | None => false,
         };
         let lacking = self.voters().filter(|voter| lacks(voter.node())).count();
         let is_led_without = self.leader().is_some_and(lacks);

@@ -121,6 +121,8 @@ impl Group {
         if self.leads()
             || message.term < self.term()
             || message.get_snapshot().get_metadata().index <= self.machine.applied()
+            // An older snapshot would make Raft drop entries that this replica has acknowledged.
+            || message.get_snapshot().get_metadata().index < self.raft.raft.pending_request_snapshot
             || !is_member(
                 message.get_snapshot().get_metadata().get_conf_state(),
                 self.replica.0,
@@ -261,15 +263,21 @@ impl Group {
             return self.machine.applied();
         };
         self.machine = machine;
+        self.damage.end_stall();
         // Refused when a newer term has begun; its leader finds out by itself where this log ends.
         ignore_refusal(&self.raft.step(install.message));
         self.assign_commit_groups();
         self.machine.applied()
     }
 
+    /// Whether this replica applies no entry until it has installed a Raft snapshot.
+    pub(super) fn needs_snapshot(&self) -> bool {
+        self.log().installing() || self.damage.is_stalled()
+    }
+
     /// A replica whose state is not whole and that pulls no snapshot asks its leader for one.
     pub(crate) fn request_snapshot(&mut self) {
-        if self.log().installing() && self.install.is_none() {
+        if self.needs_snapshot() && self.install.is_none() {
             // Refused while there is no leader or a request is under way: the next tick asks again.
             ignore_refusal(&self.raft.request_snapshot());
         }

@@ -73,6 +73,10 @@ pub(crate) struct GroupLog {
     unlogged: Option<u64>,
     /// Term and vote of the stored record, where no more of it matters than entries without records imply.
     stored: Option<(u64, u64)>,
+    /// The last loaded entry that refers to a damaged value, until [`GroupLog::cut_damaged`].
+    damaged: Option<u64>,
+    /// The records of cut entries from this index on are still stored.
+    undeleted: Option<u64>,
     installing: bool,
     snapshot: Option<Snapshot>,
     snapshot_wanted: Cell<bool>,
@@ -101,6 +105,8 @@ impl GroupLog {
             bytes: 0,
             unlogged: None,
             stored: None,
+            damaged: None,
+            undeleted: None,
             installing: false,
             snapshot: None,
             snapshot_wanted: Cell::new(false),
@@ -141,8 +147,11 @@ impl GroupLog {
             RaftEntryKey::range(self.group, self.truncated.index.saturating_add(1), u64::MAX);
         let mut failure = None;
         let mut next = self.truncated.index;
-        read.scan(&from, &to, &mut |key, value| {
+        read.scan_partial(&from, &to, &mut |key, value, is_damaged| {
             next = next.saturating_add(1);
+            if is_damaged {
+                self.damaged = Some(next);
+            }
             match decode_entry(self.group, next, value) {
                 Ok(entry) if key == RaftEntryKey::encode(self.group, next) => {
                     self.bytes = self.bytes.saturating_add(size(&entry));
@@ -161,6 +170,19 @@ impl GroupLog {
         })
         .map_err(Error::from)?;
         failure.map_or(Ok(()), Err)
+    }
+
+    /// Cuts a loaded log after its last damaged entry, which must be applied already. A follower that needs it gets a Raft snapshot.
+    pub(crate) fn cut_damaged(&mut self, applied: u64) -> Result<(), Error> {
+        let Some(index) = self.damaged.take() else {
+            return Ok(());
+        };
+        if index > applied.min(self.hard.commit) {
+            let problem = format!("a value in entry {index}, which is not applied yet, is damaged");
+            return Err(damaged(self.group, &problem));
+        }
+        self.undeleted = self.cut_in_memory(index);
+        Ok(())
     }
 
     pub(crate) fn last(&self) -> u64 {
@@ -317,6 +339,11 @@ impl GroupLog {
             None => self.truncated,
         };
         self.stored = standing;
+        if let Some(first) = self.undeleted.take() {
+            let end = self.truncated.index.saturating_add(1);
+            let (from, to) = RaftEntryKey::range(self.group, first, end);
+            work.delete_range(from, to);
+        }
         let record = StateRecord {
             format: STATE_FORMAT,
             term: self.hard.term,
@@ -357,14 +384,16 @@ impl GroupLog {
 
     /// Drops entries up to `index`, which must be applied.
     pub(crate) fn cut(&mut self, index: u64, work: &mut Workspace<'_>) {
-        let Some(term) = self.entry(index).map(|entry| entry.term) else {
-            return;
-        };
-        let (first, end) = (
-            self.truncated.index.saturating_add(1),
-            index.saturating_add(1),
-        );
-        let (from, to) = RaftEntryKey::range(self.group, first, end);
+        if let Some(first) = self.cut_in_memory(index) {
+            let (from, to) = RaftEntryKey::range(self.group, first, index.saturating_add(1));
+            work.delete_range(from, to);
+        }
+    }
+
+    /// Drops entries up to `index` from memory, and returns the index of the first one.
+    fn cut_in_memory(&mut self, index: u64) -> Option<u64> {
+        let term = self.entry(index)?.term;
+        let first = self.truncated.index.saturating_add(1);
         while self
             .entries
             .front()
@@ -376,7 +405,7 @@ impl GroupLog {
         }
         self.truncated = Position { index, term };
         self.stored = None;
-        work.delete_range(from, to);
+        Some(first)
     }
 
     /// The log after `snapshot` was installed: empty, beginning behind it.

@@ -24,6 +24,7 @@ mod apply;
 mod behind;
 mod collect;
 mod confirming;
+mod damage;
 mod demand;
 pub(crate) mod forgotten;
 pub(crate) mod gate;
@@ -54,6 +55,7 @@ use std::sync::Arc;
 
 use ages::Ages;
 use confirming::Confirming;
+use damage::Damage;
 use handover::Handover;
 use history::History;
 use install::Install;
@@ -180,6 +182,7 @@ pub(crate) struct Group {
     /// The planted bug: learners count in a majority.
     counts_learners: bool,
     handover: Handover,
+    pub(crate) damage: Damage,
     telling: Telling,
     confirming: Option<Confirming>,
     seen: Role,
@@ -237,6 +240,7 @@ impl Group {
             machine.skip_to(log.truncated().index);
             log.adopt(machine.applied(), replica);
         }
+        log.cut_damaged(machine.applied())?;
         let applied = machine
             .applied()
             .min(log.hard().commit)
@@ -280,6 +284,7 @@ impl Group {
             unfit: Arc::default(),
             counts_learners: config.planted.count_learners,
             handover: Handover::default(),
+            damage: Damage::default(),
             telling: Telling::default(),
             confirming: None,
             seen: Role::default(),
@@ -365,7 +370,7 @@ impl Group {
     pub(crate) fn is_current(&self) -> bool {
         let applied = self.machine.applied();
         self.established()
-            && !self.log().installing()
+            && !self.needs_snapshot()
             && self
                 .raft
                 .raft

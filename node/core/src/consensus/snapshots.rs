@@ -113,6 +113,7 @@ impl Snapshots {
                 let page = self.page(node.now, (id, snapshot), after);
                 let answer = page.unwrap_or_else(|error| {
                     desk.out.unreadable(&error);
+                    groups.at(id, |group| group.note_failed_read(&error));
                     RaftSnapshot::Lost { snapshot }
                 });
                 if let RaftSnapshot::Lost { .. } = &answer

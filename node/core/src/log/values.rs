@@ -57,7 +57,7 @@ fn in_entry(record: &Bytes) -> Option<Vec<Range<usize>>> {
 }
 
 /// Where a part of a record stands in it.
-fn place_in(record: &[u8], part: &[u8]) -> Option<Range<usize>> {
+pub(crate) fn place_in(record: &[u8], part: &[u8]) -> Option<Range<usize>> {
     let start = part.as_ptr().addr().checked_sub(record.as_ptr().addr())?;
     let end = start.checked_add(part.len())?;
     (end <= record.len()).then_some(start..end)

@@ -28,7 +28,9 @@ impl Members {
         let unfit = Arc::make_mut(&mut self.unfit);
         match fitness {
             Fitness::Fit => unfit.remove(&node),
-            Fitness::Low | Fitness::Full | Fitness::Stopping => unfit.insert(node, fitness),
+            Fitness::Low | Fitness::Full | Fitness::Stopping | Fitness::Damaged => {
+                unfit.insert(node, fitness)
+            }
         };
     }
 

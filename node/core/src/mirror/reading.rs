@@ -83,8 +83,10 @@ impl Read for MirrorRead<'_> {
         };
         let mut last: Option<Vec<u8>> = None;
         let mut outcome = Ok(());
-        self.read
-            .scan(&Self::translate(from)?, &end, &mut |stored, record| {
+        self.read.scan_partial(
+            &Self::translate(from)?,
+            &end,
+            &mut |stored, record, is_damaged| {
                 let (user_key, generation) = match MirrorVersionKey::decode(stored) {
                     Ok(decoded) => decoded,
                     Err(error) => {
@@ -95,10 +97,18 @@ impl Read for MirrorRead<'_> {
                 if generation > self.generation || last.as_ref() == Some(&user_key) {
                     return ControlFlow::Continue(());
                 }
+                // Damage in a version of another generation does not affect this one.
+                if is_damaged {
+                    let detail =
+                        format!("a value of the key {} is damaged", user_key.escape_ascii());
+                    outcome = Err(StorageError::Corruption { detail });
+                    return ControlFlow::Break(());
+                }
                 let flow = visit(&VersionKey::encode(place, &user_key), record);
                 last = Some(user_key);
                 flow
-            })?;
+            },
+        )?;
         outcome
     }
 

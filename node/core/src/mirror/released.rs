@@ -6,7 +6,7 @@ use meridian_storage::{Read, View};
 
 use crate::api::mirror::MirrorStamp;
 use crate::api::output::{Pinned, ReleasedRead};
-use crate::api::request::{Answer, Query};
+use crate::api::request::{Answer, Query, Read as ReadRequest};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, RequestId};
 use crate::store::workspace::Workspace;
@@ -29,7 +29,19 @@ impl ReleasedRead {
             ended_by_ms: None,
             shown: None,
             mirror: Some(stamp),
+            request: None,
         }
+    }
+
+    /// The request that another replica could serve instead; `None` for a read of a mirror.
+    pub(crate) fn into_request(self) -> Option<ReadRequest> {
+        let (level, session) = self.request?;
+        Some(ReadRequest {
+            keyspace: self.keyspace,
+            level,
+            query: self.query,
+            session,
+        })
     }
 
     /// Serves it: from the pinned state, or from the engine as it is now. `shards` is how many the keyspace has.

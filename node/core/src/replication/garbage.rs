@@ -85,10 +85,10 @@ impl Group {
         let looked_at = dead.as_ref().map_or(0, |dead| dead.looked_at);
         context.clears_left = context.clears_left.saturating_sub(looked_at);
         self.tend_lost(&stable, context);
-        if let Ok(Some(op)) = eviction {
+        if let Some(Some(op)) = context.out.reported(eviction) {
             self.enqueue(op);
         }
-        if let Ok(Droppable { keys, more, .. }) = dead
+        if let Some(Droppable { keys, more, .. }) = context.out.reported(dead)
             && !keys.is_empty()
         {
             if more {
@@ -99,7 +99,7 @@ impl Group {
     }
 
     /// Versions that have lost, of the next keys in conflict: their time begins, or is over.
-    fn tend_lost(&mut self, stable: &VersionVector, context: &ReplicationContext<'_>) {
+    fn tend_lost(&mut self, stable: &VersionVector, context: &mut ReplicationContext<'_>) {
         let Some(meta) = self.shard().map(Shard::meta) else {
             return;
         };
@@ -116,7 +116,8 @@ impl Group {
             stable,
             by_age: context.config.planted.losers_by_age,
         };
-        let found = lost::look(context.engine, self.id.into(), meta, asked).unwrap_or_default();
+        let found = lost::look(context.engine, self.id.into(), meta, asked);
+        let found = context.out.reported(found).unwrap_or_default();
         self.replication.lost_from = found.next;
         if !found.lost.is_empty() {
             self.enqueue(Op::Lost { keys: found.lost });
@@ -202,13 +203,13 @@ impl Group {
     fn trim_to(
         &self,
         everywhere: &VersionVector,
-        context: &ReplicationContext<'_>,
+        context: &mut ReplicationContext<'_>,
     ) -> Option<VersionVector> {
         let meta = self.shard()?.meta();
         let bounds = &context.config.bounds;
         let over = meta.outbox_bytes > bounds.outbox_bytes_max;
-        let unwatched =
-            outbox::beyond_watchers(context.engine, meta, self.id, bounds.watch_bytes).ok()?;
+        let unwatched = outbox::beyond_watchers(context.engine, meta, self.id, bounds.watch_bytes);
+        let unwatched = context.out.reported(unwatched)?;
         let mut through = VersionVector::default();
         for (incarnation, received) in meta.received.iter() {
             let floor = meta.outbox_floor.get(incarnation);

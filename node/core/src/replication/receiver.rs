@@ -342,7 +342,11 @@ impl Group {
             let (received, known) = (received.clone(), self.replication.known.clone());
             let nothing_ends_by_ms = if tells_endings {
                 let shard = self.shard_mut();
-                shard.and_then(|shard| shard.nothing_ends_by_ms(context.engine).ok())
+                shard.and_then(|shard| {
+                    context
+                        .out
+                        .reported(shard.nothing_ends_by_ms(context.engine))
+                })
             } else {
                 None
             };

@@ -15,6 +15,7 @@ use crate::api::write::Effect;
 use crate::catalog::Keyspace;
 use crate::catalog::ends::peer;
 use crate::consensus::Group;
+use crate::error::Error;
 use crate::ids::{NodeId, Side};
 use crate::limits::{
     BACKLOG_AGE_MS, REPLICATION_BACKLOG_BYTES, REPLICATION_CHUNK_BYTES, REPLICATION_CHUNKS_READ,
@@ -275,7 +276,7 @@ impl Group {
             }
             let effects = ring
                 .read(incarnation, after, room)
-                .unwrap_or_else(|| self.read_back((incarnation, after), room, context));
+                .unwrap_or_else(|| self.read_back(side, (incarnation, after), room, context));
             if effects.is_empty() {
                 return;
             }
@@ -283,9 +284,11 @@ impl Group {
         }
     }
 
-    /// Effects from the store; none where it does not read.
+    /// Reads effects from the outbox; returns none if that fails. Another replica can send a damaged effect once it leads. Without one,
+    /// the subscriber catches up by anti-entropy, which succeeds as soon as the key is overwritten or deleted.
     fn read_back(
-        &self,
+        &mut self,
+        side: Side,
         (incarnation, after): (Incarnation, u64),
         room: usize,
         context: &mut ReplicationContext<'_>,
@@ -293,8 +296,21 @@ impl Group {
         let read = outbox::read(context.engine, self.id, incarnation, after, room);
         read.unwrap_or_else(|error| {
             context.out.unreadable(&error);
+            if matches!(error, Error::Corruption { .. }) && !self.has_fit_peer(context) {
+                self.send_must_compare(side, context);
+            }
             Vec::new()
         })
+    }
+
+    /// Whether the group has another voter to which a damaged node transfers leadership.
+    fn has_fit_peer(&self, context: &ReplicationContext<'_>) -> bool {
+        let record = context
+            .catalog
+            .group_of(self.id.keyspace, self.id.shard, self.id.zone);
+        let voters = record.iter().flat_map(|record| &record.voters);
+        let mut nodes = voters.map(|voter| voter.node());
+        nodes.any(|node| node != context.config.node && !self.unfit.contains_key(&node))
     }
 
     fn send_effects(

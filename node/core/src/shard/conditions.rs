@@ -1,7 +1,7 @@
 //! Whether comparisons of a transaction hold in one state of a shard.
 
 use meridian_causal::Sameness;
-use meridian_storage::Read;
+use meridian_storage::{Read, TolerantRead};
 
 use super::range;
 use super::whole::Whole;
@@ -47,14 +47,19 @@ pub(crate) fn holds(
     reader: Reader,
 ) -> Result<bool, Error> {
     let set = |key: &[u8]| {
-        let set = Whole::logged(read, place).load(key);
+        let whole = Whole::logged(read, place);
+        let set = if matches!(compare, Compare::Value { .. }) {
+            whole.load(key)
+        } else {
+            whole.load_tolerant(key)
+        };
         set.map(|set| reader.conflicts.compared(&set, reader.level).into_owned())
     };
     Ok(match compare {
         Compare::Unchanged { key, stamp } => versions::stamp(read, place, key)? == *stamp,
         Compare::RangeUnchanged {
             from, to, stamp, ..
-        } => range::stamp(read, place, from, to)? == Some(*stamp),
+        } => range::stamp(&TolerantRead(read), place, from, to)? == Some(*stamp),
         Compare::Absent { key } => !set(key)?.has_live(),
         Compare::Exists { key } => set(key)?.has_live(),
         Compare::Value { key, value } => versions::holds_value(&set(key)?, value, reader.sameness),

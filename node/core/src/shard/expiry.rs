@@ -33,7 +33,7 @@ impl Shard {
         let place = Place::from(self.group);
         let mut keys = BTreeMap::new();
         for (_, key) in self.ends_by(read, now_ms, limit)? {
-            let set = versions::load(read, place, &key)?;
+            let set = versions::load_tolerant(read, place, &key)?;
             keys.insert(key, over(&set, now_ms));
         }
         Ok(keys.into_iter().collect())

@@ -160,7 +160,7 @@ fn droppable(
     settled: Settled<'_>,
     key: &[u8],
 ) -> Result<Option<Vec<Dot>>, Error> {
-    let set = versions::load(read, place, key)?;
+    let set = versions::load_tolerant(read, place, key)?;
     let kept = set.siblings().iter().any(Sibling::is_expired) && !settled.ended.covers(&set);
     let passed = settled.through == u64::MAX
         || versions::stamp(read, place, key)?.is_some_and(|index| index <= settled.through);

@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use meridian_causal::{Dot, Incarnation, Parted, Renaming, VersionVector};
-use meridian_storage::Read;
+use meridian_storage::{Read, TolerantRead};
 
 use super::step::Step;
 use super::versions;
@@ -153,10 +153,15 @@ impl Step<'_, '_, '_> {
 
     fn all_keys(&self) -> Result<Vec<Bytes>, Error> {
         let mut keys = Vec::new();
-        versions::scan(self.work, self.place, (&[], None), &mut |stored, _| {
-            keys.push(Bytes::copy_from_slice(VersionKey::user_key(stored)?));
-            Ok(ControlFlow::Continue(()))
-        })?;
+        versions::scan(
+            &TolerantRead(&*self.work),
+            self.place,
+            (&[], None),
+            &mut |stored, _| {
+                keys.push(Bytes::copy_from_slice(VersionKey::user_key(stored)?));
+                Ok(ControlFlow::Continue(()))
+            },
+        )?;
         Ok(keys)
     }
 
@@ -207,6 +212,7 @@ impl Step<'_, '_, '_> {
         if renamed == held.set {
             return Ok(());
         }
+        self.require_values(&held)?;
         let others: BTreeSet<u128> = renamed
             .siblings()
             .iter()

@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Dot, Part, Sibling, SiblingSet, VersionVector, ZoneId};
+use meridian_storage::TolerantRead;
 
 use super::step::Step;
 use super::{anti_entropy, versions};
@@ -85,13 +86,18 @@ impl Step<'_, '_, '_> {
         to: Option<&[u8]>,
     ) -> Result<BTreeMap<Bytes, SiblingSet>, Error> {
         let mut keys = BTreeMap::new();
-        versions::scan(self.work, self.place, (from, to), &mut |stored, _| {
-            keys.insert(
-                Bytes::copy_from_slice(VersionKey::user_key(stored)?),
-                SiblingSet::new(),
-            );
-            Ok(ControlFlow::Continue(()))
-        })?;
+        versions::scan(
+            &TolerantRead(&*self.work),
+            self.place,
+            (from, to),
+            &mut |stored, _| {
+                keys.insert(
+                    Bytes::copy_from_slice(VersionKey::user_key(stored)?),
+                    SiblingSet::new(),
+                );
+                Ok(ControlFlow::Continue(()))
+            },
+        )?;
         Ok(keys)
     }
 
@@ -103,6 +109,7 @@ impl Step<'_, '_, '_> {
         (snapshot, ends_after_ms): (&VersionVector, Option<u64>),
     ) -> Result<bool, Error> {
         let mut held = self.hold(key)?;
+        held.damaged.repair(&mut held.set, theirs);
         let before = held.set.clone();
         held.set.join_at(theirs, &self.meta.received, snapshot);
         if let Some(ends_after_ms) = ends_after_ms {
@@ -132,6 +139,7 @@ impl Step<'_, '_, '_> {
             .filter(|s| !before.context().covers(s.dot))
             .cloned()
             .collect();
+        held.damaged.equalize(&mut held.set);
         self.store(key, held)?;
         let dots: Vec<Dot> = arrived.iter().map(|sibling| sibling.dot).collect();
         self.list_returned(key, &dots)?;

@@ -81,7 +81,7 @@ pub fn look(
         ..Found::default()
     };
     for (key, losers) in keys {
-        let set = versions::load(read, place, &key)?;
+        let set = versions::load_tolerant(read, place, &key)?;
         if set.context().within(asked.stable) {
             let (lost, overdue) = judge(&set, &losers, meta.newest_since_ms, asked);
             found.lost.extend(some(&key, lost));
@@ -139,7 +139,8 @@ impl Step<'_, '_, '_> {
         }
         let now_ms = self.time_ms();
         for (key, dots) in keys {
-            let lost = versions::load(self.work, self.place, key)?.lost_or_over(Sameness::Value);
+            let lost =
+                versions::load_tolerant(self.work, self.place, key)?.lost_or_over(Sameness::Value);
             let before = self.losers(key)?;
             let since = |dot: &Dot| before.iter().find(|(noted, _)| noted == dot);
             let now = |dot: &Dot| dots.contains(dot).then_some((*dot, now_ms));

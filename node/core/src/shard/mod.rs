@@ -18,6 +18,7 @@
 
 pub mod anti_entropy;
 pub(crate) mod conditions;
+pub(crate) mod damaged_values;
 pub mod expiry;
 pub mod garbage;
 mod gone;
@@ -157,6 +158,11 @@ impl Shard {
     /// The group it belongs to.
     pub const fn group(&self) -> GroupId {
         self.group
+    }
+
+    /// The injected bugs that it runs with.
+    pub(crate) const fn planted(&self) -> PlantedBugs {
+        self.planted
     }
 
     /// What it knows of itself.

@@ -42,7 +42,7 @@ impl Step<'_, '_, '_> {
             let number = if let Some(name) = content.fields().and_then(MapChange::added_to) {
                 Some(self.number_of_field(key, name)?)
             } else if adds {
-                let set = versions::load(&*self.work, self.place, key)?;
+                let set = versions::load_tolerant(&*self.work, self.place, key)?;
                 let shown = self.meta.shows.shown(&set);
                 let numbers = shown.versions();
                 // Where the count has gone since, or a text stands, nothing is left of it.

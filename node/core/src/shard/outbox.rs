@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use meridian_causal::{Dot, Hlc, Incarnation, VersionVector};
-use meridian_storage::Read;
+use meridian_storage::{Read, TolerantRead};
 
 use super::step::Step;
 use crate::api::write::Effect;
@@ -66,6 +66,7 @@ impl Step<'_, '_, '_> {
     }
 }
 
+/// A record whose value may be a stand-in.
 fn record(read: &dyn Read, place: Place, dot: Dot) -> Result<OutboxRecord, Error> {
     let stored = OutboxKey::encode(place, dot);
     OutboxKey::decode_record(&stored, &bytes_of(read, &stored)?)
@@ -73,7 +74,7 @@ fn record(read: &dyn Read, place: Place, dot: Dot) -> Result<OutboxRecord, Error
 
 fn bytes_of(read: &dyn Read, stored: &[u8]) -> Result<Bytes, Error> {
     let missing = || keys::corrupt(stored, "an effect that was not dropped is missing");
-    read.get(stored)?.ok_or_else(missing)
+    TolerantRead(read).get(stored)?.ok_or_else(missing)
 }
 
 /// The last effect of an incarnation among those in `(low, high]` that are in the outbox, of those for which `holds` is

@@ -56,7 +56,7 @@ impl Step<'_, '_, '_> {
                 Some(record) => ReturnedKey::decode_record(&stored, &record)?,
                 None => Vec::new(),
             };
-            let set = versions::load(self.work, self.place, key)?;
+            let set = versions::load_tolerant(self.work, self.place, key)?;
             writes.extend(lacked.into_iter().map(|dot| ReturnedWrite {
                 dot,
                 became: became(&set, dot),

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use meridian_causal::{Dot, SiblingSet};
 use meridian_storage::Read;
 
+use super::damaged_values::DamagedValues;
 use super::fronts::Fronts;
 use super::op_index::OpIndex;
 use super::versions::Facts;
@@ -11,7 +12,7 @@ use super::{Applied, Locks, Shard};
 use crate::api::write::Effect;
 use crate::config::PlantedBugs;
 use crate::error::Error;
-use crate::store::keys::{OpOrder, OpOrderKey, Parts, Place};
+use crate::store::keys::{self, OpOrder, OpOrderKey, Parts, Place};
 use crate::store::meta::ShardMeta;
 use crate::store::record::Header;
 use crate::store::workspace::Workspace;
@@ -43,6 +44,8 @@ pub(super) struct Held {
     pub(super) before: Facts,
     pub(super) set: SiblingSet,
     pub(super) parts: Option<Parts>,
+    /// The siblings of `set` that hold a stand-in instead of their value.
+    pub(super) damaged: DamagedValues,
 }
 
 impl<'s, 'w, 'e> Step<'s, 'w, 'e> {
@@ -82,6 +85,15 @@ impl<'s, 'w, 'e> Step<'s, 'w, 'e> {
 
     pub(super) fn get(&self, stored: &[u8]) -> Result<Option<Bytes>, Error> {
         Ok(self.work.get(stored)?)
+    }
+
+    /// Fails if a value of `held` is damaged. Call this before a value is compared, copied or returned.
+    pub(super) fn require_values(&self, held: &Held) -> Result<(), Error> {
+        if held.damaged.is_empty() {
+            return Ok(());
+        }
+        self.get(&held.stored)?;
+        Err(keys::corrupt(&held.stored, "a value was unreadable"))
     }
 
     /// The counter of `dot` is taken and its effect kept for other zones.

@@ -7,7 +7,8 @@
 //!   attempt took effect is refused. One that arrives after its attempt was given up locks until it has asked.
 
 use bytes::Bytes;
-use meridian_causal::{CausalContext, Dot, OpId, SiblingSet, TransactionTag, key_of};
+use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet, TransactionTag, key_of};
+use meridian_storage::Read;
 
 use super::step::{Held, Step};
 use crate::api::inner::InnerResponse;
@@ -262,7 +263,14 @@ impl Step<'_, '_, '_> {
                 VersionKey::encode(self.place, &key),
                 ConflictKey::encode(self.place, &key),
             ] {
-                let record = self.get(&stored)?;
+                // An empty record does not decode, so a view that reads a damaged key fails instead of returning a stand-in.
+                let record = self.work.get_partial(&stored)?.map(|record| {
+                    if record.damaged.is_empty() {
+                        record.bytes
+                    } else {
+                        Bytes::new()
+                    }
+                });
                 records.push((Bytes::from(stored), record));
             }
         }
@@ -396,7 +404,9 @@ impl Step<'_, '_, '_> {
 
     fn reads(&self, list: &[Action], plan: &Plan) -> Result<Vec<SiblingSet>, Error> {
         let read = |key: &Bytes| match plan.iter().find(|(write, _)| write.key == *key) {
-            Some((_, held)) if held.parts.is_none() => Ok(held.set.clone()),
+            Some((_, held)) if held.parts.is_none() && held.damaged.is_empty() => {
+                Ok(held.set.clone())
+            }
             Some(_) | None => self.set(key),
         };
         got_keys(list).iter().map(read).collect()
@@ -418,6 +428,9 @@ impl Step<'_, '_, '_> {
                 let done = self.write_with_parts(&write, (None, Some(tag)))?;
                 written.push((done.dot, done.context));
                 continue;
+            }
+            if write.content == Content::Same {
+                self.require_values(&held)?;
             }
             let replaced = self.with_dropped(write.replaced, &held.set);
             let asked = (&write.content, replaced, write.expires_at_ms);

@@ -7,8 +7,9 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use meridian_causal::{Dot, NEVER_MS, Part, Sameness, Sibling, SiblingSet};
-use meridian_storage::Read;
+use meridian_storage::{Read, TolerantRead};
 
+use super::damaged_values::DamagedValues;
 use super::step::{Held, Step};
 use crate::error::Error;
 use crate::store::keys::{
@@ -25,10 +26,19 @@ pub fn load(read: &dyn Read, place: Place, key: &[u8]) -> Result<SiblingSet, Err
     }
 }
 
+/// Like [`load`], but with stand-ins for damaged values. For callers that do not need the content of a value.
+pub fn load_tolerant(read: &dyn Read, place: Place, key: &[u8]) -> Result<SiblingSet, Error> {
+    let stored = VersionKey::encode(place, key);
+    match read.get_partial(&stored)? {
+        Some(record) => DamagedValues::decode(&stored, &record).map(|(set, _)| set),
+        None => Ok(SiblingSet::new()),
+    }
+}
+
 /// The log index of a key's last change; `None` when there is no record.
 pub fn stamp(read: &dyn Read, place: Place, key: &[u8]) -> Result<Option<u64>, Error> {
     let stored = VersionKey::encode(place, key);
-    let record = read.get(&stored)?;
+    let record = TolerantRead(read).get(&stored)?;
     record
         .map(|record| VersionKey::header(&stored, &record).map(|header| header.index))
         .transpose()
@@ -140,20 +150,21 @@ impl Step<'_, '_, '_> {
     /// Takes up the set of a key, or of a part, in order to change it.
     pub(super) fn hold(&self, key: &[u8]) -> Result<Held, Error> {
         let stored = VersionKey::encode(self.place, key);
-        let record = self.get(&stored)?;
-        let (set, parts) = match &record {
+        let record = self.work.get_partial(&stored)?;
+        let ((set, damaged), parts) = match &record {
             Some(record) => (
-                VersionKey::decode_record(&stored, record)?.1,
-                VersionKey::parts(&stored, record)?,
+                DamagedValues::decode(&stored, record)?,
+                VersionKey::parts(&stored, &record.bytes)?,
             ),
-            None => (SiblingSet::new(), None),
+            None => Default::default(),
         };
         Ok(Held {
             before: Facts::of(key, &set, parts),
             stored,
-            record,
+            record: record.map(|record| record.bytes),
             set,
             parts,
+            damaged,
         })
     }
 
@@ -177,7 +188,11 @@ impl Step<'_, '_, '_> {
         }
         if stands || held.parts.is_some() {
             let record = VersionKey::encode_with_parts(header, &held.set, held.parts);
-            self.work.put(held.stored, record);
+            let mut record = held.damaged.mark(&held.stored, record)?;
+            if self.planted.store_stand_ins {
+                record.damaged.clear();
+            }
+            self.work.put_partial(held.stored.into(), record);
         } else if held.record.is_some() {
             self.note_gone(key);
             self.work.delete(held.stored);

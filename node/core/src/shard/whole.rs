@@ -6,8 +6,9 @@
 use std::ops::ControlFlow;
 
 use meridian_causal::{Gathering, Label, PARTS_FROM, PARTS_TO, Part, SiblingSet, parts_of};
-use meridian_storage::{Read, prefix_end};
+use meridian_storage::{Read, TolerantRead, prefix_end};
 
+use super::damaged_values::DamagedValues;
 use super::expiry::in_time;
 use super::versions::{self, VisitRecord};
 use crate::error::Error;
@@ -42,7 +43,24 @@ impl<'r> Whole<'r> {
         self.examine(key).map(|(_, set)| set)
     }
 
-    /// The same, and the log index of its last change.
+    /// Like [`Whole::load`], but with stand-ins for damaged values. For callers that do not need the content of a value.
+    pub(super) fn load_tolerant(self, key: &[u8]) -> Result<SiblingSet, Error> {
+        let stored = VersionKey::encode(self.place, key);
+        let Some(record) = self.read.get_partial(&stored)? else {
+            return Ok(SiblingSet::new());
+        };
+        let (own, _) = DamagedValues::decode(&stored, &record)?;
+        let parts = VersionKey::parts(&stored, &record.bytes)?;
+        self.tolerant(|whole| whole.with_parts(key, own, parts))
+    }
+
+    /// Runs `act` with a reader that returns stand-ins for damaged values.
+    pub(super) fn tolerant<T>(self, act: impl FnOnce(Whole<'_>) -> T) -> T {
+        let read = &TolerantRead(self.read);
+        act(Whole { read, ..self })
+    }
+
+    /// Like [`Whole::load`], and also returns the log index of its last change.
     pub fn examine(self, key: &[u8]) -> Result<(Option<u64>, SiblingSet), Error> {
         let stored = VersionKey::encode(self.place, key);
         let Some(record) = self.read.get(&stored)? else {

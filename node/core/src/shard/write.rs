@@ -7,6 +7,7 @@ use meridian_causal::{
     CausalContext, Content, Dot, NotCounted, Replace, Sibling, SiblingSet, number_of, put_context,
 };
 
+use super::damaged_values::needs_value;
 use super::step::{Held, Step};
 use super::versions;
 use crate::api::write::{Crowding, Effect, WriteIntent};
@@ -91,6 +92,9 @@ impl Step<'_, '_, '_> {
         (key, held): (&Bytes, &Held),
         (intent, content): (&WriteIntent, &Content),
     ) -> Result<Result<CausalContext, Refusal>, Error> {
+        if needs_value(intent, content) {
+            self.require_values(held)?;
+        }
         if held.involves_parts(content) {
             return self.planned_with_parts((key, held), (intent, content));
         }
@@ -218,6 +222,7 @@ impl Step<'_, '_, '_> {
     ) -> Result<CausalContext, Error> {
         held.set
             .apply(sibling(dot, &effect), &effect.replaced, &self.meta.received);
+        held.damaged.equalize(&mut held.set);
         let shown = self.meta.shows.shown(&held.set);
         let context = shown.condensed(put_context(&effect.replaced, dot));
         if self.planted.lose_sibling_in_merge && dot.incarnation != self.meta.incarnation {

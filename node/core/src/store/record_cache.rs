@@ -12,7 +12,7 @@
 //! * it takes at most the bytes that it is given.
 
 use bytes::Bytes;
-use meridian_storage::{Batch, Op, Read, StorageError, Visitor};
+use meridian_storage::{Batch, Op, PartialRecord, PartialVisitor, Read, StorageError, Visitor};
 
 use crate::limits::{CACHED_RECORD_BYTES_MAX, RECORD_CACHE_SLOT_BYTES};
 use crate::store::keys::Kind;
@@ -76,9 +76,14 @@ impl RecordCache {
         for op in batch {
             match op {
                 Op::Put { key, value } if is_cached(key) => self.put(key, value),
-                Op::Delete { key } if is_cached(key) => self.forget(key),
+                Op::Delete { key } | Op::PutPartial { key, .. } if is_cached(key) => {
+                    self.forget(key);
+                }
                 Op::DeleteRange { from, to } if is_of_records(from, to) => self.clear(),
-                Op::Put { .. } | Op::Delete { .. } | Op::DeleteRange { .. } => {}
+                Op::Put { .. }
+                | Op::PutPartial { .. }
+                | Op::Delete { .. }
+                | Op::DeleteRange { .. } => {}
             }
         }
         assert!(
@@ -229,13 +234,36 @@ impl<'a> Recent<'a> {
     }
 }
 
+impl Recent<'_> {
+    fn cached(&self, key: &[u8]) -> Option<Bytes> {
+        let here = Some(key).filter(|key| is_cached(key));
+        here.and_then(|key| self.records.get(key))
+            .map(Bytes::copy_from_slice)
+    }
+}
+
 impl Read for Recent<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        let here = Some(key).filter(|key| is_cached(key));
-        match here.and_then(|key| self.records.get(key)) {
-            Some(record) => Ok(Some(Bytes::copy_from_slice(record))),
+        match self.cached(key) {
+            Some(record) => Ok(Some(record)),
             None => self.engine.get(key),
         }
+    }
+
+    fn get_partial(&self, key: &[u8]) -> Result<Option<PartialRecord>, StorageError> {
+        match self.cached(key) {
+            Some(record) => Ok(Some(PartialRecord::intact(record))),
+            None => self.engine.get_partial(key),
+        }
+    }
+
+    fn scan_partial(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut PartialVisitor<'_>,
+    ) -> Result<(), StorageError> {
+        self.engine.scan_partial(from, to, visit)
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {

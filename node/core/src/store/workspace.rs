@@ -13,11 +13,14 @@
 //!
 //! Read [`meridian_storage::Read`] first: a workspace is one.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
-use meridian_storage::{Batch, Read, StorageError};
+use meridian_storage::{
+    Batch, DamagedValue, Op, PartialRecord, PartialVisitor, Read, StorageError,
+};
 
 /// The visitor of a scan.
 type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
@@ -27,6 +30,10 @@ pub struct Workspace<'a> {
     engine: &'a dyn Read,
     /// What each key becomes; `None`: nothing.
     pending: BTreeMap<Bytes, Option<Bytes>>,
+    /// The damaged values of those pending records that keep any.
+    damaged: BTreeMap<Bytes, Vec<DamagedValue>>,
+    /// A read has failed because stored bytes are damaged.
+    has_read_damage: Cell<bool>,
     /// Ranges deleted from the engine, from first to end; disjoint.
     deleted: BTreeMap<Bytes, Bytes>,
     hash: Option<EntryHash>,
@@ -39,6 +46,8 @@ impl<'a> Workspace<'a> {
         Self {
             engine,
             pending: BTreeMap::new(),
+            damaged: BTreeMap::new(),
+            has_read_damage: Cell::new(false),
             deleted: BTreeMap::new(),
             hash: observe.then(EntryHash::new),
             size_bytes: 0,
@@ -57,13 +66,24 @@ impl<'a> Workspace<'a> {
 
     /// Sets the value of `key`.
     pub fn put(&mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        let (key, value) = (key.into(), value.into());
+        self.put_partial(key.into(), PartialRecord::intact(value.into()));
+    }
+
+    /// Sets the record of `key`, which may keep damaged values.
+    pub fn put_partial(&mut self, key: Bytes, record: PartialRecord) {
         if let Some(hash) = &mut self.hash {
-            hash.add(b"put", &key, &value);
+            // A replica with a damaged value knows its checksum, so it still arrives at the same hash.
+            let sum = record.checksum();
+            hash.add(b"put", &key, &sum.to_be_bytes());
             hash.touched.insert(key.clone());
         }
-        self.size_bytes += key.len() + value.len();
-        self.pending.insert(key, Some(value));
+        self.size_bytes += key.len() + record.bytes.len();
+        if record.damaged.is_empty() {
+            self.damaged.remove(&key);
+        } else {
+            self.damaged.insert(key.clone(), record.damaged);
+        }
+        self.pending.insert(key, Some(record.bytes));
     }
 
     /// Removes `key`.
@@ -74,6 +94,7 @@ impl<'a> Workspace<'a> {
             hash.touched.insert(key.clone());
         }
         self.size_bytes += key.len();
+        self.damaged.remove(&key);
         self.pending.insert(key, None);
     }
 
@@ -88,19 +109,70 @@ impl<'a> Workspace<'a> {
             hash.add(b"range", &from, &to);
         }
         self.size_bytes += from.len() + to.len();
-        let doomed: Vec<Bytes> = self
-            .pending_in(&from, &to)
-            .map(|(key, _)| key.clone())
-            .collect();
-        for key in doomed {
-            self.pending.remove(&key);
-        }
+        self.discard_pending(&from, &to);
         while let Some((start, end)) = self.deleted_touching(&from, &to) {
             self.deleted.remove(&start);
             from = from.min(start);
             to = to.max(end);
         }
         self.deleted.insert(from, to);
+    }
+
+    /// Takes back this turn's writes to `[from, to)`.
+    pub fn discard(&mut self, from: &[u8], to: &[u8]) {
+        self.discard_pending(from, to);
+        self.deleted
+            .retain(|start, _| !(from..to).contains(&start.as_ref()));
+    }
+
+    fn discard_pending(&mut self, from: &[u8], to: &[u8]) {
+        let keys: Vec<Bytes> = self
+            .pending_in(from, to)
+            .map(|(key, _)| key.clone())
+            .collect();
+        for key in keys {
+            self.pending.remove(&key);
+            self.damaged.remove(&key);
+        }
+    }
+
+    /// Whether a read has failed because stored bytes are damaged, as opposed to being in an unknown format.
+    pub fn has_read_damage(&self) -> bool {
+        self.has_read_damage.get()
+    }
+
+    fn noting_damage<T>(&self, read: Result<T, StorageError>) -> Result<T, StorageError> {
+        if let Err(StorageError::Corruption { .. }) = read {
+            self.has_read_damage.set(true);
+        }
+        read
+    }
+
+    /// Fails if a pending record keeps a damaged value.
+    fn check_intact(&self, key: &[u8]) -> Result<(), StorageError> {
+        if !self.damaged.contains_key(key) {
+            return Ok(());
+        }
+        let detail = format!("a value of the record {} is damaged", key.escape_ascii());
+        self.noting_damage(Err(StorageError::Corruption { detail }))
+    }
+
+    /// Runs a scan that must not visit a pending record with a damaged value.
+    fn scan_intact(
+        &self,
+        visit: &mut Visit<'_>,
+        scan: impl FnOnce(&mut Visit<'_>) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let mut outcome = Ok(());
+        let scanned = scan(&mut |key, record| {
+            outcome = self.check_intact(key);
+            if outcome.is_ok() {
+                visit(key, record)
+            } else {
+                ControlFlow::Break(())
+            }
+        });
+        self.noting_damage(scanned).and(outcome)
     }
 
     /// Everything written until [`Workspace::entry_hash`] belongs to one entry.
@@ -122,15 +194,19 @@ impl<'a> Workspace<'a> {
     }
 
     /// The writes, ready for the engine.
-    pub fn into_batch(self) -> Batch {
+    pub fn into_batch(mut self) -> Batch {
         let mut batch = Batch::with_capacity(self.deleted.len() + self.pending.len());
         for (from, to) in self.deleted {
             batch.delete_range(from, to);
         }
         for (key, value) in self.pending {
-            match value {
-                Some(value) => batch.put(key, value),
-                None => batch.delete(key),
+            match (value, self.damaged.remove(&key)) {
+                (Some(value), None) => batch.put(key, value),
+                (Some(bytes), Some(damaged)) => {
+                    let record = Box::new(PartialRecord { bytes, damaged });
+                    batch.push(Op::PutPartial { key, record });
+                }
+                (None, _) => batch.delete(key),
             }
         }
         batch
@@ -207,9 +283,9 @@ fn show(key: &Bytes, written: Option<&Bytes>, visit: &mut Visit<'_>) -> ControlF
 impl Read for Workspace<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         match self.pending.get(key) {
-            Some(written) => Ok(written.clone()),
+            Some(written) => self.check_intact(key).map(|()| written.clone()),
             None if self.is_deleted(key) => Ok(None),
-            None => self.engine.get(key),
+            None => self.noting_damage(self.engine.get(key)),
         }
     }
 
@@ -218,8 +294,10 @@ impl Read for Workspace<'_> {
             return Ok(());
         }
         let pending = self.pending_in(from, to);
-        self.merged(pending, |a, b| a < b, visit, &mut |each| {
-            self.engine.scan(from, to, each)
+        self.scan_intact(visit, |visit| {
+            self.merged(pending, |a, b| a < b, visit, &mut |each| {
+                self.engine.scan(from, to, each)
+            })
         })
     }
 
@@ -228,9 +306,51 @@ impl Read for Workspace<'_> {
             return Ok(());
         }
         let pending = self.pending_in(from, to).rev();
-        self.merged(pending, |a, b| a > b, visit, &mut |each| {
-            self.engine.scan_back(from, to, each)
+        self.scan_intact(visit, |visit| {
+            self.merged(pending, |a, b| a > b, visit, &mut |each| {
+                self.engine.scan_back(from, to, each)
+            })
         })
+    }
+
+    fn get_partial(&self, key: &[u8]) -> Result<Option<PartialRecord>, StorageError> {
+        match self.pending.get(key) {
+            Some(written) => Ok(written.clone().map(|bytes| PartialRecord {
+                bytes,
+                damaged: self.damaged.get(key).cloned().unwrap_or_default(),
+            })),
+            None if self.is_deleted(key) => Ok(None),
+            None => self.noting_damage(self.engine.get_partial(key)),
+        }
+    }
+
+    fn scan_partial(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut PartialVisitor<'_>,
+    ) -> Result<(), StorageError> {
+        if from >= to {
+            return Ok(());
+        }
+        let is_stored_damaged = Cell::new(false);
+        let mut flagged = |key: &[u8], record: &[u8]| {
+            let is_damaged = if self.pending.contains_key(key) {
+                self.damaged.contains_key(key)
+            } else {
+                is_stored_damaged.get()
+            };
+            visit(key, record, is_damaged)
+        };
+        let pending = self.pending_in(from, to);
+        let scanned = self.merged(pending, |a, b| a < b, &mut flagged, &mut |each| {
+            self.engine
+                .scan_partial(from, to, &mut |key, record, is_damaged| {
+                    is_stored_damaged.set(is_damaged);
+                    each(key, record)
+                })
+        });
+        self.noting_damage(scanned)
     }
 }
 

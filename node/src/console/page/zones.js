@@ -71,6 +71,7 @@ function nodeState(node) {
 function troubles(node) {
     const found = [];
     if (node.disk && node.disk !== "ok") found.push(`disk ${node.disk}`);
+    if (node.damaged_records) found.push(`damaged records: ${node.damaged_records}`);
     if (node.clock_ahead_ms) found.push(`clock ${time(Math.abs(node.clock_ahead_ms))} ${node.clock_ahead_ms > 0 ? "ahead" : "behind"}`);
     if (node.missing) found.push(`copies missing: ${node.missing}`);
     if (node.certificate_trouble) found.push(`certificate: ${node.certificate_trouble}`);

@@ -9,6 +9,9 @@
 //! A crash leaves a file that is emptied again. What is alive is estimated by some of the records that have named a file; a file is not
 //! removed by an estimate.
 //!
+//! A damaged value cannot be copied. Its file stays, with the other values moved out, and is skipped until the records that refer to the
+//! damage are replaced or deleted.
+//!
 //! What it is not: a thread. Whoever has the engine calls [`ApartEngine::collect`] now and then.
 
 use std::collections::BTreeMap;
@@ -20,7 +23,7 @@ use bytes::Bytes;
 
 use super::place::{self, Part, Place};
 use super::{ApartEngine, owners};
-use crate::{Batch, Durability, StorageError};
+use crate::{Batch, Durability, Read, StorageError};
 
 /// The newest files go only when nothing of them is alive: what logs still name would be copied for nothing.
 const NEW_FILES: usize = 3;
@@ -33,6 +36,9 @@ const ASKED: usize = 256;
 
 /// Records that are moved at a time, while who changes one of them goes on.
 const MOVED: usize = 64;
+
+/// Damaged records that are read again in one call. Each can hold megabytes.
+const RECHECKED: usize = 32;
 
 /// What is known of a file.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,13 +62,29 @@ impl ApartEngine {
     /// Those of the disk. What was done so far holds.
     pub fn collect(&self, is_short: bool, rest: &mut dyn FnMut()) -> Result<bool, StorageError> {
         self.check_failed()?;
-        let full = self.files.full()?;
+        self.recheck_damage()?;
+        let mut full = self.files.full()?;
+        full.retain(|(file, _)| !self.damage.has_file(*file));
         let has_looked = self.estimate_one(&full)?;
         let victim = self.victim(&full, is_short);
         if let Some(number) = victim {
+            // If the file stays, it counts as fully live until its next estimate, so that the other files are collected first.
+            self.known().entry(number).or_default().alive_bytes = u64::MAX;
             self.empty(number, rest)?;
         }
         Ok(victim.is_some() || (is_short && has_looked))
+    }
+
+    /// Removes records from the damage list that are readable or deleted by now.
+    fn recheck_damage(&self) -> Result<(), StorageError> {
+        for key in self.damage.next_keys(RECHECKED) {
+            match self.get(&key) {
+                Ok(_) => self.damage.remove(&key),
+                Err(StorageError::Corruption { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     /// False: nothing was written since all were looked at.
@@ -75,12 +97,15 @@ impl ApartEngine {
         let oldest = oldest.filter(|file| since(&file) != Some(writes));
         drop(known);
         if let Some((file, bytes)) = oldest {
-            let alive_bytes = self.estimate(file)?.min(bytes);
+            // A file whose index is unreadable must not block the estimates of the others.
+            let estimated = self.estimate(file);
+            let alive_bytes = *estimated.as_ref().unwrap_or(&bytes);
             let estimate = Estimate {
                 alive_bytes,
                 writes,
             };
             self.known().insert(file, estimate);
+            estimated?;
         }
         Ok(oldest.is_some())
     }
@@ -94,7 +119,7 @@ impl ApartEngine {
     fn victim(&self, full: &[(u32, u64)], is_short: bool) -> Option<u32> {
         let known = self.known();
         let alive = |(file, bytes): &(u32, u64)| match known.get(file) {
-            Some(estimate) => estimate.alive_bytes,
+            Some(estimate) => estimate.alive_bytes.min(*bytes),
             None => *bytes,
         };
         if let Some((dead, _)) = full.iter().find(|file| alive(file) == 0) {
@@ -126,7 +151,11 @@ impl ApartEngine {
     }
 
     /// A record, and the parts of it that lie in a file.
-    fn named(&self, key: &[u8], file: u32) -> Result<(Option<Bytes>, Vec<Part>), StorageError> {
+    pub(super) fn named(
+        &self,
+        key: &[u8],
+        file: u32,
+    ) -> Result<(Option<Bytes>, Vec<Part>), StorageError> {
         let record = self.records.get(key)?;
         let Some(record) = record.filter(|record| place::is_marked(record)) else {
             return Ok((None, Vec::new()));
@@ -149,6 +178,9 @@ impl ApartEngine {
             self.write_again(records?)?;
             rest();
         }
+        if moved.values().any(Option::is_none) {
+            return Ok(());
+        }
         self.records.write(&Batch::new(), Durability::Synced)?;
         self.drop_owners(file)?;
         self.files.remove(file);
@@ -156,12 +188,13 @@ impl ApartEngine {
         Ok(())
     }
 
-    /// Those of some records that name places in a file, with places elsewhere. `moved`: values that are there already.
+    /// Those of some records that name places in a file, with places elsewhere. `moved`: values that are there already;
+    /// `None` for a damaged one, which stays where it is.
     fn moved(
         &self,
         keys: &[Bytes],
         file: u32,
-        moved: &mut BTreeMap<Place, Place>,
+        moved: &mut BTreeMap<Place, Option<Place>>,
     ) -> Result<Vec<(Bytes, Bytes, Vec<Part>)>, StorageError> {
         let mut records = Vec::new();
         let mut new = Vec::new();
@@ -170,8 +203,13 @@ impl ApartEngine {
                 continue;
             };
             for part in &parts {
-                if let Entry::Vacant(entry) = moved.entry(part.place) {
-                    new.push(*entry.insert(self.copy(part.place)?));
+                match moved.entry(part.place) {
+                    Entry::Vacant(entry) => new.extend(*entry.insert(self.copy(key, part.place)?)),
+                    // Reading the record lists it too: the first one may be a log entry, and this one the key's version.
+                    Entry::Occupied(entry) if entry.get().is_none() => {
+                        self.get_partial(key)?;
+                    }
+                    Entry::Occupied(_) => {}
                 }
             }
             if !parts.is_empty() {
@@ -184,7 +222,7 @@ impl ApartEngine {
             // Who names the files of the other parts is noted already.
             let mut named = Vec::new();
             for part in &mut parts {
-                if let Some(place) = moved.get(&part.place) {
+                if let Some(Some(place)) = moved.get(&part.place) {
                     part.place = *place;
                     named.push(*part);
                 }
@@ -194,11 +232,19 @@ impl ApartEngine {
         again.collect()
     }
 
-    /// Copies a value to the end of the newest file.
-    fn copy(&self, from: Place) -> Result<Place, StorageError> {
-        let value = self.files.value(from)?;
+    /// Copies a value of the record `key` to the end of the newest file. If the value is damaged, lists the record and returns `None`.
+    fn copy(&self, key: &[u8], from: Place) -> Result<Option<Place>, StorageError> {
+        let value = match self.files.value(from) {
+            Ok(value) => value,
+            Err(error @ StorageError::Corruption { .. }) => {
+                self.damage.add(key, from.file, &error);
+                return Ok(None);
+            }
+            Err(error) => return Err(error),
+        };
         let places = self.files.append(&[(from.checksum, &value)])?;
-        places.first().copied().ok_or(StorageError::Poisoned)
+        let place = places.first().copied().ok_or(StorageError::Poisoned)?;
+        Ok(Some(place))
     }
 
     fn write_again(&self, records: Vec<(Bytes, Bytes, Vec<Part>)>) -> Result<(), StorageError> {

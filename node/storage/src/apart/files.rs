@@ -2,13 +2,14 @@
 //!
 //! Invariants:
 //! * the file that is appended to was made by this start: what a crash has torn is never written behind;
+//! * after a failed fsync no later one succeeds;
 //! * a file is removed once nobody has it pinned, and after no record names it any more.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
-use super::place::{self, Part, Place, corrupt};
+use super::place::{Place, corrupt};
 use super::recent::Recent;
 use crate::StorageError;
 
@@ -17,7 +18,7 @@ pub trait Files: Send + Sync + 'static {
     /// Number and length of each file that is there.
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError>;
 
-    /// Makes an empty file, which a crash does not take away.
+    /// Makes an empty file, which a crash does not take away. Returns [`StorageError::DiskFull`] if the disk is full.
     fn create(&self, number: u32) -> Result<(), StorageError>;
 
     /// Writes behind the bytes before `at`, which are written already. [`StorageError::DiskFull`] when there is no room.
@@ -29,8 +30,8 @@ pub trait Files: Send + Sync + 'static {
     /// Reads as many bytes as `into` takes; fewer are an error.
     fn read(&self, number: u32, at: u64, into: &mut [u8]) -> Result<(), StorageError>;
 
-    /// Removes a file, if it is there.
-    fn remove(&self, number: u32) -> Result<(), StorageError>;
+    /// Removes a file, if it is there. The implementation reports a failure itself: the file is then collected after the next start.
+    fn remove(&self, number: u32);
 }
 
 /// One file, removed when it has to go and nobody has it pinned.
@@ -43,15 +44,20 @@ pub(super) struct ValueFile {
 impl Drop for ValueFile {
     fn drop(&mut self) {
         if self.goes.load(Ordering::Acquire) {
-            // What cannot go now goes at the next start: nothing names it.
-            drop(self.folder.remove(self.number));
+            self.folder.remove(self.number);
         }
+    }
+}
+
+impl std::fmt::Debug for ValueFile {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("ValueFile").field(&self.number).finish()
     }
 }
 
 impl ValueFile {
     /// Reads a value and checks it.
-    fn read(&self, place: Place, into: &mut [u8]) -> Result<(), StorageError> {
+    pub(super) fn read(&self, place: Place, into: &mut [u8]) -> Result<(), StorageError> {
         self.folder.read(self.number, u64::from(place.at), into)?;
         if crc32c::crc32c(into) == place.checksum {
             return Ok(());
@@ -66,23 +72,34 @@ impl ValueFile {
 /// The files that were there at some time; they stay as long as this does.
 pub(super) type Pinned = Arc<BTreeMap<u32, Arc<ValueFile>>>;
 
-/// A marked record with its values; `None`: it names a file that is not pinned.
-pub(super) fn whole(pinned: &Pinned, record: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-    let (parts, _) = place::parts(record)?;
-    let are_there = |part: &Part| pinned.contains_key(&part.place.file);
-    if !parts.iter().all(are_there) {
-        return Ok(None);
-    }
-    whole_of(pinned, record).map(Some)
+/// Reads a value from one of the pinned files, and verifies its checksum.
+pub(super) fn read_value(
+    pinned: &Pinned,
+    place: Place,
+    into: &mut [u8],
+) -> Result<(), StorageError> {
+    let missing = || corrupt(format!("file {} of values is missing", place.file));
+    pinned
+        .get(&place.file)
+        .ok_or_else(missing)?
+        .read(place, into)
 }
 
-/// The same where every file that it names has to be there.
-pub(super) fn whole_of(pinned: &Pinned, record: &[u8]) -> Result<Vec<u8>, StorageError> {
-    place::whole(record, |place, into| {
-        let file = pinned.get(&place.file);
-        let missing = || corrupt(format!("file {} of values is missing", place.file));
-        file.ok_or_else(missing)?.read(place, into)
-    })
+/// The outcome of the fsyncs so far.
+#[derive(Debug, Default)]
+struct Synced {
+    /// A file, and the number of its bytes that are known to be durable.
+    prefix: Option<(u32, u64)>,
+    /// The error of the first fsync that failed.
+    failure: Option<StorageError>,
+}
+
+impl Synced {
+    fn covers(&self, place: Place) -> bool {
+        let end = u64::from(place.at) + u64::from(place.len);
+        self.prefix
+            .is_some_and(|(file, len)| file == place.file && end <= len)
+    }
 }
 
 /// The file that is appended to.
@@ -101,6 +118,9 @@ pub(super) struct ValueFiles {
     file_bytes: u64,
     all: RwLock<Pinned>,
     open: Mutex<Open>,
+    /// Held during each fsync. Linux reports a writeback error to only one caller, so a concurrent or later fsync of the same file
+    /// would succeed although its data is lost.
+    synced: Mutex<Synced>,
     recent: Mutex<Recent>,
 }
 
@@ -123,6 +143,7 @@ impl ValueFiles {
             folder,
             file_bytes,
             open: Mutex::new(open),
+            synced: Mutex::default(),
             recent: Mutex::default(),
         })
     }
@@ -165,6 +186,7 @@ impl ValueFiles {
         let place = locked(&self.recent).find(checksum, len)?;
         let mut known = vec![0; value.len()];
         let file = self.pin().get(&place.file).cloned()?;
+        // If the earlier copy is unreadable, the caller writes a new one.
         let is_same = file.read(place, &mut known).is_ok() && known == value;
         is_same.then_some(place)
     }
@@ -172,9 +194,7 @@ impl ValueFiles {
     /// A value of a file that is there.
     pub(super) fn value(&self, place: Place) -> Result<Vec<u8>, StorageError> {
         let mut value = vec![0; usize::try_from(place.len).unwrap_or(usize::MAX)];
-        let file = self.pin().get(&place.file).cloned();
-        let missing = || corrupt(format!("file {} of values is missing", place.file));
-        file.ok_or_else(missing)?.read(place, &mut value)?;
+        read_value(&self.pin(), place, &mut value)?;
         Ok(value)
     }
 
@@ -185,9 +205,9 @@ impl ValueFiles {
         for (checksum, value) in values {
             let number = self.with_room(&mut open)?;
             let at = open.len;
-            // Where that fails, nothing names the bytes.
-            open.len += u64::try_from(value.len()).unwrap_or(u64::MAX);
+            // After a failure the next value overwrites these bytes, so retries on a full disk do not start file after file.
             self.folder.append(number, at, value)?;
+            open.len += u64::try_from(value.len()).unwrap_or(u64::MAX);
             places.push(Place {
                 file: number,
                 at: u32::try_from(at).unwrap_or(u32::MAX),
@@ -218,14 +238,36 @@ impl ValueFiles {
 
     /// Puts these values on the disk. From then on they are found when they come again.
     pub(super) fn sync(&self, places: &[Place]) -> Result<(), StorageError> {
-        let mut files: Vec<u32> = places.iter().map(|place| place.file).collect();
-        files.dedup();
-        files.iter().try_for_each(|file| self.folder.sync(*file))?;
+        for in_file in places.chunk_by(|a, b| a.file == b.file) {
+            in_file
+                .last()
+                .map_or(Ok(()), |last| self.sync_through(*last))?;
+        }
         let mut recent = locked(&self.recent);
         for place in places {
             recent.add(*place);
         }
         Ok(())
+    }
+
+    /// Makes a file durable up to the end of `place`. Writers that waited for another thread's fsync often need none of their own.
+    fn sync_through(&self, place: Place) -> Result<(), StorageError> {
+        let mut synced = locked(&self.synced);
+        if let Some(failure) = &synced.failure {
+            return Err(failure.clone());
+        }
+        if synced.covers(place) {
+            return Ok(());
+        }
+        let open = locked(&self.open);
+        let appended = (open.number == Some(place.file)).then_some((place.file, open.len));
+        drop(open);
+        let outcome = self.folder.sync(place.file);
+        match &outcome {
+            Ok(()) => synced.prefix = appended.or(synced.prefix),
+            Err(error) => synced.failure = Some(error.clone()),
+        }
+        outcome
     }
 
     /// No new record is to name a file.

@@ -11,6 +11,8 @@ use crate::StorageError;
 struct File {
     bytes: Vec<u8>,
     synced: usize,
+    /// The offsets of the bytes that [`MemoryFiles::corrupt`] has inverted.
+    corrupted: Vec<usize>,
 }
 
 /// See the module.
@@ -37,11 +39,22 @@ impl MemoryFiles {
     /// Damages the byte at a place of the file, if there is one.
     pub fn corrupt(&self, number: u32, at: usize) {
         let mut files = self.files();
-        let byte = files
-            .get_mut(&number)
-            .and_then(|file| file.bytes.get_mut(at));
-        if let Some(byte) = byte {
+        if let Some(file) = files.get_mut(&number)
+            && let Some(byte) = file.bytes.get_mut(at)
+        {
             *byte = !*byte;
+            file.corrupted.push(at);
+        }
+    }
+
+    /// Undoes every [`MemoryFiles::corrupt`], like an operator who restores the files from a copy.
+    pub fn restore(&self) {
+        for file in self.files().values_mut() {
+            for at in std::mem::take(&mut file.corrupted) {
+                if let Some(byte) = file.bytes.get_mut(at) {
+                    *byte = !*byte;
+                }
+            }
         }
     }
 
@@ -89,8 +102,7 @@ impl Files for MemoryFiles {
         .ok_or_else(|| corrupt(format!("file {number} of values is too short")))
     }
 
-    fn remove(&self, number: u32) -> Result<(), StorageError> {
+    fn remove(&self, number: u32) {
         self.files().remove(&number);
-        Ok(())
     }
 }

@@ -43,7 +43,7 @@ impl State {
 
     fn changes(&mut self, op: &Op) {
         match op {
-            Op::Put { key, .. } | Op::Delete { key } => {
+            Op::Put { key, .. } | Op::PutPartial { key, .. } | Op::Delete { key } => {
                 self.unchanged.remove(key);
             }
             Op::DeleteRange { from, to } if from < to => {

@@ -97,23 +97,45 @@ impl ApartEngine {
         self.records.write(&batch, Durability::Buffered)
     }
 
-    /// At a start: files that went before a crash are still noted.
-    pub(super) fn drop_owners_of_none(&self) -> Result<(), StorageError> {
-        let (pinned, mut next) = (self.files.pin(), Some(0));
-        while let Some(from) = next {
-            next = None;
-            let end = crate::prefix_end(&[OWN]);
+    /// Checks, at a start, the files that are in the index but not on disk. A crash can leave the index entries of a collected file, and
+    /// those are dropped. If a record still refers to such a file, nothing is written, so that the operator can put the file back.
+    pub(super) fn check_missing_files(&self) -> Result<(), StorageError> {
+        let pinned = self.files.pin();
+        let mut absent = self.indexed_files()?;
+        absent.retain(|file| !pinned.contains_key(file));
+        let mut files = Vec::new();
+        for file in &absent {
+            if self.is_referenced(*file)? {
+                files.push(*file);
+            }
+        }
+        if !files.is_empty() {
+            return Err(StorageError::MissingValueFiles { files });
+        }
+        absent.iter().try_for_each(|file| self.drop_owners(*file))
+    }
+
+    /// The numbers of the files that have index entries.
+    fn indexed_files(&self) -> Result<Vec<u32>, StorageError> {
+        let (mut files, mut next) = (Vec::new(), Some(0));
+        let end = crate::prefix_end(&[OWN]);
+        while let Some(from) = next.take() {
             self.records.scan(&prefix(from), &end, &mut |key, _| {
                 next = file_of(key);
                 ControlFlow::Break(())
             })?;
-            if let Some(file) = next {
-                if !pinned.contains_key(&file) {
-                    self.drop_owners(file)?;
-                }
-                next = file.checked_add(1);
+            files.extend(next);
+            next = next.and_then(|file| file.checked_add(1));
+        }
+        Ok(files)
+    }
+
+    fn is_referenced(&self, file: u32) -> Result<bool, StorageError> {
+        for key in self.owners(file)? {
+            if !self.named(&key, file)?.1.is_empty() {
+                return Ok(true);
             }
         }
-        Ok(())
+        Ok(false)
     }
 }

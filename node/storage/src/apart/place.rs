@@ -41,7 +41,7 @@ pub(super) struct Part {
 
 impl Part {
     /// Where the value stands in the whole record.
-    fn range(self) -> Option<Range<usize>> {
+    pub(super) fn range(self) -> Option<Range<usize>> {
         let start = usize::try_from(self.start).ok()?;
         Some(start..start.checked_add(usize::try_from(self.place.len).ok()?)?)
     }
@@ -114,7 +114,7 @@ pub(super) fn parts(record: &[u8]) -> Result<(Vec<Part>, &[u8]), StorageError> {
 /// A marked record as it was, with the values that `read` fills in.
 pub(super) fn whole(
     record: &[u8],
-    mut read: impl FnMut(Place, &mut [u8]) -> Result<(), StorageError>,
+    mut read: impl FnMut(Part, &mut [u8]) -> Result<(), StorageError>,
 ) -> Result<Vec<u8>, StorageError> {
     let (parts, mut rest) = parts(record)?;
     let damaged = || corrupt("values overlap in a record that names places");
@@ -131,7 +131,7 @@ pub(super) fn whole(
         whole.extend_from_slice(before);
         whole.resize(range.end, 0);
         let value = whole.get_mut(range).ok_or_else(damaged)?;
-        read(part.place, value)?;
+        read(part, value)?;
         rest = after;
     }
     whole.extend_from_slice(rest);
@@ -176,8 +176,8 @@ mod tests {
         fn a_record_is_whole_again_with_its_values(record: Vec<u8>, cuts in prop::collection::vec(any::<usize>(), 0..9)) {
             let parts = pieces(&record, cuts);
             let left = without(&record, &parts);
-            let whole = whole(&left, |place, value| {
-                let at = usize::try_from(place.at).unwrap();
+            let whole = whole(&left, |part, value| {
+                let at = usize::try_from(part.place.at).unwrap();
                 value.copy_from_slice(&record[at..at + value.len()]);
                 Ok(())
             });

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::place::{self, PARTS_MAX, Part, Place};
-use super::{ApartEngine, owners};
+use super::{ApartEngine, DamagedValue, owners};
 use crate::{Batch, Durability, Op, StorageError};
 
 /// A large value of a record.
@@ -41,25 +41,56 @@ impl<'a> Large<'a> {
     }
 }
 
+/// The batch with the values of its partial records read again; `None` if it has no partial record.
+pub(super) fn with_restored_values(batch: &Batch) -> Option<Batch> {
+    if !batch.iter().any(|op| matches!(op, Op::PutPartial { .. })) {
+        return None;
+    }
+    let mut restored = Batch::with_capacity(batch.len());
+    for op in batch {
+        let Op::PutPartial { key, record } = op else {
+            restored.push(op.clone());
+            continue;
+        };
+        let (key, record) = (key.clone(), Box::new(record.with_restored_values()));
+        if record.damaged.is_empty() {
+            restored.put(key, record.bytes);
+        } else {
+            restored.push(Op::PutPartial { key, record });
+        }
+    }
+    Some(restored)
+}
+
+/// The key, the record and the damaged values of a put.
+fn as_put(op: &Op) -> Option<(&Bytes, &Bytes, &[DamagedValue])> {
+    match op {
+        Op::Put { key, value } => Some((key, value, &[])),
+        Op::PutPartial { key, record } => Some((key, &record.bytes, &record.damaged)),
+        Op::Delete { .. } | Op::DeleteRange { .. } => None,
+    }
+}
+
 impl ApartEngine {
     /// The records of a batch that have large values, or begin as those do that name places.
     fn large<'a>(&self, batch: &'a Batch) -> Vec<Large<'a>> {
         let may_name = self.may_name.load(Ordering::Acquire);
         let mut found = Vec::new();
         for (op, change) in batch.iter().enumerate() {
-            let Op::Put { key, value: record } = change else {
+            let Some((key, record, damaged)) = as_put(change) else {
                 continue;
             };
             let mut values = Vec::new();
             if record.len() >= self.options.value_bytes_min && may_name {
                 let bytes_min = self.options.value_bytes_min;
                 (self.options.locate)(key, record, bytes_min, &mut |range| {
-                    if values.len() < PARTS_MAX {
+                    let is_stand_in = damaged.iter().any(|value| value.range() == range);
+                    if values.len() < PARTS_MAX && !is_stand_in {
                         values.push(self.value(record, range));
                     }
                 });
             }
-            if !values.is_empty() || place::is_marked(record) {
+            if !values.is_empty() || !damaged.is_empty() || place::is_marked(record) {
                 found.push(Large { op, record, values });
             }
         }
@@ -137,18 +168,21 @@ impl ApartEngine {
         let (mut large, mut named) = (large.into_iter().peekable(), BTreeMap::new());
         for (op, change) in batch.iter().enumerate() {
             let large = large.next_if(|large| large.op == op);
-            let parts = large.as_ref().map(Large::parts).unwrap_or_default();
-            match change {
-                Op::Put { key, value } if !parts.is_empty() || place::is_marked(value) => {
-                    if named.is_empty() || !self.options.planted.forgets_owners {
-                        owners::note(&mut named, key, &parts);
-                    }
-                    split.put(key.clone(), place::without(value, &parts));
-                }
-                Op::Put { .. } | Op::Delete { .. } | Op::DeleteRange { .. } => {
-                    split.push(change.clone());
-                }
+            let mut parts = large.as_ref().map(Large::parts).unwrap_or_default();
+            let put = as_put(change).filter(|(_, record, damaged)| {
+                !parts.is_empty() || !damaged.is_empty() || place::is_marked(record)
+            });
+            let Some((key, record, damaged)) = put else {
+                split.push(change.clone());
+                continue;
+            };
+            if named.is_empty() || !self.options.planted.forgets_owners {
+                owners::note(&mut named, key, &parts);
             }
+            // The key is already in the index of a damaged value's file.
+            parts.extend(damaged.iter().map(|value| value.part));
+            parts.sort_unstable_by_key(|part| part.start);
+            split.put(key.clone(), place::without(record, &parts));
         }
         self.owners.put(named, &mut split);
         Ok(Some(split))

@@ -136,6 +136,9 @@ impl Disk {
                     let before = self.set(key.clone(), value.clone());
                     self.undo.push(Undo { key, before });
                 }
+                Op::PutPartial { .. } => {
+                    unreachable!("only an engine with value files returns partial records")
+                }
                 Op::Delete { key } => self.delete(key.clone()),
                 Op::DeleteRange { from, to } => {
                     for key in self.keys_between(from, to) {

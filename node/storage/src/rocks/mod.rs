@@ -11,6 +11,7 @@
 //!   in the background (`space.rs`); running out of space inside RocksDB poisons.
 //! * The folder has one owner, until the engine and every view of it are dropped.
 
+mod background;
 mod errors;
 mod family;
 mod log;
@@ -33,7 +34,7 @@ use rocksdb::{
     ColumnFamily, DBWithThreadMode, ReadOptions, SingleThreaded, WriteBatch, WriteOptions,
 };
 
-use crate::{Batch, Durability, Engine, Op, Read, StorageError, View, Visitor};
+use crate::{Batch, DamagedRecord, Durability, Engine, Op, Read, StorageError, View, Visitor};
 use family::Family;
 use reclaim::Reclaim;
 use scan::Direction;
@@ -98,7 +99,7 @@ impl RocksEngine {
         };
         let inner = Arc::new(inner);
         Ok(Self {
-            _reclaim: Reclaim::start(&inner),
+            _reclaim: Reclaim::start(&inner)?,
             inner,
         })
     }
@@ -132,6 +133,9 @@ impl Inner {
         for op in batch {
             match op {
                 Op::Put { key, value } => encoded.put_cf(handle(Family::of(key)), key, value),
+                Op::PutPartial { .. } => {
+                    unreachable!("only an engine with value files returns partial records")
+                }
                 Op::Delete { key } => encoded.delete_cf(handle(Family::of(key)), key),
                 Op::DeleteRange { from, to } => {
                     for family in Family::ALL {
@@ -256,5 +260,9 @@ impl Engine for RocksEngine {
 
     fn size_bytes(&self) -> Result<u64, StorageError> {
         self.inner.size_bytes()
+    }
+
+    fn damaged_records(&self) -> Result<Vec<DamagedRecord>, StorageError> {
+        self.inner.check_poison().map(|()| Vec::new())
     }
 }

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use rocksdb::properties;
 
+use super::background::{self, FailureLog};
 use super::family::Family;
 use super::space::Room;
 use super::{Inner, options};
@@ -38,17 +39,15 @@ pub(super) struct Reclaim {
 }
 
 impl Reclaim {
-    pub(super) fn start(inner: &Arc<Inner>) -> Self {
+    pub(super) fn start(inner: &Arc<Inner>) -> Result<Self, StorageError> {
         let (stop, stopped) = channel();
         let (inner, looked_at) = (Arc::downgrade(inner), Arc::downgrade(inner));
-        let named = std::thread::Builder::new().name("store-reclaim".to_owned());
-        // Without a thread, room comes back with later writes.
-        let thread = named.spawn(move || run(&looked_at, &stopped));
-        Self {
+        let thread = background::spawn("store-reclaim", move || run(&looked_at, &stopped))?;
+        Ok(Self {
             inner,
             stop: Some(stop),
-            thread: thread.ok(),
-        }
+            thread: Some(thread),
+        })
     }
 }
 
@@ -60,8 +59,7 @@ impl Drop for Reclaim {
             inner.db.cancel_all_background_work(false);
         }
         if let Some(thread) = self.thread.take() {
-            // It has nothing to say.
-            drop(thread.join());
+            background::join(thread);
         }
     }
 }
@@ -73,11 +71,11 @@ fn passes(time: Duration, stopped: &Receiver<()>) -> bool {
 
 fn run(inner: &Weak<Inner>, stopped: &Receiver<()>) {
     let mut pause = LOOK_EVERY;
+    let mut failures = FailureLog::of("compacting deleted data");
     while !passes(pause, stopped) {
         let Some(inner) = inner.upgrade() else { return };
         let began = Instant::now();
-        // Without an answer of the disk or the database, the next look has one.
-        let is_short = inner.reclaim().unwrap_or(false);
+        let is_short = failures.check(inner.reclaim()).unwrap_or(false);
         let rest = if is_short { 0 } else { REST };
         pause = LOOK_EVERY.max(began.elapsed() * rest);
     }
@@ -104,16 +102,17 @@ impl Inner {
         let handle = self.family(family)?;
         let number = |name| {
             let found = self.db.property_int_value_cf(handle, name);
-            found.ok().flatten().unwrap_or(0)
+            let found = found.map_err(|error| super::errors::from_rocksdb(&error))?;
+            Ok::<_, StorageError>(found.unwrap_or(0))
         };
         let buffers = Table {
             level: -1,
             number: 0,
             from: Vec::new(),
             to: crate::prefix_end(&[]),
-            bytes: number(properties::CUR_SIZE_ALL_MEM_TABLES),
-            entries: number(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE)
-                + number(properties::NUM_ENTRIES_IMM_MEM_TABLES),
+            bytes: number(properties::CUR_SIZE_ALL_MEM_TABLES)?,
+            entries: number(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE)?
+                + number(properties::NUM_ENTRIES_IMM_MEM_TABLES)?,
         };
         let files = self.db.live_files();
         let files = files.map_err(|error| super::errors::from_rocksdb(&error))?;

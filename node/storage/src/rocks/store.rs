@@ -8,11 +8,15 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+use super::background::{self, FailureLog};
 use super::space::Room;
 use super::values::DiskFiles;
 use super::{RocksEngine, RocksOptions};
 use crate::apart::{ApartEngine, Locate, PlantedValueBugs, ValueOptions};
-use crate::{Batch, Durability, Engine, Read, StorageError, View, Visitor};
+use crate::{
+    Batch, DamagedRecord, Durability, Engine, PartialRecord, PartialVisitor, Read, StorageError,
+    View, Visitor,
+};
 
 /// Shorter values are read with their records more cheaply than by themselves.
 const VALUE_BYTES_MIN: usize = 4 << 10;
@@ -42,7 +46,7 @@ impl DiskEngine {
     /// Opens the folder `path`, as [`RocksEngine::open`] does. `locate` finds the large values of a record.
     ///
     /// # Errors
-    /// Those of [`RocksEngine::open`].
+    /// Those of [`RocksEngine::open`], and [`StorageError::MissingValueFiles`].
     pub fn open(
         path: impl AsRef<Path>,
         options: &RocksOptions,
@@ -50,7 +54,7 @@ impl DiskEngine {
     ) -> Result<Self, StorageError> {
         let path = path.as_ref();
         let records = Arc::new(RocksEngine::open(path, options)?);
-        let files = Arc::new(DiskFiles::of(path, options.reserve_bytes)?);
+        let files = Arc::new(DiskFiles::of(path, options.reserve_bytes));
         let values = ValueOptions {
             locate,
             value_bytes_min: VALUE_BYTES_MIN,
@@ -59,13 +63,15 @@ impl DiskEngine {
             file_bytes: FILE_BYTES.min(Room::of(path)?.total_bytes / FILE_PART),
             planted: PlantedValueBugs::default(),
         };
-        let engine = Arc::new(ApartEngine::open(records, files, values)?);
+        let engine = Arc::new(ApartEngine::open(records, Arc::clone(&files) as _, values)?);
+        // Only now: an empty directory would be in the way of an operator who puts the missing one back.
+        files.create_folder()?;
         let is_short = {
             let (path, reserve_bytes) = (path.to_path_buf(), options.reserve_bytes);
-            move || Room::of(&path).is_ok_and(|room| room.lacks_headroom(reserve_bytes))
+            move || Room::of(&path).map(|room| room.lacks_headroom(reserve_bytes))
         };
         Ok(Self {
-            _collecting: Collecting::start(&engine, is_short),
+            _collecting: Collecting::start(&engine, is_short)?,
             engine,
         })
     }
@@ -87,6 +93,19 @@ impl Read for DiskEngine {
         visit: &mut Visitor<'_>,
     ) -> Result<(), StorageError> {
         self.engine.scan_back(from, to, visit)
+    }
+
+    fn get_partial(&self, key: &[u8]) -> Result<Option<PartialRecord>, StorageError> {
+        self.engine.get_partial(key)
+    }
+
+    fn scan_partial(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut PartialVisitor<'_>,
+    ) -> Result<(), StorageError> {
+        self.engine.scan_partial(from, to, visit)
     }
 }
 
@@ -110,6 +129,10 @@ impl Engine for DiskEngine {
     fn keep_values_apart(&self) {
         self.engine.keep_values_apart();
     }
+
+    fn damaged_records(&self) -> Result<Vec<DamagedRecord>, StorageError> {
+        self.engine.damaged_records()
+    }
 }
 
 /// The thread that empties files; ends when this is dropped.
@@ -119,16 +142,17 @@ struct Collecting {
 }
 
 impl Collecting {
-    fn start(engine: &Arc<ApartEngine>, is_short: impl Fn() -> bool + Send + 'static) -> Self {
+    fn start(
+        engine: &Arc<ApartEngine>,
+        is_short: impl Fn() -> Result<bool, StorageError> + Send + 'static,
+    ) -> Result<Self, StorageError> {
         let (stop, stopped) = channel();
         let engine = Arc::downgrade(engine);
-        let named = std::thread::Builder::new().name("store-collect".to_owned());
-        // Without a thread, files of values stay until the next start.
-        let thread = named.spawn(move || run(&engine, &is_short, &stopped));
-        Self {
+        let thread = background::spawn("store-collect", move || run(&engine, &is_short, &stopped))?;
+        Ok(Self {
             stop: Some(stop),
-            thread: thread.ok(),
-        }
+            thread: Some(thread),
+        })
     }
 }
 
@@ -136,28 +160,34 @@ impl Drop for Collecting {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // It has nothing to say.
-            drop(thread.join());
+            background::join(thread);
         }
     }
 }
 
-fn run(engine: &Weak<ApartEngine>, is_short: &dyn Fn() -> bool, stopped: &Receiver<()>) {
+fn run(
+    engine: &Weak<ApartEngine>,
+    is_short: &dyn Fn() -> Result<bool, StorageError>,
+    stopped: &Receiver<()>,
+) {
     // True when the end comes before.
     let passes = |time| !matches!(stopped.recv_timeout(time), Err(RecvTimeoutError::Timeout));
     let mut pause = LOOK_EVERY;
+    let mut measuring = FailureLog::of("measuring the free disk space");
+    let mut collecting = FailureLog::of("collecting value files");
     while !passes(pause) {
         let Some(engine) = engine.upgrade() else {
             return;
         };
-        let (is_short, mut began, mut ends) = (is_short(), Instant::now(), false);
+        let is_short = measuring.check(is_short()).unwrap_or(false);
+        let (mut began, mut ends) = (Instant::now(), false);
         let rest = if is_short { 0 } else { REST };
         let mut pause_within = || {
             ends |= passes(began.elapsed() * rest);
             began = Instant::now();
         };
-        // Without an answer of the disk or the database, the next look has one.
-        let may_go_on = engine.collect(is_short, &mut pause_within).unwrap_or(false);
+        let collected = engine.collect(is_short, &mut pause_within);
+        let may_go_on = collecting.check(collected).unwrap_or(false);
         if ends {
             return;
         }

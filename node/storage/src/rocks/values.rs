@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::errors;
 use super::space::Space;
@@ -18,6 +18,9 @@ const EXTENSION: &str = "values";
 /// Files that are open at a time: a share of those that a process may have, beside its sockets and tables.
 const OPEN_MAX: usize = 64;
 
+/// The newest files stay open. Linux may forget a writeback error of a file that is closed between the write and the fsync.
+const CREATED_MAX: usize = 4;
+
 /// A byte of a value takes one on the disk, and another one while its file is emptied.
 const AMPLIFICATION: u64 = 2;
 
@@ -27,19 +30,38 @@ pub(super) struct DiskFiles {
     space: Space,
     /// Those that were used last are at the end.
     open: Mutex<VecDeque<(u32, Arc<File>)>>,
+    /// The files that were created last, oldest first.
+    created: Mutex<VecDeque<(u32, Arc<File>)>>,
 }
 
 impl DiskFiles {
-    /// The files of a store; the folder is made if need be.
-    pub(super) fn of(store: &Path, reserve_bytes: u64) -> Result<Self, StorageError> {
+    /// The files of a store. A missing directory is treated as empty until [`DiskFiles::create_folder`].
+    pub(super) fn of(store: &Path, reserve_bytes: u64) -> Self {
         let folder = store.join(FOLDER);
-        crate::create_folder(&folder)
-            .map_err(|error| errors::from_io("create", &folder, &error))?;
-        Ok(Self {
+        Self {
             space: Space::new(&folder, reserve_bytes, AMPLIFICATION),
             folder,
             open: Mutex::default(),
-        })
+            created: Mutex::default(),
+        }
+    }
+
+    /// Creates the directory if it is missing.
+    pub(super) fn create_folder(&self) -> Result<(), StorageError> {
+        crate::create_folder(&self.folder)
+            .map_err(|error| self.write_error("create", &self.folder, &error))
+    }
+
+    /// Converts the error of a write whose bytes no record refers to yet. A full disk has then had no effect.
+    fn write_error(&self, what: &str, path: &Path, error: &std::io::Error) -> StorageError {
+        if matches!(
+            error.kind(),
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+        ) {
+            self.space.full()
+        } else {
+            errors::from_io(what, path, error)
+        }
     }
 
     fn path(&self, number: u32) -> PathBuf {
@@ -48,7 +70,13 @@ impl DiskFiles {
 
     /// A file, opened if it is not open.
     fn file(&self, number: u32) -> Result<Arc<File>, StorageError> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, file)) = locked(&self.created)
+            .iter()
+            .find(|(known, _)| *known == number)
+        {
+            return Ok(Arc::clone(file));
+        }
+        let mut open = locked(&self.open);
         let place = open.iter().position(|(known, _)| *known == number);
         let file = match place.and_then(|place| open.remove(place)) {
             Some((_, file)) => file,
@@ -68,9 +96,15 @@ impl DiskFiles {
     }
 }
 
-/// A file that should be there, or be longer, is damage.
+// Nothing panics while a lock is held.
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A file that should be there, or be longer, is damage. So is a sector that the disk cannot read.
 fn damaged_or(what: &str, path: &Path, error: &std::io::Error) -> StorageError {
-    if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) {
+    let is_bad_sector = error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
+    if !is_bad_sector && !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) {
         return errors::from_io(what, path, error);
     }
     StorageError::Corruption {
@@ -88,7 +122,11 @@ impl Files for DiskFiles {
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError> {
         let fail = |error: std::io::Error| errors::from_io("list", &self.folder, &error);
         let mut files = Vec::new();
-        for entry in std::fs::read_dir(&self.folder).map_err(fail)? {
+        let entries = match std::fs::read_dir(&self.folder) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(files),
+            entries => entries.map_err(fail)?,
+        };
+        for entry in entries {
             let entry = entry.map_err(fail)?;
             let Some(number) = number_of(&entry.path()) else {
                 continue;
@@ -105,26 +143,26 @@ impl Files for DiskFiles {
 
     fn create(&self, number: u32) -> Result<(), StorageError> {
         let path = self.path(number);
-        let create = || {
-            File::options().create_new(true).write(true).open(&path)?;
-            File::open(&self.folder)?.sync_all()
-        };
-        create().map_err(|error| errors::from_io("create", &path, &error))
+        let fail = |error| self.write_error("create", &path, &error);
+        let file = File::create_new(&path).map_err(fail)?;
+        if let Err(error) = File::open(&self.folder).and_then(|folder| folder.sync_all()) {
+            // The next attempt uses the same number.
+            self.remove(number);
+            return Err(fail(error));
+        }
+        let mut created = locked(&self.created);
+        created.push_back((number, Arc::new(file)));
+        if created.len() > CREATED_MAX {
+            created.pop_front();
+        }
+        Ok(())
     }
 
     fn append(&self, number: u32, at: u64, bytes: &[u8]) -> Result<(), StorageError> {
         let len = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         self.space.claim_bytes(len)?;
         let written = self.file(number)?.write_all_at(bytes, at);
-        let is_full = |kind| matches!(kind, ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
-        written.map_err(|error| {
-            if is_full(error.kind()) {
-                // Nothing names what was written of it.
-                self.space.full()
-            } else {
-                errors::from_io("write", &self.path(number), &error)
-            }
-        })
+        written.map_err(|error| self.write_error("write", &self.path(number), &error))
     }
 
     fn sync(&self, number: u32) -> Result<(), StorageError> {
@@ -137,16 +175,39 @@ impl Files for DiskFiles {
         read.map_err(|error| damaged_or("read", &self.path(number), &error))
     }
 
-    fn remove(&self, number: u32) -> Result<(), StorageError> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.retain(|(known, _)| *known != number);
-        drop(open);
-        let path = self.path(number);
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(errors::from_io("remove", &path, &error))
-            }
-            Ok(()) | Err(_) => Ok(()),
+    fn remove(&self, number: u32) {
+        for files in [&self.created, &self.open] {
+            locked(files).retain(|(known, _)| *known != number);
         }
+        let path = self.path(number);
+        if let Err(error) = std::fs::remove_file(&path)
+            && error.kind() != ErrorKind::NotFound
+        {
+            tracing::warn!(%error, file = %path.display(), "cannot remove an unused value file");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn only_a_full_disk_or_quota_is_reported_as_disk_full() {
+        let store = tempfile::tempdir().unwrap();
+        let files = DiskFiles::of(store.path(), 0);
+        let error = |errno: Errno| files.write_error("create", store.path(), &errno.into());
+        assert!(matches!(error(Errno::NOSPC), StorageError::DiskFull { .. }));
+        assert!(matches!(error(Errno::DQUOT), StorageError::DiskFull { .. }));
+        assert!(matches!(error(Errno::IO), StorageError::Io { .. }));
+    }
+
+    #[test]
+    fn a_bad_sector_is_damage_and_a_shortage_of_descriptors_is_not() {
+        let error = |errno: Errno| damaged_or("read", Path::new("file"), &errno.into());
+        assert!(matches!(error(Errno::IO), StorageError::Corruption { .. }));
+        assert!(matches!(error(Errno::MFILE), StorageError::Io { .. }));
     }
 }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_storage::{
-    ApartEngine, Engine, Files, MemoryEngine, MemoryFiles, PlantedValueBugs, ValueOptions,
+    ApartEngine, Engine, Files, MemoryEngine, MemoryFiles, PlantedValueBugs, StorageError,
+    ValueOptions,
 };
 
 /// A disk: records and files.
@@ -37,6 +38,19 @@ pub(crate) fn apart() -> ApartEngine {
 impl Disk {
     /// Files of a few values each.
     pub(crate) fn open(&self, planted: PlantedValueBugs) -> ApartEngine {
+        self.open_with(self.files.clone(), planted).unwrap()
+    }
+
+    /// Opens the records of this disk with other value files.
+    pub(crate) fn open_over(&self, files: Arc<dyn Files>) -> Result<ApartEngine, StorageError> {
+        self.open_with(files, PlantedValueBugs::default())
+    }
+
+    fn open_with(
+        &self,
+        files: Arc<dyn Files>,
+        planted: PlantedValueBugs,
+    ) -> Result<ApartEngine, StorageError> {
         let options = ValueOptions {
             locate,
             value_bytes_min: 2,
@@ -45,10 +59,9 @@ impl Disk {
             file_bytes: 12,
             planted,
         };
-        let (records, files): (_, Arc<dyn Files>) = (self.records.clone(), self.files.clone());
-        let engine = ApartEngine::open(records, files, options).unwrap();
+        let engine = ApartEngine::open(self.records.clone(), files, options)?;
         engine.keep_values_apart();
-        engine
+        Ok(engine)
     }
 
     /// The power goes; so many writes that were not synced reach the disk.

@@ -100,7 +100,7 @@ fn sweep_key(
     let (from, to) = MirrorVersionKey::versions(place, key, floor);
     let mut older: Vec<Vec<u8>> = Vec::new();
     let mut newest: Option<Result<Option<Vec<u8>>, Error>> = None;
-    work.scan(&from, &to, &mut |stored, record| {
+    work.scan_partial(&from, &to, &mut |stored, record, _| {
         if newest.is_none() {
             let matters = matters(key, (stored, record));
             newest = Some(matters.map(|matters| (!matters).then(|| stored.to_vec())));

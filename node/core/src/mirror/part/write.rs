@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
+use meridian_storage::TolerantRead;
 
 use super::super::packing::Records;
 use super::super::reading::MirrorRead;
@@ -98,9 +99,11 @@ impl Part {
             let Some(((_, hash), base)) = told.zip(self.base.as_ref()) else {
                 return Ok(None);
             };
-            match base.same(work, (from, to), *hash)? {
-                Some(records) => all.extend(records),
-                None => return Ok(None),
+            match base.same(work, (from, to), *hash) {
+                Ok(Some(records)) => all.extend(records),
+                // The next request omits the hash of a damaged range, so its records are sent in full.
+                Ok(None) | Err(Error::Corruption { .. }) => return Ok(None),
+                Err(error) => return Err(error),
             }
         }
         Ok(Some(all))
@@ -118,7 +121,8 @@ impl Part {
         };
         let there: BTreeSet<&[u8]> = records.iter().map(|(key, _)| key.as_ref()).collect();
         let mut gone: Vec<Vec<u8>> = Vec::new();
-        let shown = MirrorRead::new(&*work, base.generation);
+        let tolerant = TolerantRead(&*work);
+        let shown = MirrorRead::new(&tolerant, base.generation);
         let range = (page.from.as_ref(), page.next.as_deref());
         versions::scan(&shown, place, range, &mut |stored, _| {
             let key = VersionKey::user_key(stored)?;

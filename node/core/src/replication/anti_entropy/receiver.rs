@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use meridian_causal::{VersionVector, ZoneId};
+use meridian_storage::TolerantRead;
 use rand::Rng;
 
 use crate::api::message::Replication;
@@ -305,7 +306,8 @@ impl Group {
         while count < COMPARE_FETCH_RANGES
             && let Some((from, to, hash)) = comparing.ranges.front()
         {
-            let ours = match anti_entropy::range_hash(engine, id, from, to) {
+            // A range with a damaged value hashes differently, so it is fetched.
+            let ours = match anti_entropy::range_hash(&TolerantRead(engine), id, from, to) {
                 Ok(ours) => ours,
                 Err(error) => {
                     context.out.unreadable(&error);

@@ -15,7 +15,7 @@ use meridian_causal::{Label, Part, SiblingSet};
 
 use super::step::Step;
 use super::versions;
-use super::whole::Whole;
+use super::whole::{VisitPart, Whole};
 use crate::error::Error;
 
 impl Step<'_, '_, '_> {
@@ -24,14 +24,19 @@ impl Step<'_, '_, '_> {
         Whole::logged(&*self.work, self.place)
     }
 
+    /// Visits all parts of a key, with stand-ins for damaged values.
+    fn visit_parts(&self, key: &[u8], visit: &mut VisitPart<'_>) -> Result<(), Error> {
+        self.whole().tolerant(|whole| whole.parts(key, visit))
+    }
+
     fn part(&self, key: &[u8], label: Label<'_>) -> Result<SiblingSet, Error> {
-        versions::load(&*self.work, self.place, &Part { key, label }.name())
+        versions::load_tolerant(&*self.work, self.place, &Part { key, label }.name())
     }
 
     /// The fields of a key that have a live version, shown or not.
     fn live_fields(&self, key: &[u8]) -> Result<Vec<(Bytes, SiblingSet)>, Error> {
         let mut fields = Vec::new();
-        self.whole().parts(key, &mut |label, set| {
+        self.visit_parts(key, &mut |label, set| {
             if let (Label::Field(name), true) = (label, set.has_live()) {
                 fields.push((Bytes::copy_from_slice(name), set));
             }

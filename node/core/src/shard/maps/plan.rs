@@ -13,6 +13,7 @@ use crate::api::write::{Crowding, WriteIntent};
 use crate::error::Error;
 use crate::limits::{MAP_BYTES_MAX, MAP_FIELDS_MAX};
 use crate::shard::step::{Held, Step};
+use crate::shard::whole::Whole;
 use crate::shard::write::{Refusal, condition_holds};
 use crate::store::keys::Parts;
 
@@ -33,7 +34,12 @@ impl Step<'_, '_, '_> {
                 .then(CausalContext::new)
                 .ok_or(Refusal::NotCounted(NotCounted::Absent))
         } else {
-            let whole = self.whole().with_parts(key, held.set.clone(), held.parts)?;
+            let gather = |whole: Whole<'_>| whole.with_parts(key, held.set.clone(), held.parts);
+            let whole = if matches!(intent, WriteIntent::IfValue(_)) {
+                gather(self.whole())?
+            } else {
+                self.whole().tolerant(gather)?
+            };
             self.planned_by_whole((&held.set, &whole), (intent, content))
         };
         match (planned, content.fields()) {

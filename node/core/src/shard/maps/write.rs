@@ -121,7 +121,7 @@ impl Step<'_, '_, '_> {
             return Ok((edits, fields_left));
         }
         fields_left = false;
-        self.whole().parts(&write.key, &mut |label, set| {
+        self.visit_parts(&write.key, &mut |label, set| {
             let live = set.siblings().iter().filter(|one| one.is_live());
             let (seen, unseen): (Vec<_>, Vec<_>) =
                 live.partition(|one| write.replaced.covers(one.dot));
@@ -209,6 +209,9 @@ impl Step<'_, '_, '_> {
 
     fn edit(&mut self, edit: Edit, by: By) -> Result<Done, Error> {
         let held = self.hold(&edit.name)?;
+        if edit.content == Content::Same {
+            self.require_values(&held)?;
+        }
         let replaced = edit.replaced.unwrap_or_else(|| held.set.read_context());
         let asked = (
             &edit.content,

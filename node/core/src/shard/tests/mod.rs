@@ -6,6 +6,7 @@ mod changes;
 mod convergence;
 mod counts;
 mod damage;
+mod damaged_values;
 mod determinism;
 mod expiry;
 mod incarnations;

@@ -22,6 +22,11 @@ impl VersionKey {
         key(Kind::Version, place, user_key)
     }
 
+    /// The shard of a stored key. All kinds of keys that belong to a shard begin with it.
+    pub fn place(stored: &[u8]) -> Result<Place, Error> {
+        super::mirror::place_of(stored)
+    }
+
     /// The key a client knows.
     pub fn user_key(stored: &[u8]) -> Result<&[u8], Error> {
         rest(stored)

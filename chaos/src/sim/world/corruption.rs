@@ -1,0 +1,159 @@
+//! Flips bytes in the value files of one node at a time, and restores the files some seconds later.
+//!
+//! The checkers need no exemption for this: a damaged replica must apply the same writes as the others and return no wrong value. A
+//! restored file makes every surviving value readable again, so the final comparison of the disks also covers the records that were
+//! rewritten while they were damaged.
+//!
+//! A shard's only voter is not damaged here, because no replica would report the digests of its keys. Tests of the shard and of real
+//! processes cover that case.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use meridian_core::catalog::Catalog;
+use meridian_core::store::keys::{Kind, VersionKey};
+use meridian_storage::{Engine, Read, StorageError};
+use rand::rngs::SmallRng;
+
+use super::World;
+use crate::sim::node::SimNode;
+use crate::sim::rng::{Draw, MS, SEC, Streams};
+use crate::sim::violation::{Checked, Violation};
+
+/// Maximum number of records whose values one fault damages.
+const RECORDS_MAX: u64 = 16;
+
+/// The state of the corruption fault.
+#[derive(Debug)]
+pub(super) struct Corruption {
+    rng: SmallRng,
+    /// When the next fault starts, or the current one ends.
+    due_ns: u64,
+    /// The node whose files are damaged now.
+    current: Option<usize>,
+    /// The nodes whose files were damaged at some time.
+    affected: BTreeSet<usize>,
+    /// The nodes whose engine lists damaged records.
+    reporting: BTreeSet<usize>,
+}
+
+impl Corruption {
+    pub(super) fn new(streams: Streams) -> Self {
+        let mut rng = streams.stream("corruption", 0);
+        Self {
+            due_ns: rng.between(2 * SEC, 6 * SEC),
+            rng,
+            current: None,
+            affected: BTreeSet::new(),
+            reporting: BTreeSet::new(),
+        }
+    }
+
+    /// Whether a node may have found damage.
+    pub(super) fn has_affected(&self, node: usize) -> bool {
+        self.affected.contains(&node)
+    }
+
+    /// Whether a node advertises that its store is damaged.
+    pub(super) fn is_reported_by(&self, node: usize) -> bool {
+        self.reporting.contains(&node)
+    }
+}
+
+impl World {
+    /// Starts or ends a fault if one is due, and polls a node's engine for damage as `kv-node` does.
+    pub(super) fn tick_corruption(&mut self, node: usize) -> Checked {
+        if !self.scenario.has_corruption {
+            return Ok(());
+        }
+        let now = self.queue.now();
+        if now >= self.corruption.due_ns && !self.healing {
+            if self.restore_value_files() {
+                self.corruption.due_ns = now + self.corruption.rng.between(100 * MS, 3 * SEC);
+            } else {
+                self.corrupt_value_files()
+                    .map_err(|error| Violation::new("damage", now, error.to_string()))?;
+            }
+        }
+        let records = self
+            .nodes
+            .get(node)
+            .map(|machine| machine.disk.engine().damaged_records());
+        let has_changed = if matches!(records, Some(Ok(records)) if !records.is_empty()) {
+            self.corruption.reporting.insert(node)
+        } else {
+            self.corruption.reporting.remove(&node)
+        };
+        if has_changed {
+            self.tell_fitness(node, node, self.advertised_fitness(node))?;
+        }
+        Ok(())
+    }
+
+    /// Ends the current fault. Returns false if there is none.
+    pub(super) fn restore_value_files(&mut self) -> bool {
+        let Some(node) = self.corruption.current.take() else {
+            return false;
+        };
+        self.nodes
+            .get(node)
+            .inspect(|machine| machine.restore_value_files());
+        self.trace.line(
+            self.queue.now(),
+            format_args!("restore value files n{}", node + 1),
+        );
+        true
+    }
+
+    /// Whether a node's value files are damaged now.
+    pub(super) fn has_damaged_files(&self, node: usize) -> bool {
+        self.corruption.current == Some(node)
+    }
+
+    fn corrupt_value_files(&mut self) -> Result<(), StorageError> {
+        let (now, rng) = (self.queue.now(), &mut self.corruption.rng);
+        self.corruption.due_ns = now + 100 * MS;
+        let node = rng.index(self.nodes.len());
+        let machine = self.nodes.get(node).filter(|machine| !machine.has_failed());
+        let Some((machine, catalog)) = machine.zip(machine.and_then(SimNode::catalog)) else {
+            return Ok(());
+        };
+        let keys = replicated_records(machine, &catalog)?;
+        let mut damaged = 0;
+        for _ in 0..rng.between(1, RECORDS_MAX) {
+            if let Some(key) = rng.pick(&keys) {
+                damaged += u64::from(machine.disk.corrupt_value(key, rng)?);
+            }
+        }
+        if damaged > 0 {
+            self.corruption.due_ns = now + rng.between(SEC, 8 * SEC);
+            self.corruption.current = Some(node);
+            self.corruption.affected.insert(node);
+            self.stats.values_damaged += damaged;
+            self.trace
+                .line(now, format_args!("corrupt {damaged} values n{}", node + 1));
+        }
+        Ok(())
+    }
+}
+
+/// The stored keys of a node's mirrored versions, and of its versions in groups with several voters.
+fn replicated_records(machine: &SimNode, catalog: &Catalog) -> Result<Vec<Vec<u8>>, StorageError> {
+    let has_peers = |stored: &[u8]| {
+        let group = VersionKey::place(stored)
+            .ok()
+            .and_then(|place| catalog.serving(place.keyspace, place.shard, machine.zone));
+        group.is_some_and(|group| group.voters.len() > 1)
+    };
+    let mut keys = Vec::new();
+    for kind in [Kind::Version, Kind::MirrorVersion] {
+        let (from, to) = ([kind.number()], [kind.number() + 1]);
+        machine.disk.engine().scan(&from, &to, &mut |stored, _| {
+            if kind == Kind::MirrorVersion || has_peers(stored) {
+                keys.push(stored.to_vec());
+            }
+            ControlFlow::Continue(())
+        })?;
+    }
+    Ok(keys)
+}

@@ -1,0 +1,197 @@
+//! Requests that need a value which is damaged on this replica are served by another one.
+//!
+//! A read is always tried locally first, so damage to one key does not affect the others. If it fails, a follower forwards it to the
+//! leader. A leader transfers leadership, holds the read meanwhile, and then forwards it. `CORRUPTION` is returned only if the group has
+//! no other replica that can lead.
+
+use bytes::Bytes;
+use meridian_storage::Read as _;
+
+use crate::api::inner::InnerRequest;
+use crate::api::origin::Origin;
+use crate::api::output::ReleasedRead;
+use crate::api::request::{ReadLevel, Request};
+use crate::api::transaction::{Action, Compare};
+use crate::api::write::WriteIntent;
+use crate::catalog::shard_of;
+use crate::consensus::Group;
+use crate::core::Core;
+use crate::desk::Routed;
+use crate::desk::pending::What;
+use crate::error::Error;
+use crate::ids::GroupId;
+use crate::shard::damaged_values::needs_value;
+use crate::shard::whole::Whole;
+use crate::store::keys::VersionKey;
+use crate::store::record_cache::Recent;
+
+/// Maximum time that a failed read waits for the next leader and for its response. A transfer takes at most two election timeouts.
+const REROUTE_MS_MAX: u64 = 4_000;
+
+/// The values that an operation reads when it is applied.
+enum Needed<'a> {
+    /// Those of the key itself, but not of its fields.
+    Own(&'a Bytes),
+    /// Those of the key and of its fields.
+    All(&'a Bytes),
+}
+
+impl<'a> Needed<'a> {
+    fn by_write(key: &'a Bytes, intent: &WriteIntent) -> Self {
+        if matches!(intent, WriteIntent::IfValue(_)) {
+            Self::All(key)
+        } else {
+            Self::Own(key)
+        }
+    }
+
+    fn by_transaction(compare: &'a [Compare], lists: [&'a [Action]; 2]) -> Vec<Self> {
+        let compared = compare
+            .iter()
+            .filter(|one| matches!(one, Compare::Value { .. }));
+        let compared = compared.filter_map(Compare::key).map(Self::All);
+        let read = lists
+            .into_iter()
+            .flatten()
+            .filter_map(|action| match action {
+                Action::Get { key } => Some(Self::All(key)),
+                Action::Write {
+                    key,
+                    content,
+                    intent,
+                    ..
+                } => needs_value(intent, content).then(|| Self::by_write(key, intent)),
+            });
+        compared.chain(read).collect()
+    }
+
+    fn by_request(request: &'a Request) -> Vec<Self> {
+        if let Request::Write(write)
+        | Request::WriteAt { write, .. }
+        | Request::LeasedWrite { write, .. } = request
+            && needs_value(&write.intent, &write.content)
+        {
+            vec![Self::by_write(&write.key, &write.intent)]
+        } else if let Request::Transact(whole) = request {
+            // Redis' DEL has this shape. The key is read only if it has no value, so damage must not prevent the delete.
+            let otherwise = match (&*whole.compare, &*whole.otherwise) {
+                ([Compare::Exists { key }], [Action::Get { key: read }]) if key == read => &[],
+                (_, otherwise) => otherwise,
+            };
+            Self::by_transaction(&whole.compare, [&whole.then, otherwise])
+        } else if let Request::Inner(inner) = request
+            && let InnerRequest::Prepare(prepare) = &**inner
+        {
+            let part = &prepare.part;
+            Self::by_transaction(&part.compare, [&part.then, &part.otherwise])
+        } else {
+            Vec::new()
+        }
+    }
+}
+
+impl Core {
+    /// Rejects a write before it is proposed if this leader cannot read a value that it needs. So at least one replica can apply every
+    /// entry. Puts, deletes and adds need no value, and read nothing here.
+    pub(super) fn check_needed_values(
+        &mut self,
+        id: GroupId,
+        request: &Request,
+    ) -> Result<(), Error> {
+        let Err(error) = self.read_needed_values(id, request) else {
+            return Ok(());
+        };
+        self.desk.out.unreadable(&error);
+        let successor = self.groups.at(id, |group| {
+            group.note_failed_read(&error);
+            group.gives_way_to()
+        });
+        Err(successor.map_or(error, |next| Error::NotLeader {
+            leader: Some(next.node()),
+        }))
+    }
+
+    fn read_needed_values(&self, id: GroupId, request: &Request) -> Result<(), Error> {
+        let store = Recent::of(&*self.node.engine, &self.records);
+        for needed in Needed::by_request(request) {
+            let (Needed::Own(key) | Needed::All(key)) = needed;
+            if shard_of(key, self.node.shards_of(id.keyspace)) != id.shard {
+                continue;
+            }
+            match needed {
+                Needed::Own(_) => drop(store.get(&VersionKey::encode(id.into(), key))?),
+                Needed::All(_) => drop(Whole::logged(&store, id.into()).load(key)?),
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles a released read that the store could not serve: sends it to another replica, or returns the error.
+    pub(crate) fn read_failed(&mut self, origin: Origin, released: ReleasedRead, error: Error) {
+        self.desk.out.unreadable(&error);
+        let is_damage = matches!(error, Error::Corruption { .. });
+        let read = released.into_request().filter(|_| is_damage);
+        let group = read.as_ref().and_then(|read| {
+            let id = self.node.group_for_read(read).ok()?;
+            self.groups.get_mut(&id)
+        });
+        let Some((read, group)) = read.zip(group) else {
+            return self.desk.answer(origin, Err(error));
+        };
+        group.note_failed_read(&error);
+        if !group.has_other_reader() {
+            return self.desk.answer(origin, Err(error));
+        }
+        let routed = Routed {
+            origin,
+            deadline_ns: self.node.now.after_ms(REROUTE_MS_MAX),
+            bounded: false,
+            group: group.id,
+        };
+        if let Some(ticket) = self.desk.ticket(&routed, What::Forwarded(error)) {
+            group.damage.reads.push((ticket, read));
+        }
+        self.reroute_failed_reads(routed.group);
+    }
+
+    /// Forwards the group's failed reads once another node leads it.
+    pub(crate) fn reroute_failed_reads(&mut self, id: GroupId) {
+        let Some(group) = self.groups.all.get_mut(&id) else {
+            return;
+        };
+        if group.leads() || group.leader().is_none() {
+            let waiting = &self.desk.waiting;
+            group
+                .damage
+                .reads
+                .retain(|(ticket, _)| waiting.get(*ticket).is_some());
+            return;
+        }
+        for (ticket, read) in std::mem::take(&mut group.damage.reads) {
+            let Some(waiter) = self.desk.waiting.take(ticket) else {
+                continue;
+            };
+            if matches!(read.level, ReadLevel::View { .. }) {
+                // Only this node holds the view. The client opens a new one, at the new leader.
+                self.desk.answer(waiter.origin, Err(Error::ViewLost));
+                continue;
+            }
+            let routed = Routed {
+                origin: waiter.origin,
+                deadline_ns: waiter.deadline_ns,
+                bounded: waiter.bounded,
+                group: id,
+            };
+            let what = What::Forwarded(Error::NoQuorum);
+            self.desk
+                .forward_to_leader(&self.node, (&routed, what), Request::Read(read));
+        }
+    }
+}
+
+impl Group {
+    /// Whether another replica leads, or is about to.
+    fn has_other_reader(&self) -> bool {
+        !self.alone() && (!self.leads() || self.gives_way_to().is_some())
+    }
+}

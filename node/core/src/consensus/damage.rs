@@ -1,0 +1,120 @@
+//! What a replica does about damage in its own store: it transfers leadership, and it stops applying if an entry needs a damaged value.
+//!
+//! A leader checks that it can read the values that an operation needs before it proposes it (`calls/damaged_reads`), but a follower's
+//! copy may be damaged. Skipping or failing the operation there would make the replicas diverge. So the replica *stalls*: it discards
+//! what it applied in this turn, keeps serving its earlier state, and requests a Raft snapshot. A stall is not stored. If no snapshot
+//! arrives, the entry is tried again later, which succeeds if the value file was restored.
+//!
+//! A group's only voter has no other replica to take a snapshot from. There the error poisons the core.
+
+use raft::eraftpb::EntryType;
+
+use super::collect::{Collected, TurnContext};
+use super::{Group, Machine};
+use crate::api::request::Read;
+use crate::error::Error;
+use crate::ids::RequestId;
+use crate::replication::ReplicationState;
+use crate::shard::Shard;
+use crate::store::keys;
+
+/// Election timeouts for which a leader tries to transfer leadership after a failed read.
+const TRANSFER_TIMEOUTS: usize = 3;
+
+/// Election timeouts until a failed read may cause the next transfer. Without this pause, leadership would circle for as long as
+/// clients read a key that is damaged on every replica.
+const PAUSE_TIMEOUTS: usize = 60;
+
+/// Election timeouts until a stalled replica tries its entry again.
+const STALL_TIMEOUTS: usize = 20;
+
+/// A replica's reaction to damage.
+#[derive(Debug, Default)]
+pub(crate) struct Damage {
+    /// No entry is applied for this many ticks, unless a Raft snapshot is installed.
+    stall_ticks: usize,
+    transfer_ticks: usize,
+    pause_ticks: usize,
+    /// Failed reads that wait for the next leader. Each has a ticket, which bounds their number.
+    pub(crate) reads: Vec<(RequestId, Read)>,
+}
+
+impl Damage {
+    pub(super) const fn is_stalled(&self) -> bool {
+        self.stall_ticks > 0
+    }
+
+    pub(super) const fn end_stall(&mut self) {
+        self.stall_ticks = 0;
+    }
+
+    /// Whether a read has failed recently, so that another replica should lead.
+    pub(super) const fn wants_transfer(&self) -> bool {
+        self.transfer_ticks > 0
+    }
+
+    pub(super) const fn tick(&mut self, leads: bool) {
+        self.stall_ticks = self.stall_ticks.saturating_sub(1);
+        self.pause_ticks = self.pause_ticks.saturating_sub(1);
+        self.transfer_ticks = if leads {
+            self.transfer_ticks.saturating_sub(1)
+        } else {
+            0
+        };
+    }
+}
+
+impl Group {
+    /// Records that a read of this replica's state failed. If the cause is damage, a leader starts to transfer leadership.
+    pub(crate) fn note_failed_read(&mut self, error: &Error) {
+        let is_damage = matches!(error, Error::Corruption { .. });
+        if is_damage && self.leads() && self.damage.pause_ticks == 0 {
+            self.damage.transfer_ticks = self.election_ticks.saturating_mul(TRANSFER_TIMEOUTS);
+            self.damage.pause_ticks = self.election_ticks.saturating_mul(PAUSE_TIMEOUTS);
+        }
+    }
+
+    /// Applies the committed entries, or stalls if one of them needs damaged data.
+    pub(super) fn apply_or_stall(
+        &mut self,
+        context: &mut TurnContext<'_, '_>,
+        collected: &mut Collected,
+    ) -> Result<(), Error> {
+        let (applied, observed) = (self.machine.applied(), context.out.observations.len());
+        let Err(error) = self.apply_committed(context, collected) else {
+            return Ok(());
+        };
+        let can_recover = context.work.has_read_damage() && !self.alone();
+        let Some(planted) = self.shard().map(Shard::planted).filter(|_| can_recover) else {
+            return Err(error);
+        };
+        for (from, to) in keys::group_state_ranges(self.id) {
+            context.work.discard(&from, &to);
+        }
+        let Some(shard) = Shard::load(self.id, &*context.work, planted)? else {
+            return Err(error);
+        };
+        if self.changes_members(applied, self.machine.applied()) {
+            // Raft's configuration cannot be rolled back, so the stored state must not be used again.
+            let log = self.raft.mut_store();
+            log.set_installing(true);
+            log.save(context.work);
+        }
+        self.machine = Machine::Data(Box::new(shard));
+        self.damage.stall_ticks = self.election_ticks.saturating_mul(STALL_TIMEOUTS);
+        self.outcomes.clear();
+        self.resolved.clear();
+        self.replication = ReplicationState::default();
+        context.out.observations.truncate(observed);
+        context.out.unreadable(&error);
+        Ok(())
+    }
+
+    /// Whether an entry in `(after, through]` is a membership change.
+    fn changes_members(&self, after: u64, through: u64) -> bool {
+        let mut entries = (after..=through)
+            .skip(1)
+            .filter_map(|index| self.log().entry(index));
+        entries.any(|entry| entry.get_entry_type() != EntryType::EntryNormal)
+    }
+}

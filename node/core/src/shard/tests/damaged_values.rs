@@ -1,0 +1,313 @@
+//! A replica whose value files are damaged applies entries exactly like an intact one, or fails where it needs the content of a value.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use meridian_causal::{FieldChange, MapChange};
+use meridian_storage::{ApartEngine, MemoryFiles, PlantedValueBugs, Read, ValueOptions};
+use proptest::prelude::*;
+use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
+
+use super::*;
+use crate::api::transaction::{Action, Compare, Part};
+use crate::catalog::conflicts::Conflicts;
+use crate::catalog::level::Level;
+use crate::log::two_phase::TransactOp;
+use crate::log::values;
+use crate::store::keys::Kind;
+
+/// Longer than any other string in a record, so that only values are stored in files.
+const VALUE_BYTES: usize = 200;
+
+fn large(fill: u8) -> Bytes {
+    Bytes::from(vec![b'a' + fill; VALUE_BYTES])
+}
+
+/// A replica of zone 1 with value files.
+struct Replica {
+    engine: ApartEngine,
+    files: Arc<MemoryFiles>,
+    shard: Shard,
+    /// The locations that are damaged already.
+    damaged: Vec<(u32, u32)>,
+}
+
+impl Replica {
+    fn new() -> Self {
+        let files = Arc::new(MemoryFiles::default());
+        let options = ValueOptions {
+            locate: values::locate,
+            value_bytes_min: VALUE_BYTES,
+            write_bytes_min: 1,
+            alone_bytes_min: 1,
+            file_bytes: 1 << 10,
+            planted: PlantedValueBugs::default(),
+        };
+        let records = Arc::new(MemoryEngine::new());
+        let engine = ApartEngine::open(records, files.clone(), options).unwrap();
+        engine.keep_values_apart();
+        Self {
+            engine,
+            files,
+            shard: Zone::new(1).shard,
+            damaged: Vec::new(),
+        }
+    }
+
+    fn apply(&mut self, op: Op) -> Result<Applied, Error> {
+        let index = self.shard.meta().applied + 1;
+        let now_ms = 1_000 + 10 * index;
+        let command = Command {
+            hlc: Hlc::new(now_ms, 0),
+            agreed_ms: Some(now_ms),
+            ops: vec![op],
+        };
+        let mut work = Workspace::new(&self.engine, false);
+        let applied = self.shard.apply(index, command, &mut work)?;
+        self.shard.save(&mut work);
+        let batch = work.into_batch();
+        self.engine.write(&batch, Durability::Synced).unwrap();
+        self.engine.collect(true, &mut || {}).unwrap();
+        Ok(applied)
+    }
+
+    /// Flips a byte in the value of every version.
+    fn damage_all(&mut self) {
+        let (from, to) = ([Kind::Version.number()], [Kind::Version.number() + 1]);
+        let mut keys = Vec::new();
+        let mut add = |key: &[u8], _: &[u8], _| {
+            keys.push(key.to_vec());
+            ControlFlow::Continue(())
+        };
+        self.engine.scan_partial(&from, &to, &mut add).unwrap();
+        for key in keys {
+            for (file, range) in self.engine.value_locations(&key).unwrap() {
+                if !self.damaged.contains(&(file, range.start)) {
+                    self.damaged.push((file, range.start));
+                    self.files.corrupt(file, range.start.try_into().unwrap());
+                }
+            }
+        }
+    }
+
+    fn records(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let mut all = Vec::new();
+        let mut add = |key: &[u8], record: &[u8]| {
+            all.push((key.to_vec(), record.to_vec()));
+            ControlFlow::Continue(())
+        };
+        self.engine.scan(&[], &[0xff], &mut add).unwrap();
+        all
+    }
+
+    fn get(&self, key: &str) -> Result<SiblingSet, Error> {
+        versions::load(&self.engine, PLACE, key.as_bytes())
+    }
+}
+
+fn op_id(number: u64) -> OpId {
+    OpId {
+        stamp_ms: 1_000,
+        id: number.into(),
+    }
+}
+
+fn write(number: u64, content: Content, intent: WriteIntent) -> WriteOp {
+    WriteOp {
+        key: bytes("k"),
+        content,
+        intent,
+        op_id: op_id(number),
+        expires_at_ms: None,
+        waiter: Waiter::default(),
+    }
+}
+
+fn put(number: u64, fill: u8) -> Op {
+    Op::Write(write(
+        number,
+        Content::Value(large(fill)),
+        WriteIntent::Blind,
+    ))
+}
+
+fn transact(number: u64, compare: Compare, action: Action) -> Op {
+    let part = Part {
+        compare: vec![compare],
+        then: vec![action],
+        otherwise: Vec::new(),
+    };
+    Op::Transact(Box::new(TransactOp {
+        op_id: op_id(number),
+        part,
+        waiter: Waiter::default(),
+    }))
+}
+
+/// The next write of another zone, which has seen `replaced`.
+fn merge(intact: &Replica, zone: u16, (fill, op_id): (u8, OpId), replaced: CausalContext) -> Op {
+    let first = intact.shard.meta().received.get(incarnation(zone)) + 1;
+    let effect = Effect {
+        key: bytes("k"),
+        content: Content::Value(large(fill)),
+        replaced,
+        written_at: Hlc::new(1_000 + 10 * first, 0),
+        expires_at_ms: None,
+        op_id: Some(op_id),
+        transaction: None,
+    };
+    Op::Merge {
+        incarnation: incarnation(zone),
+        first,
+        effects: vec![effect],
+    }
+}
+
+/// An operation that needs no value. There are few distinct values and op ids, so that siblings are often equal or retries.
+fn operation(intact: &Replica, number: u64, (kind, fill): (u8, u8)) -> Op {
+    let (key, seen) = (bytes("k"), intact.get("k").unwrap().read_context());
+    let plain = |content, intent| Op::Write(write(number, content, intent));
+    let field = |change| {
+        let fields = vec![(Bytes::from(vec![b'f', fill % 2]), change)];
+        let renews = false;
+        Content::Fields(Box::new(MapChange { fields, renews }))
+    };
+    let (value, nothing) = (Content::Value(large(fill)), CausalContext::new());
+    match kind {
+        0 | 1 => put(number, fill),
+        2 => plain(Content::Tombstone, WriteIntent::Blind),
+        3 => plain(value, WriteIntent::Context(nothing)),
+        4 => plain(value, WriteIntent::IfContext(seen)),
+        5 => plain(value, WriteIntent::IfAbsent),
+        6 => plain(Content::Add(1), WriteIntent::Blind),
+        7 => plain(field(FieldChange::Put(large(fill))), WriteIntent::Blind),
+        8 => plain(field(FieldChange::Delete), WriteIntent::Blind),
+        9 => Op::Write(WriteOp {
+            expires_at_ms: Some(1_020 + 10 * number),
+            ..write(number, value, WriteIntent::Blind)
+        }),
+        10 => merge(intact, 2, (fill, op_id(number)), seen),
+        11 => merge(intact, 2, (fill, op_id(number)), nothing),
+        12 => merge(intact, 3, (fill, op_id(number - 1)), nothing),
+        13 => Op::Trim {
+            through: intact.shard.meta().received.clone(),
+        },
+        14 => {
+            let action = Action::Write {
+                key: key.clone(),
+                content: value,
+                intent: WriteIntent::Overwrite,
+                expires_at_ms: None,
+            };
+            transact(number, Compare::Context { key, context: seen }, action)
+        }
+        15 => Op::DropLost {
+            keys: vec![(key, versions::dots(&intact.get("k").unwrap()).collect())],
+        },
+        _ => Op::Conflicts(Conflicts::Newest { keep_ms: 10 }),
+    }
+}
+
+#[test]
+fn a_damaged_replica_applies_the_same_writes_as_an_intact_one() {
+    let config = Config {
+        cases: 200,
+        failure_persistence: None,
+        ..Config::default()
+    };
+    let steps = prop::collection::vec(((0..17_u8, 0..3_u8), any::<bool>()), 1..30);
+    let rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
+    let outcome = TestRunner::new_with_rng(config, rng).run(&steps, |steps| {
+        let (mut intact, mut damaged) = (Replica::new(), Replica::new());
+        for replica in [&mut intact, &mut damaged] {
+            let level = Level::AGREED_TIME;
+            replica.apply(Op::Rise { level }).unwrap();
+        }
+        for (number, (step, damages)) in (2..).zip(steps) {
+            let op = operation(&intact, number, step);
+            prop_assert_eq!(damaged.apply(op.clone()), intact.apply(op));
+            if let Ok(set) = damaged.get("k") {
+                prop_assert_eq!(Ok(set), intact.get("k"));
+            }
+            if damages {
+                damaged.damage_all();
+            }
+        }
+        damaged.files.restore();
+        prop_assert!(damaged.records() == intact.records());
+        Ok(())
+    });
+    outcome.unwrap();
+}
+
+fn with_damaged_value() -> Replica {
+    let mut replica = Replica::new();
+    replica.apply(put(1, 0)).unwrap();
+    replica.damage_all();
+    assert!(matches!(replica.get("k"), Err(Error::Corruption { .. })));
+    replica
+}
+
+#[test]
+fn a_put_repairs_the_key_and_a_concurrent_write_does_not_hide_the_damage() {
+    let mut replica = with_damaged_value();
+    let concurrent = merge(&replica, 2, (1, op_id(2)), CausalContext::new());
+    replica.apply(concurrent).unwrap();
+    assert!(matches!(replica.get("k"), Err(Error::Corruption { .. })));
+    replica.apply(put(3, 2)).unwrap();
+    let set = replica.get("k").unwrap();
+    let values: Vec<_> = set
+        .siblings()
+        .iter()
+        .map(|one| one.content.value())
+        .collect();
+    assert_eq!(values, [Some(&large(2)), Some(&large(1))]);
+}
+
+#[test]
+fn anti_entropy_takes_a_damaged_value_from_the_other_zone() {
+    let (mut source, mut replica) = (Replica::new(), with_damaged_value());
+    source.apply(put(1, 0)).unwrap();
+    let concurrent = merge(&source, 2, (1, op_id(2)), CausalContext::new());
+    source.apply(concurrent).unwrap();
+    let snapshot = source.shard.meta().received.clone();
+    let (states, _) = anti_entropy::states(&source.engine, PLACE, &[], &[], usize::MAX).unwrap();
+    let begin = Op::CompareBegin {
+        source: ZoneId(2),
+        snapshot: snapshot.clone(),
+    };
+    replica.apply(begin).unwrap();
+    let join = Op::CompareJoin {
+        snapshot,
+        from: Bytes::new(),
+        to: Bytes::new(),
+        states,
+    };
+    replica.apply(join).unwrap();
+    assert_eq!(replica.get("k"), source.get("k"));
+}
+
+#[test]
+fn an_operation_that_needs_a_damaged_value_fails() {
+    let (key, value) = (bytes("k"), large(0));
+    let exists = Compare::Exists { key: key.clone() };
+    let delete = Action::Write {
+        key: key.clone(),
+        content: Content::Tombstone,
+        intent: WriteIntent::Blind,
+        expires_at_ms: None,
+    };
+    let needing = [
+        Op::Write(write(2, Content::Same, WriteIntent::Blind)),
+        Op::Write(write(2, Content::Tombstone, WriteIntent::IfValue(large(0)))),
+        transact(2, exists, Action::Get { key: key.clone() }),
+        transact(2, Compare::Value { key, value }, delete),
+    ];
+    for op in needing {
+        let applied = with_damaged_value().apply(op);
+        assert!(
+            matches!(applied, Err(Error::Corruption { .. })),
+            "{applied:?}"
+        );
+    }
+}

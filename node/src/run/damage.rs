@@ -1,0 +1,79 @@
+//! Polls the store for damaged values. It logs each affected record once, and tells the cores and the other nodes that this node should
+//! not lead.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_causal::key_of;
+use meridian_core::catalog::Catalog;
+use meridian_core::store::keys::{Kind, MirrorVersionKey, VersionKey};
+use meridian_storage::{DamagedRecord, Engine};
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::calls::Calls;
+use crate::task::AbortOnDrop;
+
+/// The polling interval. The list is in memory, so a poll is cheap.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// Polls until the returned handle is dropped.
+pub(super) fn watch(calls: &Arc<Calls>, engine: &Arc<dyn Engine>) -> AbortOnDrop {
+    AbortOnDrop(tokio::spawn(poll(Arc::clone(calls), Arc::clone(engine))))
+}
+
+async fn poll(calls: Arc<Calls>, engine: Arc<dyn Engine>) {
+    let shared = &calls.shared;
+    let mut ticks = interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut logged: BTreeSet<Bytes> = BTreeSet::new();
+    loop {
+        ticks.tick().await;
+        let records = match engine.damaged_records() {
+            Ok(records) => records,
+            // A background thread may have hit the failure while no core is writing.
+            Err(error) => return shared.poison(format!("the store failed a write: {error}")),
+        };
+        for record in records
+            .iter()
+            .filter(|record| !logged.contains(&record.key))
+        {
+            log(&shared.catalog(), record);
+        }
+        shared.learn_damaged_records(records.len());
+        if records.is_empty() != logged.is_empty() {
+            calls.tell_fitness();
+            if records.is_empty() {
+                tracing::info!("no record refers to a known damaged value any more");
+            }
+        }
+        logged = records.into_iter().map(|record| record.key).collect();
+    }
+}
+
+fn log(catalog: &Catalog, record: &DamagedRecord) {
+    let place = VersionKey::place(&record.key).ok();
+    let keyspace = place.and_then(|place| catalog.keyspaces.get(&place.keyspace));
+    let kind = record.key.first().copied().and_then(Kind::from_number);
+    tracing::error!(
+        file = format!("{:06}.values", record.file),
+        keyspace = keyspace.map(|keyspace| keyspace.name.as_str()),
+        shard = place.map(|place| place.shard.0),
+        record = kind.map(tracing::field::debug),
+        key = client_key(&record.key),
+        error = %record.error,
+        "a stored value is damaged, so this node transfers leadership where it can. Overwrite or delete the key, restore the file, \
+         or replace the node's disk"
+    );
+}
+
+/// The key that a client wrote, if `stored` is the key of a version. Log entries and outbox records are not stored by key.
+fn client_key(stored: &[u8]) -> Option<String> {
+    let name = match stored.first().copied().and_then(Kind::from_number) {
+        Some(Kind::Version) => VersionKey::user_key(stored).ok()?.to_vec(),
+        Some(Kind::MirrorVersion) => MirrorVersionKey::decode(stored).ok()?.0,
+        Some(_) | None => return None,
+    };
+    Some(key_of(&name).escape_ascii().to_string())
+}

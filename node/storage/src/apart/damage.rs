@@ -1,0 +1,103 @@
+//! The list of records that were found to refer to a damaged value.
+//!
+//! Readers and the collector add to it. The collector reads the listed records again, and removes those that were replaced, deleted or
+//! restored. The list is kept in memory: after a restart, damage is listed again when it is next read.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use crate::StorageError;
+
+/// Maximum number of listed records. A lost file can affect thousands; further ones are listed when there is space again.
+const RECORDS_MAX: usize = 1024;
+
+/// A record that refers to a damaged value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DamagedRecord {
+    /// The key of the record.
+    pub key: Bytes,
+    /// The number of the value file.
+    pub file: u32,
+    /// The error of the read.
+    pub error: StorageError,
+}
+
+/// The damaged records of one engine, by key.
+#[derive(Debug, Default)]
+pub(super) struct DamageList {
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    records: BTreeMap<Bytes, DamagedRecord>,
+    /// The last key that [`DamageList::next_keys`] returned.
+    cursor: Option<Bytes>,
+}
+
+impl DamageList {
+    // Nothing panics while the lock is held.
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn add(&self, key: &[u8], file: u32, error: &StorageError) {
+        let mut state = self.state();
+        if state.records.len() < RECORDS_MAX || state.records.contains_key(key) {
+            let record = DamagedRecord {
+                key: Bytes::copy_from_slice(key),
+                file,
+                error: error.clone(),
+            };
+            state.records.insert(record.key.clone(), record);
+        }
+    }
+
+    pub(super) fn remove(&self, key: &[u8]) {
+        self.state().records.remove(key);
+    }
+
+    pub(super) fn records(&self) -> Vec<DamagedRecord> {
+        self.state().records.values().cloned().collect()
+    }
+
+    /// Whether a listed record refers to a damaged value in this file.
+    pub(super) fn has_file(&self, file: u32) -> bool {
+        let state = self.state();
+        state.records.values().any(|record| record.file == file)
+    }
+
+    /// Up to `count` listed keys, round-robin.
+    pub(super) fn next_keys(&self, count: usize) -> Vec<Bytes> {
+        let mut state = self.state();
+        let from = state
+            .cursor
+            .take()
+            .map_or(Bound::Unbounded, Bound::Excluded);
+        let next = state.records.range((from, Bound::Unbounded)).take(count);
+        let keys: Vec<Bytes> = next.map(|(key, _)| key.clone()).collect();
+        state.cursor = keys.last().filter(|_| keys.len() == count).cloned();
+        keys
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_list_is_bounded_and_every_key_is_checked_again() {
+        let list = DamageList::default();
+        for key in 0..2 * RECORDS_MAX {
+            list.add(&key.to_be_bytes(), 7, &StorageError::Poisoned);
+        }
+        assert_eq!(list.records().len(), RECORDS_MAX);
+        let checked: Vec<Bytes> = (0..11).flat_map(|_| list.next_keys(100)).collect();
+        assert_eq!(checked.len(), RECORDS_MAX);
+        assert_eq!(list.next_keys(100), checked[..100]);
+    }
+}

@@ -1,0 +1,112 @@
+//! Records that are read although some of their values are damaged.
+//!
+//! A writer that replaces a value needs the rest of its record, and not the value. So a damaged value is read as a *stand-in*: bytes
+//! of the same length that depend only on its checksum. A writer that keeps the value writes a [`PartialRecord`] back. The new record
+//! refers to the same damaged bytes, so reading it still fails and a stand-in is never stored.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::files::ValueFile;
+use super::place::{Part, Place};
+
+/// The checksum that protects values: CRC-32C.
+pub fn checksum(bytes: &[u8]) -> u32 {
+    crc32c::crc32c(bytes)
+}
+
+/// A value that could not be read, and its position in a record.
+#[derive(Clone, Debug)]
+pub struct DamagedValue {
+    pub(super) part: Part,
+    /// Keeps the file on disk until the record is written back. `None` if the file is missing.
+    pub(super) file: Option<Arc<ValueFile>>,
+}
+
+impl PartialEq for DamagedValue {
+    fn eq(&self, other: &Self) -> bool {
+        self.part == other.part
+    }
+}
+
+impl Eq for DamagedValue {}
+
+impl DamagedValue {
+    /// The position of the stand-in in the record.
+    pub fn range(&self) -> Range<usize> {
+        self.part.range().unwrap_or_default()
+    }
+
+    /// Whether `value` has the length and the checksum of the lost value.
+    pub fn matches(&self, value: &[u8]) -> bool {
+        value.len() == self.range().len() && checksum(value) == self.part.place.checksum
+    }
+
+    /// The same value at offset `start` of a new record with the same key.
+    #[must_use]
+    pub fn moved_to(&self, start: usize) -> Self {
+        let mut moved = self.clone();
+        moved.part.start = u32::try_from(start).unwrap_or(u32::MAX);
+        moved
+    }
+}
+
+/// A record with a stand-in for each damaged value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartialRecord {
+    /// The record.
+    pub bytes: Bytes,
+    /// The damaged values, in ascending order of position. Empty if the record is intact.
+    pub damaged: Vec<DamagedValue>,
+}
+
+impl PartialRecord {
+    /// A record without damage.
+    pub const fn intact(bytes: Bytes) -> Self {
+        Self {
+            bytes,
+            damaged: Vec::new(),
+        }
+    }
+
+    /// The [`checksum`] of the record with its original values.
+    pub fn checksum(&self) -> u32 {
+        let (mut sum, mut from) = (0, 0);
+        for value in &self.damaged {
+            let range = value.range();
+            let before = self.bytes.get(from..range.start).unwrap_or_default();
+            sum = crc32c::crc32c_append(sum, before);
+            sum = crc32c::crc32c_combine(sum, value.part.place.checksum, range.len());
+            from = range.end;
+        }
+        crc32c::crc32c_append(sum, self.bytes.get(from..).unwrap_or_default())
+    }
+
+    /// Replaces the stand-ins of values that are readable again, for example because their file was restored. The collector may have
+    /// moved such a value in the meantime, so its old location must not be written back.
+    pub(super) fn with_restored_values(&self) -> Self {
+        let mut bytes = self.bytes.to_vec();
+        let mut damaged = self.damaged.clone();
+        damaged.retain(|value| {
+            let target = value.file.as_ref().zip(bytes.get_mut(value.range()));
+            target.is_none_or(|(file, into)| file.read(value.part.place, into).is_err())
+        });
+        for value in &damaged {
+            let into = bytes.get_mut(value.range()).unwrap_or_default();
+            write_stand_in(value.part.place, into);
+        }
+        let bytes = Bytes::from(bytes);
+        Self { bytes, damaged }
+    }
+}
+
+/// Fills `into` with the stand-in for a value: `0xff` bytes, then its checksum.
+pub(super) fn write_stand_in(place: Place, into: &mut [u8]) {
+    into.fill(0xff);
+    let checksum = place.checksum.to_le_bytes();
+    for (byte, of_checksum) in into.iter_mut().rev().zip(checksum) {
+        *byte = of_checksum;
+    }
+}
