@@ -41,6 +41,8 @@ pub(crate) struct Execution<'a> {
     unknown: bool,
     /// What a node has answered last.
     refusal: Option<Error>,
+    /// The `CORRUPTION` error that made this read move to another zone.
+    damage: Option<Error>,
 }
 
 impl<'a> Execution<'a> {
@@ -62,6 +64,7 @@ impl<'a> Execution<'a> {
             attempts: 0,
             unknown: false,
             refusal: None,
+            damage: None,
         }
     }
 
@@ -80,7 +83,7 @@ impl<'a> Execution<'a> {
             if error.reason() != reason::UNREACHABLE {
                 self.refusal = Some(error.clone());
             }
-            if self.redirected(&error) {
+            if self.redirected(&error) || self.leaves_damaged_zone(&error) {
                 continue;
             }
             match self.wait_before_retry(&error) {
@@ -218,6 +221,25 @@ impl<'a> Execution<'a> {
         may
     }
 
+    /// Moves a read to another zone, once, if no replica in its own has an intact copy. Returns whether it did.
+    fn leaves_damaged_zone(&mut self, error: &Error) -> bool {
+        let may_leave = self.reach == Reach::Anywhere && is_read(&self.operation);
+        if !may_leave || error.reason() != reason::CORRUPTION {
+            return false;
+        }
+        let routes = self.inner.routes();
+        let mut nodes = routes
+            .order(self.keyspace, None, &self.reach, 0)
+            .into_iter();
+        let Some(other) = nodes.find(|node| node.zone != routes.home && !node.link.is_shunned())
+        else {
+            return false;
+        };
+        self.reach = Reach::Zone(other.zone.clone());
+        self.damage = Some(error.clone());
+        true
+    }
+
     /// How long to wait before another attempt; `None` when there is to be none. Their number has no bound but the deadline: a
     /// keyspace that is being altered, or a group that elects its leader, is there again after a while.
     fn wait_before_retry(&self, error: &Error) -> Option<Duration> {
@@ -260,6 +282,7 @@ impl<'a> Execution<'a> {
             Some(refusal) if error.reason() == reason::UNREACHABLE => refusal,
             Some(_) | None => error,
         };
+        let error = self.damage.take().unwrap_or(error);
         let op_id = op_id_of(&mut self.operation)
             .and_then(|op_id| op_id.as_ref())
             .and_then(OpId::from_wire);
