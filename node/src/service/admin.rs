@@ -19,6 +19,7 @@ use prost::Message as _;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
+use super::attempts::Attempts;
 use super::size::Page;
 use super::{AdminService, deadline, rights};
 use crate::access::{Bearer, Verdict, What};
@@ -187,6 +188,7 @@ impl AdminService {
         (verdict, timeout): By,
     ) -> Result<CoreResponse, Failure> {
         let until = Instant::now() + timeout;
+        let mut attempts = Attempts::default();
         loop {
             let left = until.saturating_duration_since(Instant::now());
             let changes = alter.ask != AlterAsk::Change(PolicyChange::default());
@@ -200,7 +202,7 @@ impl AdminService {
             };
             let ask = control(request, verdict);
             let answer = self.calls.ask_one(ask, left.min(ALTER_TRY)).await;
-            match answer {
+            match answer.map_err(|error| attempts.record(error)) {
                 Err(Error::DeadlineExceeded { .. } | Error::NotLeader { .. } | Error::NoQuorum)
                     if left > ALTER_TRY =>
                 {

@@ -9,6 +9,7 @@
 
 mod acquiring;
 mod admin;
+mod attempts;
 mod backups;
 mod counts;
 mod deadline;

@@ -15,6 +15,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::AdminService;
 use super::admin::{By, by_operator, control};
+use super::attempts::Attempts;
 use crate::config::check_address;
 use crate::convert::Failure;
 use crate::convert::policy::zone_named;
@@ -83,6 +84,7 @@ impl AdminService {
     ) -> Result<CoreResponse, Error> {
         let until = Instant::now() + timeout;
         let mut clearance = self.calls.shared.watch_clearance();
+        let mut attempts = Attempts::default();
         loop {
             let left = until.saturating_duration_since(Instant::now());
             let request = CoreRequest::Nodes(Box::new(ask.clone()));
@@ -90,12 +92,12 @@ impl AdminService {
                 answer = self.calls.ask_one(control(request, verdict), left.min(ANSWER_MAX)) => answer,
                 _ = clearance.wait_for(|found| *found == REMOVED) => return Err(UNKNOWN),
             };
-            match answer {
-                Err(Error::DeadlineExceeded { .. }) if left > PAUSE => {
-                    tokio::time::sleep(PAUSE).await;
-                }
-                answer => return answer,
+            let is_repeated = matches!(answer, Err(Error::DeadlineExceeded { .. })) && left > PAUSE;
+            let answer = answer.map_err(|error| attempts.record(error));
+            if !is_repeated {
+                return answer;
             }
+            tokio::time::sleep(PAUSE).await;
         }
     }
 

@@ -1,0 +1,48 @@
+//! The outcome of a catalog change that a node sends to the control group more than once.
+
+use meridian_core::Error;
+use meridian_core::error::EffectOf;
+
+/// The failed attempts of one catalog change so far.
+#[derive(Default)]
+pub(super) struct Attempts {
+    may_have_effect: bool,
+}
+
+impl Attempts {
+    /// Records a failed attempt, and returns the error of the change as a whole.
+    ///
+    /// A later attempt that finds no leader does not show that an earlier one had no effect. The leader's own rejection does.
+    pub(super) fn record(&mut self, error: Error) -> Error {
+        self.may_have_effect |= error.effect() == EffectOf::Unknown;
+        let is_undecided = matches!(
+            error,
+            Error::DeadlineExceeded { .. }
+                | Error::NotLeader { .. }
+                | Error::NoQuorum
+                | Error::NotAdmitted
+                | Error::Overloaded { .. }
+        );
+        if self.may_have_effect && is_undecided {
+            let effect = EffectOf::Unknown;
+            return Error::DeadlineExceeded { effect };
+        }
+        error
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_outcome_stays_unknown_until_the_leader_decides() {
+        let effect = EffectOf::Unknown;
+        let mut attempts = Attempts::default();
+        assert_eq!(attempts.record(Error::NoQuorum), Error::NoQuorum);
+        attempts.record(Error::DeadlineExceeded { effect });
+        assert_eq!(attempts.record(Error::NoQuorum).effect(), effect);
+        let rejection = attempts.record(Error::KeyspaceNotFound);
+        assert_eq!(rejection, Error::KeyspaceNotFound);
+    }
+}
