@@ -149,7 +149,6 @@ impl Group {
                     lag_ms,
                     entries,
                     bytes,
-                    head: self.head(meta.received.get(meta.incarnation)),
                 };
                 Ok(if told.is_some() { lag } else { lag.untold() })
             })

@@ -8,7 +8,7 @@ use meridian_causal::ZoneId;
 use raft::eraftpb::Entry;
 
 use super::Group;
-use crate::api::request::{LogPosition, ZoneLag};
+use crate::api::request::ZoneLag;
 use crate::log::command::Command;
 use crate::time::Now;
 
@@ -19,13 +19,6 @@ impl Group {
         let own = self.zone_of(self.replica);
         let others = zones.iter().filter(|zone| Some(**zone) != own);
         Some(others.map(|zone| self.zone_behind(*zone, now)).collect())
-    }
-
-    /// Returns `index` as the head of the group's sequence, once the leader has applied every write that its predecessors acknowledged.
-    pub(crate) fn head(&self, index: u64) -> Option<LogPosition> {
-        let incarnation = self.shard()?.meta().incarnation;
-        self.is_current()
-            .then_some(LogPosition { incarnation, index })
     }
 
     fn zone_behind(&self, zone: ZoneId, now: Now) -> ZoneLag {
@@ -41,7 +34,6 @@ impl Group {
             lag_ms: oldest.map_or(0, |written| now.wall_ms.saturating_sub(written)),
             entries: committed.saturating_sub(matched),
             bytes: u64::try_from(bytes).unwrap_or(u64::MAX),
-            head: self.head(committed),
         };
         if matched == 0 { lag.untold() } else { lag }
     }

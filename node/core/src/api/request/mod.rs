@@ -28,7 +28,7 @@ pub use answer::{Answer, ReturnedRow, ShardDigest};
 pub use keyspace::{AlterAsk, KeyspaceAlter, KeyspaceAsk, KeyspaceConflicts, KeyspaceCreate};
 pub use read::{Filter, Query, Read, ReadLevel};
 pub use response::{Receipt, Response};
-pub use status::{GroupStatus, LogPosition, Refused, ShardCounts, ZoneLag};
+pub use status::{GroupStatus, Refused, ShardCounts, ZoneLag};
 
 /// A request to a core. Any node takes any request; a core that is not the leader forwards it once.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! What a core tells of its groups.
 
-use meridian_causal::{Incarnation, ZoneId};
+use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
@@ -17,18 +17,6 @@ pub struct ZoneLag {
     pub entries: u64,
     /// Their bytes.
     pub bytes: u64,
-    /// The position up to which `entries` counts. It is not sent between nodes, so only the leader's own node has it.
-    #[serde(skip)]
-    pub head: Option<LogPosition>,
-}
-
-/// A position in the sequence that a shard replicates to other zones: its effects in `async`, its Raft log in `sync`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogPosition {
-    /// Identifies the sequence. Indexes of different incarnations are not comparable.
-    pub incarnation: Incarnation,
-    /// The number of entries up to this position.
-    pub index: u64,
 }
 
 impl ZoneLag {
