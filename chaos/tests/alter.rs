@@ -3,6 +3,7 @@
 //!
 //! Few, because this runs in a build that is hardly optimised; `kv-chaos swarm --alters always` runs them by the hundred.
 
+use meridian_chaos::sim::plant::Plant;
 use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Alters, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
@@ -182,4 +183,34 @@ fn an_old_group_that_writes_after_its_last_write_is_found() {
     };
     let line = finding(planted);
     assert!(line.contains("--plant unseal-in-round"), "{line:?}");
+}
+
+/// The check that first finds an injected bug of the handover. A snapshot keyspace is altered most often.
+fn check_that_finds(plant: Plant) -> &'static str {
+    let options = |seed| Options {
+        seed,
+        seconds: 60,
+        topology: Some(Topology::THREE_BY_ONE),
+        mode: Mode::Snapshot,
+        alters: Alters::Always,
+        members: Alters::Never,
+        backups: Alters::Never,
+        retires: Alters::Never,
+        caches: Alters::Never,
+        corruption: Alters::Never,
+        planted: plant.bugs(),
+    };
+    let found = (8..80).find_map(|seed| run(options(seed), Trace::default()).violation);
+    found.map_or("none", |violation| violation.check)
+}
+
+#[test]
+fn a_successor_that_is_ready_before_the_handover_is_found() {
+    let check = check_that_finds(Plant::ReadyBeforeHandover);
+    assert!(["locks", "op-ids"].contains(&check), "{check}");
+}
+
+#[test]
+fn a_successor_that_keeps_the_leases_of_an_abandoned_round_is_found() {
+    assert_eq!(check_that_finds(Plant::AdoptStaleRound), "locks");
 }

@@ -281,7 +281,7 @@ impl Metrics {
         );
         all.register(
             "shards_refusing",
-            "Shards with a replica here that have refused writes for some seconds",
+            "Shards that have rejected writes from this node for some seconds, including those without a live replica",
             self.refusing.clone(),
         );
         all.register(
