@@ -230,6 +230,6 @@ fn another_day_has_its_date_and_many_names_their_number() {
 #[test]
 fn a_node_with_damaged_values_is_named() {
     let cluster = Cluster::well().with("b2", |one| one.damaged_records = 2);
-    let headline = cluster.says("The store of b2 holds damaged values: all else goes on.");
+    let headline = cluster.says("The store of b2 holds damaged values: reads and writes go on.");
     assert_eq!(headline.findings.len(), 1);
 }
