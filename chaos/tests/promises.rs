@@ -2,6 +2,8 @@
 //!
 //! Few, because this runs in a build that is hardly optimised; `kv-chaos swarm` runs them by the thousand.
 
+use std::ops::Range;
+
 use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Alters, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
@@ -60,10 +62,6 @@ const NO_BUGS: PlantedBugs = PlantedBugs {
 /// Seconds of load in which a bug of transactions is looked for: most need a node to die at the right stage.
 const TRANSACTION_SECONDS: u64 = 60;
 
-fn report(seed: u64, topology: Topology, planted: PlantedBugs) -> Report {
-    report_of((seed, 20), topology, planted)
-}
-
 fn report_of((seed, seconds): (u64, u64), topology: Topology, planted: PlantedBugs) -> Report {
     run(
         Options {
@@ -83,8 +81,12 @@ fn report_of((seed, seconds): (u64, u64), topology: Topology, planted: PlantedBu
     )
 }
 
-fn expect_kept(seed: u64, topology: Topology) {
-    let report = report(seed, topology, NO_BUGS);
+/// A run must complete more operations than this, or its checkers have too little to check.
+const OPERATIONS_MIN: u64 = 400;
+
+/// Runs a seed, expects no violation, and returns the number of completed operations.
+fn completed_without_violation(seed: u64, seconds: u64, topology: Topology) -> u64 {
+    let report = report_of((seed, seconds), topology, NO_BUGS);
     let details = report
         .violation
         .as_ref()
@@ -96,8 +98,24 @@ fn expect_kept(seed: u64, topology: Topology) {
         details.unwrap_or_default()
     );
     let committed = report.stats.transactions.get("ok").copied();
-    let answered = report.stats.ok + committed.unwrap_or(0);
-    assert!(answered > 400, "only {answered} operations were answered");
+    report.stats.ok + committed.unwrap_or(0)
+}
+
+/// Expects no violation and enough operations of each seed.
+///
+/// In one seed of six, the faults keep a single zone down for most of 20 s. Such a seed also runs for 60 s.
+fn expect_kept(seeds: Range<u64>, topology: Topology) {
+    let mut total = 0;
+    for seed in seeds.clone() {
+        let mut completed = completed_without_violation(seed, 20, topology);
+        total += completed;
+        if completed <= OPERATIONS_MIN {
+            completed = completed_without_violation(seed, 60, topology);
+        }
+        assert!(completed > OPERATIONS_MIN, "seed {seed}: {completed}");
+    }
+    let mean = total / (seeds.end - seeds.start);
+    assert!(mean > OPERATIONS_MIN, "mean operations in 20 s: {mean}");
 }
 
 /// Seeds tried for a planted bug. Any change of the core gives every seed another course, and the rarest bug is found by one seed
@@ -123,17 +141,17 @@ fn expect_found_in(seconds: u64, topology: Topology, planted: PlantedBugs) {
 
 #[test]
 fn zones_of_one_node_keep_every_promise_through_faults() {
-    (101..104).for_each(|seed| expect_kept(seed, Topology::THREE_BY_ONE));
+    expect_kept(101..104, Topology::THREE_BY_ONE);
 }
 
 #[test]
 fn zones_of_three_nodes_keep_every_promise_through_faults() {
-    (201..203).for_each(|seed| expect_kept(seed, Topology::THREE_BY_THREE));
+    expect_kept(201..203, Topology::THREE_BY_THREE);
 }
 
 #[test]
 fn one_zone_keeps_every_promise_through_faults() {
-    (306..309).for_each(|seed| expect_kept(seed, Topology::ONE_BY_THREE));
+    expect_kept(306..309, Topology::ONE_BY_THREE);
 }
 
 /// A delete was dropped everywhere, and a later write's context covers what it had replaced, as that is folded.
