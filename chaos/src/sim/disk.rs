@@ -2,6 +2,7 @@
 //!
 //! Values are short here, and so are files: what takes gigabytes on a real disk takes seconds.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_causal::number_of;
@@ -14,6 +15,9 @@ use meridian_storage::{
 use rand::rngs::SmallRng;
 
 use crate::sim::rng::Draw;
+
+/// The file and the offset of a stored value.
+pub type ValueLocation = (u32, u32);
 
 /// Writes between two looks at what can be collected.
 const WRITES_BETWEEN: u64 = 16;
@@ -90,17 +94,22 @@ impl SimDisk {
         self.records.fail_next_write(error);
     }
 
-    /// Flips a byte in one of the record's values. Returns false if none is stored in a value file.
+    /// Flips a byte in one of the record's values. Returns false if none is stored in a value file, or the chosen one is `spared`.
     ///
     /// Numbers are left intact: they are in value files only here, where the threshold is 4 bytes instead of 4 KiB.
-    pub fn corrupt_value(&self, key: &[u8], rng: &mut SmallRng) -> Result<bool, StorageError> {
+    pub fn corrupt_value(
+        &self,
+        key: &[u8],
+        spared: &BTreeSet<ValueLocation>,
+        rng: &mut SmallRng,
+    ) -> Result<bool, StorageError> {
         let locations = self.engine.value_locations(key)?;
         let Some((file, range)) = rng.pick(&locations) else {
             return Ok(false);
         };
         let mut value = vec![0; range.len()];
         self.files.read(*file, range.start.into(), &mut value)?;
-        if number_of(&value).is_some() {
+        if number_of(&value).is_some() || spared.contains(&(*file, range.start)) {
             return Ok(false);
         }
         let start = usize::try_from(range.start).unwrap_or(usize::MAX);

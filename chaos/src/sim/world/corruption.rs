@@ -16,6 +16,7 @@ use meridian_storage::{Engine, Read, StorageError};
 use rand::rngs::SmallRng;
 
 use super::World;
+use crate::sim::disk::ValueLocation;
 use crate::sim::node::SimNode;
 use crate::sim::rng::{Draw, MS, SEC, Streams};
 use crate::sim::violation::{Checked, Violation};
@@ -118,11 +119,11 @@ impl World {
         let Some((machine, catalog)) = machine.zip(machine.and_then(SimNode::catalog)) else {
             return Ok(());
         };
-        let keys = replicated_records(machine, &catalog)?;
+        let targets = Targets::find(machine, &catalog)?;
         let mut damaged = 0;
         for _ in 0..rng.between(1, RECORDS_MAX) {
-            if let Some(key) = rng.pick(&keys) {
-                damaged += u64::from(machine.disk.corrupt_value(key, rng)?);
+            if let Some(key) = rng.pick(&targets.records) {
+                damaged += u64::from(machine.disk.corrupt_value(key, &targets.spared, rng)?);
             }
         }
         if damaged > 0 {
@@ -137,23 +138,44 @@ impl World {
     }
 }
 
-/// The stored keys of a node's mirrored versions, and of its versions in groups with several voters.
-fn replicated_records(machine: &SimNode, catalog: &Catalog) -> Result<Vec<Vec<u8>>, StorageError> {
-    let has_peers = |stored: &[u8]| {
-        let group = VersionKey::place(stored)
-            .ok()
-            .and_then(|place| catalog.serving(place.keyspace, place.shard, machine.zone));
-        group.is_some_and(|group| group.voters.len() > 1)
-    };
-    let mut keys = Vec::new();
-    for kind in [Kind::Version, Kind::MirrorVersion] {
-        let (from, to) = ([kind.number()], [kind.number() + 1]);
-        machine.disk.engine().scan(&from, &to, &mut |stored, _| {
-            if kind == Kind::MirrorVersion || has_peers(stored) {
-                keys.push(stored.to_vec());
-            }
-            ControlFlow::Continue(())
-        })?;
+/// The records of one node that a fault may damage.
+#[derive(Debug, Default)]
+struct Targets {
+    /// The stored keys of mirrored versions, and of versions in groups with several voters.
+    records: Vec<Vec<u8>>,
+    /// The values of the groups that have no other voter. Equal values are stored once, so a target may share one of them, as
+    /// the old and the new groups of an alter do.
+    spared: BTreeSet<ValueLocation>,
+}
+
+impl Targets {
+    fn find(machine: &SimNode, catalog: &Catalog) -> Result<Self, StorageError> {
+        let voters = |stored: &[u8]| {
+            let group = VersionKey::place(stored)
+                .ok()
+                .and_then(|place| catalog.serving(place.keyspace, place.shard, machine.zone));
+            group.map_or(0, |group| group.voters.len())
+        };
+        let (engine, mut targets) = (machine.disk.engine(), Self::default());
+        let mut unreplicated = Vec::new();
+        for kind in [Kind::Version, Kind::MirrorVersion, Kind::RaftEntry] {
+            let (from, to) = ([kind.number()], [kind.number() + 1]);
+            engine.scan(&from, &to, &mut |stored, _| {
+                match (kind, voters(stored)) {
+                    (Kind::MirrorVersion, _) | (Kind::Version, 2..) => {
+                        targets.records.push(stored.to_vec());
+                    }
+                    (_, 1) => unreplicated.push(stored.to_vec()),
+                    _ => {}
+                }
+                ControlFlow::Continue(())
+            })?;
+        }
+        for stored in unreplicated {
+            let locations = engine.value_locations(&stored)?.into_iter();
+            let starts = locations.map(|(file, range)| (file, range.start));
+            targets.spared.extend(starts);
+        }
+        Ok(targets)
     }
-    Ok(keys)
 }
