@@ -3,6 +3,7 @@
 //! This file holds the loop of the crate's header and the parts that a core is made of; where a request goes is in `calls`, what happens
 //! with time in `timers`, what is written in `turn`.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use meridian_storage::{Engine, Read};
@@ -98,6 +99,7 @@ impl Core {
                 users: Arc::default(),
                 now,
                 time_told: TimeTold::default(),
+                read_error: Cell::default(),
             },
             desk: Desk::of_start(boot),
             rng,
@@ -155,6 +157,9 @@ impl Core {
         self.node.now = now;
         std::mem::swap(&mut self.desk.out, out);
         let done = act(self);
+        if let Some(error) = self.node.read_error.take() {
+            self.desk.out.unreadable(&error);
+        }
         std::mem::swap(&mut self.desk.out, out);
         done
     }

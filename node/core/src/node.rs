@@ -1,5 +1,6 @@
 //! What a core knows of its node and its cluster, and where that places groups. While a request is served it is only read.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use meridian_causal::ZoneId;
@@ -28,6 +29,8 @@ pub(crate) struct Node {
     /// Time of the last call.
     pub(crate) now: Now,
     pub(crate) time_told: TimeTold,
+    /// The last storage error that [`Node::reported`] has received during this call of the core.
+    pub(crate) read_error: Cell<Option<Error>>,
 }
 
 impl Node {
@@ -37,6 +40,20 @@ impl Node {
             self.engine.keep_values_apart();
         }
         self.catalog = catalog;
+    }
+
+    /// Returns the result of a read whose caller can continue without it. A storage error becomes a notice when the call of the core ends.
+    pub(crate) fn reported<T>(&self, read: Result<T, Error>) -> Option<T> {
+        match read {
+            Ok(value) => Some(value),
+            Err(error) => {
+                // A failed store ends the process, so later damage must not replace that error.
+                let earlier = self.read_error.take();
+                let fatal = earlier.filter(|earlier| *earlier == Error::Poisoned);
+                self.read_error.set(fatal.or(Some(error)));
+                None
+            }
+        }
     }
 
     pub(crate) fn zone(&self) -> ZoneId {

@@ -2,6 +2,7 @@
 //! that only this test moves.
 #![expect(
     clippy::unwrap_used,
+    clippy::expect_used,
     clippy::indexing_slicing,
     clippy::panic,
     reason = "a test may panic"
@@ -22,8 +23,9 @@ use meridian_core::api::write::WriteIntent;
 use meridian_core::catalog::{Policy, shard_of};
 use meridian_core::ids::{KeyspaceId, NodeId, RequestId, ShardId};
 use meridian_core::reads::serve;
+use meridian_core::store::keys::{LeaseKey, Place};
 use meridian_core::{Core, Error, Input, Now, Outputs};
-use meridian_storage::{Engine, MemoryEngine};
+use meridian_storage::{Batch, Durability, Engine, MemoryEngine};
 
 const NODES: usize = 3;
 const SHARDS: u16 = 4;
@@ -40,6 +42,8 @@ struct World {
     messages: VecDeque<(usize, usize, PeerMessage)>,
     cut: [bool; NODES],
     answers: BTreeMap<u64, Outcome>,
+    /// The damage that nodes have reported. `None` if the test expects none.
+    damage_reports: Option<Vec<String>>,
 }
 
 fn text(text: &str) -> Bytes {
@@ -71,6 +75,7 @@ impl World {
             messages: VecDeque::new(),
             cut: [false; NODES],
             answers: BTreeMap::new(),
+            damage_reports: None,
         };
         (0..NODES).for_each(|node| world.start(node));
         world.run(10_000);
@@ -109,7 +114,10 @@ impl World {
             }
         }
         for notice in &out.notices {
-            assert!(!matches!(notice, Notice::Damaged { .. }), "{notice:?}");
+            if let Notice::Damaged { detail } = notice {
+                let reports = self.damage_reports.as_mut();
+                reports.expect(detail).push(detail.clone());
+            }
         }
         for (id, answer) in out.replies {
             self.answers.insert(id.0, answer);
@@ -486,4 +494,24 @@ fn a_request_that_makes_no_sense_is_refused_before_anything_is_begun() {
             "{answer:?}"
         );
     }
+}
+
+#[test]
+fn a_new_leader_reports_a_lease_record_that_it_cannot_read() {
+    let mut world = World::new();
+    world.held("a", 1);
+    world.run(200);
+    let place = Place {
+        keyspace: KeyspaceId::DEFAULT,
+        shard: shard_of(b"a", SHARDS),
+    };
+    for engine in &world.engines {
+        let mut batch = Batch::default();
+        batch.put(LeaseKey::encode(place, b"a"), text("not a record"));
+        engine.write(&batch, Durability::Synced).unwrap();
+    }
+    world.damage_reports = Some(Vec::new());
+    world.cut(world.leader("a"));
+    world.run(5_000);
+    assert_ne!(world.damage_reports, Some(Vec::new()));
 }

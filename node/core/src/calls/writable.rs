@@ -94,7 +94,8 @@ impl Node {
         else {
             return false;
         };
-        let Ok(set) = versions::load_tolerant(&*self.engine, group.into(), &write.key) else {
+        let set = versions::load_tolerant(&*self.engine, group.into(), &write.key);
+        let Some(set) = self.reported(set) else {
             return false;
         };
         let bytes = Content::size_bytes;

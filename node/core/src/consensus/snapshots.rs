@@ -71,7 +71,7 @@ impl Snapshots {
             if self.open.len() >= VIEWS_MAX {
                 return;
             }
-            let Ok(view) = node.engine.view() else {
+            let Some(view) = node.reported(node.engine.view().map_err(Error::from)) else {
                 return;
             };
             let number: u64 = rng.random();

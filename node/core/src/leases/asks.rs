@@ -123,10 +123,13 @@ impl Node {
         while leases.len() < LEASES_ASKED_MAX {
             let mut found = None;
             let scanned = self.engine.scan(&from, &to, &mut |stored, _| {
-                found = LeasedKey::parts(stored).ok().map(|(lease, _)| lease);
+                found = Some(LeasedKey::parts(stored).map(|(lease, _)| lease));
                 ControlFlow::Break(())
             });
-            let (Ok(()), Some(lease)) = (scanned, found) else {
+            let found = scanned
+                .map_err(Error::from)
+                .and_then(|()| found.transpose());
+            let Some(lease) = self.reported(found).flatten() else {
                 break;
             };
             from = LeasedKey::range(place, &lease).1;

@@ -301,11 +301,9 @@ impl Group {
         self.is_current()
             && !self.is_adopting(node)
             && self.shard().is_some()
-            && self
-                .lead
-                .leases
-                .take_over(node.now, &*node.engine, place)
-                .is_ok()
+            && node
+                .reported(self.lead.leases.take_over(node.now, &*node.engine, place))
+                .is_some()
     }
 
     /// Whether this is a successor group that has not opened. Its leases are incomplete and the old groups may renew them, so it must
@@ -323,7 +321,9 @@ impl Group {
         let limit = EXPIRE_KEYS_MAX.min(*clears_left);
         let shard = self.shard_mut();
         let keys = shard.map(|shard| shard.due(&*node.engine, now.wall_ms, limit));
-        let keys = keys.and_then(Result::ok).unwrap_or_default();
+        let keys = keys
+            .and_then(|keys| node.reported(keys))
+            .unwrap_or_default();
         *clears_left = clears_left.saturating_sub(keys.len());
         let more = keys.len() >= limit;
         let after_ms = if more { EXPIRE_MORE_MS } else { EXPIRE_MS };
@@ -337,7 +337,8 @@ impl Group {
 impl Node {
     fn owns(&self, group: GroupId, acquire: &LeaseAcquire) -> bool {
         let held = leases::load(&*self.engine, group.into(), &acquire.name);
-        held.is_ok_and(|held| held.is_some_and(|held| held.owner == acquire.op_id.id))
+        let held = self.reported(held).flatten();
+        held.is_some_and(|held| held.owner == acquire.op_id.id)
     }
 }
 

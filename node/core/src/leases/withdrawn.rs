@@ -32,7 +32,7 @@ impl Group {
 
     /// The lease that was granted to an attempt, if nobody else can know of it.
     fn unheard(&self, (node, desk): (&Node, &Desk), attempt: &LeaseAcquire) -> Option<LeaseRef> {
-        let held = leases::load(&*node.engine, self.id.into(), &attempt.name).ok()??;
+        let held = node.reported(leases::load(&*node.engine, self.id.into(), &attempt.name))??;
         let lease = LeaseRef {
             name: attempt.name.clone(),
             token: held.token,

@@ -169,11 +169,9 @@ impl Group {
         if keeps_leases && shard.meta().level < Level::HANDOVER {
             return None;
         }
-        // What cannot be read is not said to be done; the read is tried again at the next tick.
-        let last = shard
-            .last_vector(&*node.engine, keeps_leases)
-            .ok()
-            .flatten();
+        // After a failed read the group is not reported as sealed, and the next tick reads again.
+        let last = shard.last_vector(&*node.engine, keeps_leases);
+        let last = node.reported(last).flatten();
         let last = last.filter(|_| shard.meta().sealed == round);
         if last.is_none() && self.queued() == 0 {
             self.enqueue(if keeps_leases {
@@ -205,10 +203,7 @@ impl Group {
         }
         if alter.sealing > 0 {
             let round = alter.sealing;
-            // `handover_requests` has read the same record in this tick, and reported a failure.
-            let has_adopted = self
-                .is_handover_complete(node, round)
-                .is_ok_and(|done| done);
+            let has_adopted = node.reported(self.is_handover_complete(node, round))?;
             let done = has_adopted && self.has_all(node, before, alter)?;
             return done.then_some(AlterReport::Ready { round });
         }

@@ -218,7 +218,7 @@ impl Mirrors {
             keyspace: old.id,
             shard,
         };
-        let pointer = node.pointer_shown(old.id).ok().flatten();
+        let pointer = node.reported(node.pointer_shown(old.id)).flatten();
         let part = self.parts.get(&(old.id, shard));
         let held = pointer.and_then(|pointer| part?.held(pointer.generation));
         if let Some(held) = held {

@@ -230,7 +230,7 @@ impl Mirrors {
             MirrorAsk::Cut { sent_ns } => self.cut_offered(node, (keyspace, sent_ns), result),
             MirrorAsk::Part { shard } => self.part_reported(node, (keyspace, shard), result),
             MirrorAsk::Page { shard, view } => {
-                self.page_arrived(node.now, ((keyspace, shard), view), result);
+                self.page_arrived(node, ((keyspace, shard), view), result);
             }
             MirrorAsk::Pointer { sent_ns } => self.pointer_told(node, (keyspace, sent_ns), result),
             MirrorAsk::Shown { node: of } => self.node_shows((node, desk), (keyspace, of), result),

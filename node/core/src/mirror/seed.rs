@@ -153,7 +153,7 @@ impl Mirrors {
     fn seeds_elsewhere(&self, node: &Node, shard: ShardId, to: Side) -> Option<NodeId> {
         let mirror = node.catalog.members.mirrors.get(&(to.keyspace, to.zone))?;
         let (_, next) = mirror.moving().find(|(moving, _)| *moving == shard)?;
-        let held = self.held_seed(node, (to.keyspace, shard)).ok()?;
+        let held = node.reported(self.held_seed(node, (to.keyspace, shard)))?;
         (held.is_none() && next != node.config.node).then_some(next)
     }
 

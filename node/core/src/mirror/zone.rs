@@ -441,7 +441,7 @@ impl Mirrors {
     pub(super) fn age_ms(&self, node: &Node, keyspace: KeyspaceId) -> Option<u64> {
         let zone = self.zones.get(&keyspace)?;
         let (cut_ms, fresh_ns) = zone.fresh?;
-        let shown = node.pointer_shown(keyspace).ok()??;
+        let shown = node.reported(node.pointer_shown(keyspace))??;
         let age_ns = node.now.mono_ns.saturating_sub(fresh_ns);
         (shown.cut.time_ms == cut_ms).then(|| age_ns.div_ceil(MS))
     }

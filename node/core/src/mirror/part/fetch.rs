@@ -63,7 +63,9 @@ impl Mirrors {
         let from = from.unwrap_or_default();
         // What cannot be read here is not known to be the same.
         let known = base.as_ref().map(|base| base.ranges(&*node.engine, &from));
-        let known = known.and_then(Result::ok).unwrap_or_default();
+        let known = known
+            .and_then(|known| node.reported(known))
+            .unwrap_or_default();
         part.base = base;
         part.known.clone_from(&known);
         part.asking = true;
@@ -84,10 +86,11 @@ impl Mirrors {
     /// A page has come, or has not.
     pub(in crate::mirror) fn page_arrived(
         &mut self,
-        now: Now,
+        node: &Node,
         (place, view): ((KeyspaceId, ShardId), u64),
         result: Result<Response, Error>,
     ) {
+        let now = node.now;
         let Some(part) = self.parts.get_mut(&place) else {
             return;
         };
@@ -101,7 +104,7 @@ impl Mirrors {
             Err(error) => Err(error),
         };
         match answer {
-            Ok(InnerResponse::MirrorPage(page)) => part.take_page(now, *page),
+            Ok(InnerResponse::MirrorPage(page)) => part.take_page(node, *page),
             Ok(_) => part.retry_ns = now.after_ms(WAIT_MS),
             Err(Error::ViewLost) => part.lost = Some(view),
             Err(_) => part.fail(now),
@@ -110,13 +113,16 @@ impl Mirrors {
 }
 
 impl Part {
-    fn take_page(&mut self, now: Now, page: MirrorPage) {
-        match Arrived::open(page) {
-            Ok(arrived) => {
+    fn take_page(&mut self, node: &Node, page: MirrorPage) {
+        let arrived = Arrived::open(page).map_err(|error| Error::Corruption {
+            detail: format!("a mirror page from the home zone cannot be decoded: {error}"),
+        });
+        match node.reported(arrived) {
+            Some(arrived) => {
                 self.failures = 0;
                 self.page = Some(arrived);
             }
-            Err(_unreadable) => self.fail(now),
+            None => self.fail(node.now),
         }
     }
 

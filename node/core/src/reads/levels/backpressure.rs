@@ -60,8 +60,7 @@ impl Group {
         let Some((bound_ms, on_breach)) = self.lag_bound(node) else {
             return;
         };
-        // An outbox that does not read is no measure: whoever reads it for replication says so.
-        let Ok(zones) = self.lag(node) else {
+        let Some(zones) = self.shard().and_then(|_| node.reported(self.lag(node))) else {
             return;
         };
         let behind = Behind {
