@@ -9,6 +9,7 @@ use wire::outcome::Outcome;
 
 use crate::client::Inner;
 use crate::error::{Effect, Error, ErrorKind};
+use crate::failures::Failures;
 use crate::ids::OpId;
 use crate::link::{Reply, size_of};
 use crate::options::millis;
@@ -37,10 +38,7 @@ pub(crate) struct Execution<'a> {
     /// Varies the node that is asked when no leader is known.
     spread: usize,
     attempts: u32,
-    /// An attempt may have had an effect.
-    unknown: bool,
-    /// What a node has answered last.
-    refusal: Option<Error>,
+    failures: Failures,
     /// The `CORRUPTION` error that made this read move to another zone.
     damage: Option<Error>,
 }
@@ -62,8 +60,7 @@ impl<'a> Execution<'a> {
             tried: Vec::new(),
             spread: inner.next_turn(),
             attempts: 0,
-            unknown: false,
-            refusal: None,
+            failures: Failures::default(),
             damage: None,
         }
     }
@@ -79,10 +76,7 @@ impl<'a> Execution<'a> {
                 }
                 Err(error) => error,
             };
-            self.unknown |= error.effect() == Effect::Unknown;
-            if error.reason() != reason::UNREACHABLE {
-                self.refusal = Some(error.clone());
-            }
+            self.failures.record(&error);
             if self.redirected(&error) || self.leaves_damaged_zone(&error) {
                 continue;
             }
@@ -276,22 +270,13 @@ impl<'a> Execution<'a> {
         order.iter().any(|node| !node.link.is_shunned())
     }
 
-    /// The error to end with. What a node has said tells more than that another one could not be reached.
+    /// Returns the error that ends the operation.
     fn finish(mut self, error: Error) -> Error {
-        let error = match self.refusal.take() {
-            Some(refusal) if error.reason() == reason::UNREACHABLE => refusal,
-            Some(_) | None => error,
-        };
-        let error = self.damage.take().unwrap_or(error);
         let op_id = op_id_of(&mut self.operation)
             .and_then(|op_id| op_id.as_ref())
             .and_then(OpId::from_wire);
-        let error = error.with_op_id(op_id);
-        if self.unknown && !is_read(&self.operation) {
-            error.after_unknown_attempt()
-        } else {
-            error
-        }
+        let error = self.damage.unwrap_or_else(|| self.failures.finish(error));
+        error.with_op_id(op_id)
     }
 }
 

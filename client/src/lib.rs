@@ -57,6 +57,7 @@ mod endpoints;
 mod entry;
 mod error;
 mod execute;
+mod failures;
 mod identity;
 mod ids;
 mod keys;

@@ -7,6 +7,7 @@ use tonic::{Request, Response, Status};
 
 use crate::client::Inner;
 use crate::error::Error;
+use crate::failures::Failures;
 use crate::link::{explain, taking_large_answers};
 use crate::login::Channel;
 use crate::retry::{attempt_time, backoff, wait_after_refusal};
@@ -74,6 +75,7 @@ where
     let deadline = Instant::now() + inner.timeout;
     let left = || deadline.saturating_duration_since(Instant::now());
     let (mut turn, mut attempts) = (inner.next_turn(), 0);
+    let mut failures = Failures::default();
     loop {
         let error = match once(inner, (Whom { name, turn }, attempt_time(left())), &call).await {
             Ok(answer) => {
@@ -90,8 +92,9 @@ where
         // Another node would only pass it on to the one that has no room for it.
         let is_final = !error.is_retryable() || error.reason() == crate::reason::RATE_LIMITED;
         if is_final || wait >= left() || !inner.budget.try_retry() {
-            return Err(error);
+            return Err(failures.finish(error));
         }
+        failures.record(&error);
         inner.refresh_soon();
         tokio::time::sleep(wait).await;
     }

@@ -23,7 +23,8 @@ use tokio::task::JoinHandle;
 use wire::kv_client::KvClient;
 
 use crate::client::Client;
-use crate::error::{Effect, Error};
+use crate::error::Error;
+use crate::failures::Failures;
 use crate::ids::OpId;
 use crate::link::explain;
 use crate::options::millis;
@@ -177,7 +178,7 @@ impl Client {
             Some(op_id) => op_id,
             None => OpId::fresh(self.stamp_ms(&name, deadline).await?),
         };
-        let mut unknown = false;
+        let mut failures = Failures::default();
         let mut attempts = 0;
         loop {
             let asked = wire::LeaseAcquireRequest {
@@ -192,22 +193,20 @@ impl Client {
                 Ok(held) => return Ok(held),
                 Err(error) => error,
             };
-            unknown |= error.effect() == Effect::Unknown;
             attempts += 1;
             let held = error.reason() == reason::LEASE_HELD;
+            if held {
+                // Another client holds the lease, so no earlier attempt of this one does.
+                failures = Failures::default();
+            }
+            failures.record(&error);
             let again = if held {
                 Instant::now() < waits_until
             } else {
                 error.is_retryable() && Instant::now() < deadline
             };
             if !again {
-                let error = error.with_op_id(Some(op_id));
-                // Who is told that another holds it does not hold it, whatever earlier attempts did.
-                return Err(if unknown && !held {
-                    error.after_unknown_attempt()
-                } else {
-                    error
-                });
+                return Err(failures.finish(error).with_op_id(Some(op_id)));
             }
             tokio::time::sleep(backoff(attempts.min(4), rand::random())).await;
         }
@@ -240,13 +239,16 @@ impl Client {
     /// Gives a lease its full time again.
     pub async fn lease_renew(&self, lease: &LeaseRef) -> Result<LeaseHeld, Error> {
         let deadline = Instant::now() + self.inner().timeout;
+        let mut failures = Failures::default();
         for attempts in 0.. {
             let left = deadline.saturating_duration_since(Instant::now());
             match self.lease_renew_once(lease, left / 2, attempts).await {
+                Ok(held) => return Ok(held),
                 Err(error) if error.is_retryable() && Instant::now() < deadline => {
+                    failures.record(&error);
                     tokio::time::sleep(backoff(attempts + 1, rand::random())).await;
                 }
-                done => return done,
+                Err(error) => return Err(failures.finish(error)),
             }
         }
         Err(Error::unanswered("no answer in time"))
@@ -274,7 +276,7 @@ impl Client {
     /// Gives a lease up. Keys attached to it vanish.
     pub async fn lease_end(&self, lease: &LeaseRef) -> Result<(), Error> {
         let deadline = Instant::now() + self.inner().timeout;
-        let mut unknown = false;
+        let mut failures = Failures::default();
         for attempts in 0.. {
             let asked = wire::LeaseEndRequest {
                 keyspace: self.keyspace_name().to_owned(),
@@ -288,13 +290,15 @@ impl Client {
             {
                 Ok(_ended) => return Ok(()),
                 // An earlier attempt has ended it, or somebody else did: it stands no longer.
-                Err(error) if unknown && error.reason() == reason::LEASE_LOST => return Ok(()),
+                Err(error) if failures.is_unknown() && error.reason() == reason::LEASE_LOST => {
+                    return Ok(());
+                }
                 Err(error) => error,
             };
-            unknown |= error.effect() == Effect::Unknown;
             if !error.is_retryable() || Instant::now() >= deadline {
-                return Err(error);
+                return Err(failures.finish(error));
             }
+            failures.record(&error);
             tokio::time::sleep(backoff(attempts + 1, rand::random())).await;
         }
         Ok(())
@@ -304,6 +308,7 @@ impl Client {
     pub async fn lease_show(&self, name: impl Into<Bytes>) -> Result<Option<LeaseShown>, Error> {
         let name = name.into();
         let deadline = Instant::now() + self.inner().timeout;
+        let mut failures = Failures::default();
         for attempts in 0.. {
             let asked = wire::LeaseGetRequest {
                 keyspace: self.keyspace_name().to_owned(),
@@ -314,9 +319,10 @@ impl Client {
             match self.call(&name, asked, (left / 2, attempts), call).await {
                 Ok((shown, _)) => return Ok(shown_from_wire(shown)),
                 Err(error) if error.is_retryable() && Instant::now() < deadline => {
+                    failures.record(&error.without_effect());
                     tokio::time::sleep(backoff(attempts + 1, rand::random())).await;
                 }
-                Err(error) => return Err(error.without_effect()),
+                Err(error) => return Err(failures.finish(error.without_effect())),
             }
         }
         Ok(None)

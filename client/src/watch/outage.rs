@@ -52,6 +52,8 @@ fn prospect(error: &Error) -> Prospect {
         reason::WATCH_TOO_SLOW => Prospect::Stays,
         // No node may have all shards; a broken link has many names.
         reason::NO_REPLICA | reason::TRANSPORT | reason::UNIMPLEMENTED => Prospect::Doubtful,
+        // Another node may have an intact copy of the value.
+        reason::CORRUPTION => Prospect::Doubtful,
         _ if error.may_pass() && error.kind() == ErrorKind::Unavailable => Prospect::Passes,
         _ if error.is_retryable() => Prospect::Doubtful,
         _ => Prospect::Stays,
@@ -100,6 +102,7 @@ mod tests {
             refusal("NO_REPLICA", 14, true),
             refusal("OVERLOADED", 8, true),
             refusal("UNIMPLEMENTED", 12, false),
+            refusal("CORRUPTION", 15, false),
             Error::unreachable("the certificate has expired").lasting(),
         ] {
             assert_eq!(outlasted(&error, Duration::MAX), 23, "{error}");

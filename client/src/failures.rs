@@ -1,0 +1,74 @@
+//! The failed attempts of one operation, and the error that describes all of them.
+
+use crate::error::{Effect, Error};
+use crate::reason;
+
+/// The failed attempts of one operation.
+#[derive(Debug, Default)]
+pub(crate) struct Failures {
+    /// An attempt may have taken effect.
+    is_unknown: bool,
+    /// The last error other than `UNREACHABLE`.
+    last_response: Option<Error>,
+}
+
+impl Failures {
+    pub(crate) fn record(&mut self, error: &Error) {
+        self.is_unknown |= error.effect() == Effect::Unknown;
+        if error.reason() != reason::UNREACHABLE {
+            self.last_response = Some(error.clone());
+        }
+    }
+
+    /// Whether a recorded attempt may have taken effect.
+    pub(crate) const fn is_unknown(&self) -> bool {
+        self.is_unknown
+    }
+
+    /// Returns the error to report when `last` ends the operation.
+    ///
+    /// A node's rejection is more useful than the fact that another node is down. No rejection hides an attempt that may have taken effect.
+    pub(crate) fn finish(mut self, last: Error) -> Error {
+        self.record(&last);
+        let error = self.last_response.unwrap_or(last);
+        if self.is_unknown {
+            error.after_unknown_attempt()
+        } else {
+            error
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::ErrorKind;
+
+    fn reported(errors: &[Error]) -> (String, Effect) {
+        let (last, earlier) = errors.split_last().unwrap();
+        let mut failures = Failures::default();
+        for error in earlier {
+            failures.record(error);
+        }
+        let error = failures.finish(last.clone());
+        (error.reason().to_owned(), error.effect())
+    }
+
+    fn held() -> Error {
+        Error::new(ErrorKind::ConditionNotMet, reason::LEASE_HELD, "held")
+    }
+
+    #[test]
+    fn a_node_that_is_down_does_not_hide_the_rejection_of_another_node() {
+        let down = || Error::unreachable("connection refused");
+        let expected = (reason::LEASE_HELD.to_owned(), Effect::None);
+        assert_eq!(reported(&[down(), held(), down()]), expected);
+        assert_eq!(reported(&[down(), down()]).0, reason::UNREACHABLE);
+    }
+
+    #[test]
+    fn a_rejection_does_not_hide_an_attempt_that_may_have_taken_effect() {
+        let expected = (reason::OUTCOME_UNKNOWN.to_owned(), Effect::Unknown);
+        assert_eq!(reported(&[Error::unanswered("timeout"), held()]), expected);
+    }
+}
