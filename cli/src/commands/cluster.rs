@@ -13,7 +13,7 @@ use super::amiss::{
 };
 use super::copies::{self, Copies};
 use super::cut_off::{self, Seen};
-use super::{headline, only_here, retire, tls, upgrade};
+use super::{control, headline, only_here, retire, tls, upgrade};
 use crate::app::App;
 use crate::exit::{Done, Failure, Outcome};
 use crate::{human, json as shapes};
@@ -21,19 +21,30 @@ use crate::{human, json as shapes};
 type Answered = (NodeAdmin, Result<wire::StatusResponse, Error>);
 
 pub(crate) async fn status(app: &mut App<'_>) -> Outcome {
-    let admin = app.client().await?.admin();
-    let nodes = admin
-        .each_node(|node| async move { node.status(wire::StatusRequest {}).await })
-        .await;
-    let topology = admin
-        .any_node(|node| async move { node.topology(wire::TopologyRequest {}).await })
-        .await?;
+    let status = |node: NodeAdmin| async move { node.status(wire::StatusRequest {}).await };
+    let topology = |node: NodeAdmin| async move { node.topology(wire::TopologyRequest {}).await };
+    let mut admin = app.client().await?.admin();
+    let mut nodes = admin.each_node(status).await;
+    let topology = if revisions_differ(nodes.iter().flat_map(|(_, status)| status)) {
+        admin = control::connect(app).await?;
+        nodes = admin.each_node(status).await;
+        control::read(&admin, topology).await?
+    } else {
+        admin.any_node(topology).await?
+    };
     if app.out.json {
         app.out.object(&as_json(&topology, &nodes))?;
     } else {
         app.out.line(&as_text(&topology, &nodes))?;
     }
     Ok(Done::AsAsked)
+}
+
+/// Whether some nodes have an older catalog than others, so that the first endpoint's node list may be stale.
+fn revisions_differ<'a>(statuses: impl Iterator<Item = &'a wire::StatusResponse>) -> bool {
+    let mut revisions = statuses.filter_map(|status| Some(status.copies.as_ref()?.revision));
+    let first = revisions.next();
+    revisions.any(|revision| Some(revision) != first)
 }
 
 fn as_json(topology: &wire::TopologyResponse, nodes: &[Answered]) -> Value {
@@ -263,13 +274,17 @@ pub(crate) async fn liveness(app: &mut App<'_>) -> Outcome {
 
 /// Whether every node serves its clients. A zone that is cut off may do so: then that is said beside it.
 pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
-    let admin = app.client().await?.admin();
-    let answers = admin
-        .each_node(|node| async move {
-            let health = node.health().await?;
-            Ok((health, node.status(wire::StatusRequest {}).await.ok()))
-        })
-        .await;
+    let check = |node: NodeAdmin| async move {
+        let health = node.health().await?;
+        Ok((health, node.status(wire::StatusRequest {}).await.ok()))
+    };
+    let mut admin = app.client().await?.admin();
+    let mut answers = admin.each_node(check).await;
+    let responses = answers.iter().flat_map(|(_, answer)| answer);
+    if revisions_differ(responses.flat_map(|(_, status)| status)) {
+        admin = control::connect(app).await?;
+        answers = admin.each_node(check).await;
+    }
     let copies = copies::look(&admin).await?;
     let mut all_serve = copies.are_there();
     for (node, answer) in &answers {
