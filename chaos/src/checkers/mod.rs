@@ -157,10 +157,10 @@ impl Observer {
         self.ends.begins(now, action);
     }
 
-    /// An operator asks for another way with conflicts.
-    pub fn shows(&mut self, now: u64, conflicts: Conflicts) {
+    /// An operator changes the conflict policy. The nodes' wall clocks differ by up to `clock_spread_ms`.
+    pub fn shows(&mut self, now: u64, conflicts: Conflicts, clock_spread_ms: u64) {
         let now_ms = now / MS + self.ends.passed_ms;
-        self.losers.shows(now_ms, conflicts);
+        self.losers.shows(now_ms, conflicts, clock_spread_ms);
     }
 
     /// So much time passes in which nothing happens.

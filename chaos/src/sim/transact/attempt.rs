@@ -230,6 +230,13 @@ impl Attempt {
         self.sent_to.filter(|_| self.may_have_effect)
     }
 
+    /// The keyspace in which its op id may have committed. A transaction that only reads has no effect, but it commits too.
+    pub fn may_have_committed_at(&self) -> Option<KeyspaceId> {
+        let is_committing_read = self.phase == Phase::Committing && self.program.is_read();
+        self.sent_to
+            .filter(|_| self.may_have_effect || is_committing_read)
+    }
+
     /// Records that it is about to be sent to a keyspace with these logs.
     pub fn goes_to(&mut self, keyspace: KeyspaceId, logs: Logs) {
         self.oldest_in_doubt = self

@@ -305,7 +305,9 @@ impl World {
             Conflicts::Newest { .. } => Conflicts::Siblings,
         };
         counting.showed_newest = true;
-        self.observer.shows(self.queue.now(), counting.shows);
+        let clock_spread_ms = 2 * self.scenario.faults.skew_ms_max;
+        self.observer
+            .shows(self.queue.now(), counting.shows, clock_spread_ms);
         let ask = KeyspaceConflicts {
             name: NAME.to_owned(),
             conflicts: counting.shows,

@@ -85,7 +85,7 @@ impl World {
         };
         let origin = |keyspace| self.observer.lineage().handover_origin(keyspace);
         let goes = attempt
-            .in_doubt_at()
+            .may_have_committed_at()
             .is_none_or(|earlier| origin(earlier) == origin(keyspace));
         if goes {
             attempt.goes_to(keyspace, logs);
