@@ -8,7 +8,7 @@ use wire::operation::Operation;
 use wire::outcome::Outcome;
 
 use crate::client::Inner;
-use crate::error::{Effect, Error, ErrorKind};
+use crate::error::{Error, ErrorKind};
 use crate::failures::Failures;
 use crate::ids::OpId;
 use crate::link::{Reply, size_of};
@@ -240,7 +240,7 @@ impl<'a> Execution<'a> {
         if is_final(&self.operation, error) {
             return None;
         }
-        if !error.is_retryable() || error.effect() == Effect::Applied {
+        if !self.failures.should_resend(error) {
             return None;
         }
         let waited = self.time.saturating_sub(self.time_left());

@@ -1,28 +1,40 @@
 //! The failed attempts of one operation, and the error that describes all of them.
 
+use meridian_proto::kv::v1 as wire;
+use meridian_proto::retry::Attempts;
+
 use crate::error::{Effect, Error};
 use crate::reason;
 
 /// The failed attempts of one operation.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
-    /// An attempt may have taken effect.
-    is_unknown: bool,
+    attempts: Attempts,
     /// The last error other than `UNREACHABLE`.
     last_response: Option<Error>,
 }
 
 impl Failures {
     pub(crate) fn record(&mut self, error: &Error) {
-        self.is_unknown |= error.effect() == Effect::Unknown;
+        self.attempts.record(match error.effect() {
+            Effect::None => wire::Effect::None,
+            Effect::Applied => wire::Effect::Applied,
+            Effect::Unknown => wire::Effect::Unknown,
+        });
         if error.reason() != reason::UNREACHABLE {
             self.last_response = Some(error.clone());
         }
     }
 
     /// Whether a recorded attempt may have taken effect.
-    pub(crate) const fn is_unknown(&self) -> bool {
-        self.is_unknown
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.attempts.effect() == wire::Effect::Unknown
+    }
+
+    /// Whether the operation should be sent again under the same op id. `last` is the last recorded error.
+    pub(crate) fn should_resend(&self, last: &Error) -> bool {
+        self.attempts
+            .should_resend(last.reason(), last.is_retryable())
     }
 
     /// Returns the error to report when `last` ends the operation.
@@ -30,8 +42,9 @@ impl Failures {
     /// A node's rejection is more useful than the fact that another node is down. No rejection hides an attempt that may have taken effect.
     pub(crate) fn finish(mut self, last: Error) -> Error {
         self.record(&last);
+        let is_unknown = self.is_unknown();
         let error = self.last_response.unwrap_or(last);
-        if self.is_unknown {
+        if is_unknown {
             error.after_unknown_attempt()
         } else {
             error

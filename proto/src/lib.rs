@@ -1,6 +1,6 @@
 //! The wire contract of Meridian: kv.v1 (clients), admin.v1 (operators) and peer.v1 (between nodes).
 //!
-//! Generated from `proto/**/*.proto`; nothing here is written by hand except [`routing`], which clients and nodes must
+//! Generated from `proto/**/*.proto`; nothing here is written by hand except [`retry`] and [`routing`], which clients and nodes must
 //! agree on as much as on the messages. Field numbers are never used twice, and fields are never renamed.
 
 /// What clients say.
@@ -27,6 +27,7 @@ pub mod peer {
     }
 }
 
+pub mod retry;
 pub mod routing;
 
 /// In the metadata of a call of kv.v1: the largest message that its caller takes, in bytes, as a decimal number. An answer that is

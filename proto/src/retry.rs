@@ -1,0 +1,152 @@
+//! Retry decisions for one operation, shared by the Rust client and the Redis front end. Free of I/O.
+//!
+//! Invariant: once an attempt may have taken effect, no later failure shows that the operation had none. The earlier attempt may still
+//! be in flight, or a rejection may be caused by its own locks. Only a success under the same op id resolves the outcome.
+
+use crate::kv::v1::Effect;
+
+/// The reason of a transaction that met another one's locks or changes.
+const CONFLICT: &str = "CONFLICT";
+
+/// The failed attempts of one operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Attempts {
+    effect: Effect,
+}
+
+impl Default for Attempts {
+    fn default() -> Self {
+        Self {
+            effect: Effect::None,
+        }
+    }
+}
+
+impl Attempts {
+    /// Records the effect that a failed attempt has reported.
+    pub const fn record(&mut self, effect: Effect) {
+        self.effect = match (self.effect, effect) {
+            (Effect::Applied, _) | (_, Effect::Applied) => Effect::Applied,
+            (Effect::Unknown, _) | (_, Effect::Unknown) => Effect::Unknown,
+            (Effect::None, Effect::None) => Effect::None,
+        };
+    }
+
+    /// The effect of all recorded attempts together. Only after [`Effect::None`] may the operation be run again under a new op id.
+    pub const fn effect(self) -> Effect {
+        self.effect
+    }
+
+    /// Whether the operation should be sent again under the same op id, given the last recorded failure.
+    pub fn should_resend(self, reason: &str, is_retryable: bool) -> bool {
+        match self.effect {
+            Effect::None => is_retryable,
+            Effect::Unknown => is_retryable || reason == CONFLICT,
+            Effect::Applied => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What happens to one attempt.
+    #[derive(Clone, Copy, Debug)]
+    enum Event {
+        Succeeds,
+        /// The request is lost, and the attempt times out.
+        IsLost,
+        /// The request is applied, and the response is lost.
+        IsAppliedSilently,
+        /// The attempt times out, and is applied after the client has finished.
+        IsDelayed,
+        /// It is applied, but not replicated as far as was requested.
+        MissesLevel,
+        FindsNoQuorum,
+        Conflicts,
+        IsRejected,
+    }
+
+    const EVENTS: [Event; 8] = [
+        Event::Succeeds,
+        Event::IsLost,
+        Event::IsAppliedSilently,
+        Event::IsDelayed,
+        Event::MissesLevel,
+        Event::FindsNoQuorum,
+        Event::Conflicts,
+        Event::IsRejected,
+    ];
+
+    const SEQUENCE_LENGTH: u32 = 6;
+
+    /// Plays a transaction that starts again under a new op id after a conflict. Returns the reported effect, and the number of op ids
+    /// that took effect. `is_forgetful` injects the bug of judging by the last attempt alone.
+    fn play(events: &[Event], is_forgetful: bool) -> (Effect, u32) {
+        let mut attempts = Attempts::default();
+        let (mut op_id, mut applied) = (0, 0_u32);
+        for event in events {
+            let (takes_effect, effect, reason, is_retryable) = match event {
+                Event::Succeeds => return (Effect::Applied, (applied | 1 << op_id).count_ones()),
+                Event::IsLost => (false, Effect::Unknown, "OUTCOME_UNKNOWN", true),
+                Event::IsAppliedSilently | Event::IsDelayed => {
+                    (true, Effect::Unknown, "OUTCOME_UNKNOWN", true)
+                }
+                Event::MissesLevel => (true, Effect::Applied, "LEVEL_NOT_REACHED", true),
+                Event::FindsNoQuorum => (false, Effect::None, "NO_QUORUM", true),
+                Event::Conflicts => (false, Effect::None, CONFLICT, false),
+                Event::IsRejected => (false, Effect::None, "DISK_FULL", false),
+            };
+            applied |= u32::from(takes_effect) << op_id;
+            if is_forgetful {
+                attempts = Attempts::default();
+            }
+            attempts.record(effect);
+            if attempts.should_resend(reason, is_retryable) {
+                continue;
+            }
+            if reason != CONFLICT || attempts.effect() != Effect::None {
+                break;
+            }
+            (op_id, attempts) = (op_id + 1, Attempts::default());
+        }
+        (attempts.effect(), applied.count_ones())
+    }
+
+    /// The first sequence in which the operation takes effect twice, or its reported effect is wrong.
+    fn counterexample(is_forgetful: bool) -> Option<Vec<Event>> {
+        let base = EVENTS.len();
+        let sequences = (1..=SEQUENCE_LENGTH).flat_map(|length| {
+            (0..base.pow(length)).map(move |number| {
+                let digits = (0..length).map(|digit| EVENTS[number / base.pow(digit) % base]);
+                digits.collect::<Vec<_>>()
+            })
+        });
+        sequences.into_iter().find(|events| {
+            !matches!(
+                play(events, is_forgetful),
+                (Effect::None, 0) | (Effect::Applied, 1) | (Effect::Unknown, 0 | 1)
+            )
+        })
+    }
+
+    #[test]
+    fn every_sequence_of_outcomes_takes_effect_at_most_once_and_is_reported_correctly() {
+        let found = counterexample(false);
+        assert!(found.is_none(), "{found:?}");
+    }
+
+    #[test]
+    fn judging_by_the_last_attempt_alone_is_found() {
+        assert!(counterexample(true).is_some());
+    }
+
+    #[test]
+    fn a_conflict_is_resent_only_to_resolve_an_unknown_outcome() {
+        let mut attempts = Attempts::default();
+        assert!(!attempts.should_resend(CONFLICT, false));
+        attempts.record(Effect::Unknown);
+        assert!(attempts.should_resend(CONFLICT, false));
+    }
+}
