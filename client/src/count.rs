@@ -41,6 +41,7 @@ impl Client {
             check_plain(&options)?;
             let borne = self.bear(&options.session);
             let add = Operation::Add(wire::Add {
+                expires_at_ms: 0,
                 key: key.clone(),
                 by,
                 level: options.level.to_wire(),
@@ -72,6 +73,7 @@ impl Client {
             check_plain(&options)?;
             let borne = self.bear(&options.session);
             let expire = Operation::Expire(wire::Expire {
+                expires_at_ms: 0,
                 key: key.clone(),
                 ttl_ms: ttl_ms(ttl),
                 level: options.level.to_wire(),

@@ -240,6 +240,15 @@ impl SiblingSet {
         }
     }
 
+    /// Removes the fields of a map, for a reader that needs only its type and its expiry.
+    pub fn clear_map(&mut self) {
+        for sibling in &mut self.siblings {
+            if let Content::Map(map) = &mut sibling.content {
+                *map = map.bare().into();
+            }
+        }
+    }
+
     fn is_valid(&self) -> bool {
         self.siblings.is_sorted_by(|a, b| a.dot < b.dot)
             && self

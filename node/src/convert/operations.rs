@@ -47,6 +47,16 @@ impl Scope<'_> {
         })
     }
 
+    /// A stamped read of one key's metadata.
+    pub(crate) fn metadata(&self, get: kv::Get) -> Result<Prepared, Failure> {
+        let key = get.key.clone();
+        let mut prepared = self.get(get)?;
+        if let Request::Read(read) = &mut prepared.request {
+            read.query = Query::Metadata { key };
+        }
+        Ok(prepared)
+    }
+
     /// The level of a read: the one it names, or else the keyspace's. What is stamped can only be linearizable.
     pub(crate) fn read_level(
         &self,
@@ -140,7 +150,7 @@ impl Scope<'_> {
             level: add.level,
             op_id: add.op_id,
             session: add.session,
-            expires_at_ms: self.expires_at_ms(add.ttl_ms),
+            expires_at_ms: self.end_ms(add.expires_at_ms, add.ttl_ms),
             ..WriteParts::default()
         };
         self.write(parts, fresh)
@@ -159,7 +169,7 @@ impl Scope<'_> {
             level: expire.level,
             op_id: expire.op_id,
             session: expire.session,
-            expires_at_ms: self.expires_at_ms(expire.ttl_ms),
+            expires_at_ms: self.end_ms(expire.expires_at_ms, expire.ttl_ms),
             ..WriteParts::default()
         };
         self.write(parts, fresh)

@@ -271,7 +271,10 @@ impl CoreThread {
 /// A query that reads a few keys: not worth another thread.
 fn is_short(query: &Query) -> bool {
     match query {
-        Query::Get { .. } | Query::Examine { .. } | Query::Leases { .. } => true,
+        Query::Get { .. }
+        | Query::Examine { .. }
+        | Query::Metadata { .. }
+        | Query::Leases { .. } => true,
         Query::Validate { compare, .. } => {
             compare.len() <= SHORT_COMPARISONS && compare.iter().all(|one| one.key().is_some())
         }

@@ -84,6 +84,7 @@ fn request_weight(request: &Request) -> usize {
             | Query::Digest { .. }
             | Query::Count { .. }
             | Query::Examine { .. }
+            | Query::Metadata { .. }
             | Query::Range { .. } => BASE,
             Query::Returned { from, .. } | Query::Changed(Changed { from, .. }) => {
                 from.len() + BASE

@@ -22,6 +22,7 @@ impl Single {
     pub(crate) const fn key(&self) -> Option<&Bytes> {
         match self {
             Self::Get(kv::Get { key, .. })
+            | Self::Metadata(kv::Get { key, .. })
             | Self::Put(kv::Put { key, .. })
             | Self::Delete(kv::Delete { key, .. })
             | Self::Add(kv::Add { key, .. })
@@ -32,7 +33,7 @@ impl Single {
     }
 
     pub(crate) const fn writes(&self) -> bool {
-        !matches!(self, Self::Get(_) | Self::Validate(_))
+        !matches!(self, Self::Get(_) | Self::Metadata(_) | Self::Validate(_))
     }
 
     /// The same operation, to be done once however often it is asked for.
@@ -45,7 +46,7 @@ impl Single {
             Self::Expire(expire) => expire.op_id = op_id,
             Self::ChangeFields(change) => change.op_id = op_id,
             Self::Transact(transact) => transact.op_id = op_id,
-            Self::Get(_) | Self::Validate(_) | Self::Unknown => {}
+            Self::Get(_) | Self::Metadata(_) | Self::Validate(_) | Self::Unknown => {}
         }
         named
     }
@@ -82,7 +83,11 @@ impl Single {
             Self::Add(add) => add.level = level,
             Self::Expire(expire) => expire.level = level,
             Self::ChangeFields(change) => change.level = level,
-            Self::Get(_) | Self::Transact(_) | Self::Validate(_) | Self::Unknown => {}
+            Self::Get(_)
+            | Self::Metadata(_)
+            | Self::Transact(_)
+            | Self::Validate(_)
+            | Self::Unknown => {}
         }
         at_level
     }

@@ -41,6 +41,8 @@ pub(super) enum Form {
 #[derive(Clone, Debug)]
 pub(crate) enum Single {
     Get(kv::Get),
+    /// A stamped get that omits long values and the fields of maps.
+    Metadata(kv::Get),
     Put(kv::Put),
     Delete(kv::Delete),
     Add(kv::Add),
@@ -56,7 +58,7 @@ pub(crate) enum Single {
 impl Single {
     const fn kind(&self) -> Kind {
         match self {
-            Self::Get(_) => Kind::Get,
+            Self::Get(_) | Self::Metadata(_) => Kind::Get,
             Self::Put(_) | Self::Unknown => Kind::Put,
             Self::Delete(_) => Kind::Delete,
             Self::Add(_) => Kind::Add,
@@ -99,6 +101,7 @@ impl KvService {
         let kind = single.kind();
         let prepared = match single {
             Single::Get(get) => scope.get(get),
+            Single::Metadata(get) => scope.metadata(get),
             Single::Put(put) => scope.put(put, fresh_id),
             Single::Delete(delete) => scope.delete(delete, fresh_id),
             Single::Add(add) => scope.add(add, fresh_id),

@@ -37,6 +37,13 @@ pub trait Read {
         Ok(self.get(key)?.map(PartialRecord::intact))
     }
 
+    /// Like [`Read::get`], but large values may be replaced by stand-ins of the same length, so that no value file is read.
+    ///
+    /// Stand-ins for equal values are equal. They must never be stored, sent or returned to a client.
+    fn get_without_values(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        Ok(self.get_partial(key)?.map(|record| record.bytes))
+    }
+
     /// Like [`Read::scan`], but with stand-ins for damaged large values.
     fn scan_partial(
         &self,

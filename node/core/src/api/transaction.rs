@@ -110,7 +110,7 @@ pub enum Action {
         /// The key.
         key: Bytes,
     },
-    /// Writes it. A key is written at most once in a list.
+    /// Writes it. A key is written at most once in a list, except as [`put_then_add`](super::put_then_add) allows.
     Write {
         /// The key.
         key: Bytes,

@@ -78,6 +78,15 @@ impl Level {
     /// With `--conflicts newest`, conditions see equal values with different expiry times as one version. Of the same release.
     pub const SINGLE_VERSION: Self = Self::HANDOVER;
 
+    /// A read may return a key's metadata without its value. Of the same release.
+    pub const METADATA_READS: Self = Self::HANDOVER;
+
+    /// A transaction may add to a number that it has just put. Of the same release.
+    pub const PUT_THEN_ADD: Self = Self::HANDOVER;
+
+    /// Nodes keep Redis scripts in their own files and exchange them, instead of storing them as keys. Of the same release.
+    pub const SCRIPT_FILES: Self = Self::HANDOVER;
+
     /// The newest that this release knows.
     pub const NEWEST: Self = Self::HANDOVER;
 

@@ -143,6 +143,7 @@ pub(crate) const fn shown_by(query: &Query) -> bool {
         Query::Get { .. } | Query::Digest { .. } => true,
         Query::Scan { filter, .. } => !matches!(filter, Filter::Conflicts),
         Query::Examine { .. }
+        | Query::Metadata { .. }
         | Query::Count { .. }
         | Query::Range { .. }
         | Query::Validate { .. }

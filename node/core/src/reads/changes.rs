@@ -20,6 +20,7 @@ use meridian_storage::Read;
 
 pub use super::change::Change;
 use super::change::of_keys;
+use crate::api::script_keys::is_script_key;
 pub use crate::api::touched::Position;
 use crate::catalog::conflicts::Conflicts;
 use crate::consensus::log::GroupLog;
@@ -71,7 +72,7 @@ impl Selection {
     pub fn covers(&self, key: &[u8]) -> bool {
         match self {
             Self::Key(watched) => watched == key,
-            Self::Prefix(prefix) => key.starts_with(prefix),
+            Self::Prefix(prefix) => key.starts_with(prefix) && !is_script_key(key),
         }
     }
 }

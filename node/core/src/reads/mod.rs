@@ -12,6 +12,7 @@ pub mod changes;
 mod count;
 pub(crate) mod levels;
 pub mod merge;
+pub mod metadata;
 
 mod scan;
 mod touched;
@@ -83,6 +84,7 @@ pub(crate) fn serve_at(
                 held_through: 0,
             })
         }
+        Query::Metadata { key } => metadata::read(whole(shard_of(key, shards)), key),
         Query::Range {
             shard,
             from,

@@ -7,6 +7,7 @@ use meridian_causal::{CausalContext, Content, Sibling, SiblingSet, VersionVector
 use meridian_storage::prefix_end;
 
 use crate::api::request::{Answer, Filter};
+use crate::api::script_keys;
 use crate::error::Error;
 use crate::limits::{SCAN_BYTES_MAX, SCAN_KEYS_MAX};
 use crate::shard::whole::{Whole, map_bytes};
@@ -75,6 +76,10 @@ impl Scan<'_> {
         self.limit.clamp(1, SCAN_KEYS_MAX)
     }
 
+    fn hides(&self, key: &[u8]) -> bool {
+        script_keys::is_hidden(key, self.from, self.to)
+    }
+
     fn shown(&self, set: SiblingSet) -> SiblingSet {
         if self.keys_only {
             without_values(&set)
@@ -87,7 +92,7 @@ impl Scan<'_> {
         let mut page = Page::default();
         whole.scan((self.from, self.to), &mut |stored, record| {
             let set = whole.visited(stored, record)?;
-            if !set.has_live() {
+            if !set.has_live() || self.hides(VersionKey::user_key(stored)?) {
                 return Ok(ControlFlow::Continue(()));
             }
             // The parts of a map are read, whether or not they are shown.
@@ -105,7 +110,7 @@ impl Scan<'_> {
         while let Some(from) = next.take() {
             whole.scan((&from, self.to), &mut |stored, record| {
                 let set = whole.visited(stored, record)?;
-                if !set.has_live() {
+                if !set.has_live() || self.hides(VersionKey::user_key(stored)?) {
                     return Ok(ControlFlow::Continue(()));
                 }
                 // What is read counts, whether or not it is shown.
@@ -135,7 +140,8 @@ impl Scan<'_> {
             from = successor(last);
             for key in &keys {
                 let set = Whole::logged(whole.read, whole.place).load(key)?;
-                if set.is_conflict() && page.take(key, self.shown(set), self.limit()).is_break() {
+                let is_listed = set.is_conflict() && !self.hides(key);
+                if is_listed && page.take(key, self.shown(set), self.limit()).is_break() {
                     return Ok(page.answer());
                 }
             }

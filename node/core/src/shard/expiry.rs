@@ -137,6 +137,15 @@ impl Step<'_, '_, '_> {
         self.hold(key)
     }
 
+    /// Expires the key's versions that are due, without reading a large value unless one is. The key is not locked.
+    pub(super) fn expire_if_due(&mut self, key: &Bytes) -> Result<(), Error> {
+        let is_current = |held: Held| over(&held.set, self.agreed_ms.unwrap_or(0)).is_empty();
+        if !self.hold_without_value(key)?.is_some_and(is_current) {
+            self.hold_in_time(key)?;
+        }
+        Ok(())
+    }
+
     fn hold_own_in_time(&mut self, key: &Bytes) -> Result<Held, Error> {
         let mut held = self.hold(key)?;
         let Some(agreed_ms) = self.agreed_ms.filter(|_| self.meta.quarantined.is_none()) else {

@@ -9,6 +9,7 @@ use meridian_causal::SiblingSet;
 use meridian_storage::Read;
 
 use crate::api::request::Answer;
+use crate::api::script_keys::is_script_key;
 use crate::error::Error;
 use crate::limits::{RANGE_KEYS_MAX, SCAN_BYTES_MAX};
 use crate::shard::whole::{Whole, is_counted, map_bytes};
@@ -58,7 +59,7 @@ pub(crate) fn read(
             whole.visited(stored, record)?,
         );
         let key = VersionKey::user_key(stored)?;
-        if set.has_live() {
+        if set.has_live() && !is_script_key(key) {
             bytes += record.len() + map_bytes(&set);
             if keys.len() >= limit || (bytes > SCAN_BYTES_MAX && !keys.is_empty()) {
                 next = Some(Bytes::copy_from_slice(key));

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet, TransactionTag, key_of};
 use meridian_storage::Read;
 
+use super::damaged_values::needs_value;
 use super::step::{Held, Step};
 use crate::api::inner::InnerResponse;
 use crate::api::request::Response;
@@ -45,9 +46,11 @@ pub struct Resolved {
     pub records: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// What is to be written if nothing stands against it, with each key's set as it was found: a list writes a key once, so
-/// nothing comes between.
-type Plan = Vec<(IntentWrite, Held)>;
+/// The writes of a list whose conditions hold. A small set that was read for the check is kept for the write.
+type Plan = Vec<(IntentWrite, Option<Held>)>;
+
+/// The largest record that a plan keeps: a transaction may replace thousands of large values.
+const PLANNED_RECORD_BYTES_MAX: usize = 4 << 10;
 
 impl Step<'_, '_, '_> {
     /// A transaction in this shard alone.
@@ -238,9 +241,7 @@ impl Step<'_, '_, '_> {
         succeeded: bool,
     ) -> Result<Vec<(Bytes, Option<Bytes>)>, Error> {
         let writes = intent.writes(succeeded).iter();
-        let plan = writes
-            .map(|write| Ok((write.clone(), self.hold(&write.key)?)))
-            .collect::<Result<Plan, Error>>()?;
+        let plan: Plan = writes.map(|write| (write.clone(), None)).collect();
         let effects_before = self.applied.effects.len();
         let mut keys: Vec<Bytes> = plan.iter().map(|(write, _)| write.key.clone()).collect();
         let tag = TransactionTag {
@@ -345,7 +346,7 @@ impl Step<'_, '_, '_> {
         }
         for key in part.keys() {
             if !self.is_locked(key) {
-                self.hold_in_time(key)?;
+                self.expire_if_due(key)?;
             }
         }
         let reader = conditions::Reader {
@@ -381,19 +382,30 @@ impl Step<'_, '_, '_> {
             else {
                 continue;
             };
-            let held = self.hold(key)?;
-            match self.plan_write((key, &held), (intent, content))? {
-                Ok(replaced) => {
-                    let write = IntentWrite {
-                        key: key.clone(),
-                        content: content.clone(),
-                        replaced,
-                        expires_at_ms: *expires_at_ms,
-                    };
-                    plan.push((write, held));
-                }
-                Err(refusal) => return Ok(Err(refusal.into())),
+            let mut write = IntentWrite {
+                key: key.clone(),
+                content: content.clone(),
+                replaced: CausalContext::new(),
+                expires_at_ms: *expires_at_ms,
+            };
+            if plan.last().is_some_and(|(before, _)| before.key == *key) {
+                // An add to the number that the previous write puts. The coordinator has checked that it succeeds.
+                plan.push((write, None));
+                continue;
             }
+            let unread = if *content == Content::Tombstone && !needs_value(intent, content) {
+                self.hold_without_value(key)?
+            } else {
+                None
+            };
+            let is_complete = unread.is_none();
+            let held = unread.map_or_else(|| self.hold(key), Ok)?;
+            write.replaced = match self.plan_write((key, &held), (intent, content))? {
+                Ok(replaced) => replaced,
+                Err(refusal) => return Ok(Err(refusal.into())),
+            };
+            let is_small = held.record.as_ref().map_or(0, Bytes::len) <= PLANNED_RECORD_BYTES_MAX;
+            plan.push((write, (is_complete && is_small).then_some(held)));
         }
         Ok(Ok(plan))
     }
@@ -404,12 +416,27 @@ impl Step<'_, '_, '_> {
 
     fn reads(&self, list: &[Action], plan: &Plan) -> Result<Vec<SiblingSet>, Error> {
         let read = |key: &Bytes| match plan.iter().find(|(write, _)| write.key == *key) {
-            Some((_, held)) if held.parts.is_none() && held.damaged.is_empty() => {
+            Some((_, Some(held))) if held.parts.is_none() && held.damaged.is_empty() => {
                 Ok(held.set.clone())
             }
             Some(_) | None => self.set(key),
         };
         got_keys(list).iter().map(read).collect()
+    }
+
+    /// Reads the set that `write` changes. A delete does not read the value that it replaces.
+    fn hold_for(&self, write: &IntentWrite) -> Result<Held, Error> {
+        if write.content == Content::Tombstone
+            && let Some(held) = self.hold_without_value(&write.key)?
+            && held
+                .set
+                .siblings()
+                .iter()
+                .all(|sibling| write.replaced.covers(sibling.dot))
+        {
+            return Ok(held);
+        }
+        self.hold(&write.key)
     }
 
     /// Does all writes: dot and context of each.
@@ -420,6 +447,7 @@ impl Step<'_, '_, '_> {
     ) -> Result<Vec<(Dot, CausalContext)>, Error> {
         let mut written = Vec::with_capacity(plan.len());
         for (mut write, held) in plan {
+            let held = held.map_or_else(|| self.hold_for(&write), Ok)?;
             if write.content.added().is_some() {
                 // What has come since it was prepared is added to.
                 write.replaced.join(&held.set.numbers());

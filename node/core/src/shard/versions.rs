@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use meridian_causal::{Dot, NEVER_MS, Part, Sameness, Sibling, SiblingSet};
-use meridian_storage::{Read, TolerantRead};
+use meridian_storage::Read;
 
 use super::damaged_values::DamagedValues;
 use super::step::{Held, Step};
@@ -38,7 +38,7 @@ pub fn load_tolerant(read: &dyn Read, place: Place, key: &[u8]) -> Result<Siblin
 /// The log index of a key's last change; `None` when there is no record.
 pub fn stamp(read: &dyn Read, place: Place, key: &[u8]) -> Result<Option<u64>, Error> {
     let stored = VersionKey::encode(place, key);
-    let record = TolerantRead(read).get(&stored)?;
+    let record = read.get_without_values(&stored)?;
     record
         .map(|record| VersionKey::header(&stored, &record).map(|header| header.index))
         .transpose()
@@ -166,6 +166,30 @@ impl Step<'_, '_, '_> {
             parts,
             damaged,
         })
+    }
+
+    /// Like [`Step::hold`], but without reading a large value. Returns `None` if the key has parts or several siblings.
+    ///
+    /// The sibling may hold an unmarked stand-in, so the result may be stored only after a write has replaced that sibling.
+    pub(super) fn hold_without_value(&self, key: &[u8]) -> Result<Option<Held>, Error> {
+        let stored = VersionKey::encode(self.place, key);
+        let record = self.work.get_without_values(&stored)?;
+        let (set, parts) = match &record {
+            Some(record) => (
+                VersionKey::decode_record(&stored, record)?.1,
+                VersionKey::parts(&stored, record)?,
+            ),
+            None => Default::default(),
+        };
+        let is_simple = set.siblings().len() <= 1 && parts.is_none();
+        Ok(is_simple.then(|| Held {
+            before: Facts::of(key, &set, parts),
+            stored,
+            record,
+            set,
+            parts,
+            damaged: DamagedValues::default(),
+        }))
     }
 
     /// Writes a set back, with the indexes and counts that follow from it. A set without siblings is dropped, unless

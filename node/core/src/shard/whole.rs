@@ -71,6 +71,18 @@ impl<'r> Whole<'r> {
         Ok((Some(header.index), self.with_parts(key, own, parts)?))
     }
 
+    /// Like [`Whole::examine`], but with stand-ins for large values, which are not read.
+    pub fn examine_without_values(self, key: &[u8]) -> Result<(Option<u64>, SiblingSet), Error> {
+        let stored = VersionKey::encode(self.place, key);
+        let Some(record) = self.read.get_without_values(&stored)? else {
+            return Ok((None, SiblingSet::new()));
+        };
+        let (header, own) = VersionKey::decode_record(&stored, &record)?;
+        let parts = VersionKey::parts(&stored, &record)?;
+        let set = self.tolerant(|whole| whole.with_parts(key, own, parts))?;
+        Ok((Some(header.index), set))
+    }
+
     /// What a key holds whose record a scan shows.
     pub fn visited(self, stored: &[u8], record: &[u8]) -> Result<SiblingSet, Error> {
         let (_, own) = VersionKey::decode_visited(stored, record)?;

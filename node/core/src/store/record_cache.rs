@@ -257,6 +257,13 @@ impl Read for Recent<'_> {
         }
     }
 
+    fn get_without_values(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        match self.cached(key) {
+            Some(record) => Ok(Some(record)),
+            None => self.engine.get_without_values(key),
+        }
+    }
+
     fn scan_partial(
         &self,
         from: &[u8],

@@ -324,6 +324,14 @@ impl Read for Workspace<'_> {
         }
     }
 
+    fn get_without_values(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        match self.pending.get(key) {
+            Some(written) => Ok(written.clone()),
+            None if self.is_deleted(key) => Ok(None),
+            None => self.noting_damage(self.engine.get_without_values(key)),
+        }
+    }
+
     fn scan_partial(
         &self,
         from: &[u8],

@@ -1,8 +1,9 @@
 //! A transaction as its client sends it: whether it makes sense, and what it asks of each shard.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::api::fields::{check_fields, check_unreserved};
+use crate::api::put_then_add::check_repeated_writes;
 use crate::api::transaction::{Action, Compare, Part, Transaction};
 use crate::error::Error;
 use crate::ids::ShardId;
@@ -36,8 +37,8 @@ impl Node {
                 limit("value bytes", bytes, VALUE_SIZE_BYTES_MAX)?;
             }
         }
-        written_once(&transaction.then)?;
-        written_once(&transaction.otherwise)
+        check_repeated_writes(&transaction.then)?;
+        check_repeated_writes(&transaction.otherwise)
     }
 
     /// What the transaction asks of each shard.
@@ -91,15 +92,4 @@ fn limit(what: &str, found: usize, limit: usize) -> Result<(), Error> {
         found: u64::try_from(found).unwrap_or(u64::MAX),
         limit: u64::try_from(limit).unwrap_or(u64::MAX),
     })
-}
-
-fn written_once(list: &[Action]) -> Result<(), Error> {
-    let mut written = BTreeSet::new();
-    for action in list.iter().filter(|action| action.is_write()) {
-        if !written.insert(action.key()) {
-            let message = "a key is written twice in one list".to_owned();
-            return Err(Error::InvalidArgument { message });
-        }
-    }
-    Ok(())
 }

@@ -1,9 +1,8 @@
 //! Comparisons and actions, from the wire's words to the core's.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use meridian_causal::Content;
+use meridian_core::api::put_then_add::check_repeated_writes;
 use meridian_core::api::transaction::{Action, Compare};
 use meridian_core::api::write::WriteIntent;
 use meridian_core::ids::ShardId;
@@ -65,13 +64,7 @@ impl Scope<'_> {
             .into_iter()
             .map(|one| self.action(one))
             .collect::<Result<_, _>>()?;
-        let mut written = BTreeSet::new();
-        for action in actions.iter().filter(|action| action.is_write()) {
-            if !written.insert(action.key()) {
-                let message = "a key is written twice in one list of a transaction";
-                return Err(Failure::invalid("INVALID_ARGUMENT", message));
-            }
-        }
+        check_repeated_writes(&actions).map_err(Failure::from_core)?;
         Ok(actions)
     }
 
@@ -86,10 +79,11 @@ impl Scope<'_> {
             Some(Wire::Delete(delete)) => self.delete_action(delete),
             Some(Wire::Add(add)) => {
                 let content = content_of(&add);
-                self.blind_action(add.key, content, add.ttl_ms)
+                blind_action(add.key, content, self.end_ms(add.expires_at_ms, add.ttl_ms))
             }
             Some(Wire::Expire(expire)) => {
-                self.blind_action(expire.key, Content::Same, expire.ttl_ms)
+                let expires_at_ms = self.end_ms(expire.expires_at_ms, expire.ttl_ms);
+                blind_action(expire.key, Content::Same, expires_at_ms)
             }
             Some(Wire::ChangeFields(change)) => self.fields_action(change),
             None => Err(Failure::missing("action")),
@@ -124,16 +118,6 @@ impl Scope<'_> {
             content: Content::Value(put.value),
             intent,
             expires_at_ms: self.end_ms(put.expires_at_ms, put.ttl_ms),
-        })
-    }
-
-    fn blind_action(&self, key: Bytes, content: Content, ttl_ms: u64) -> Result<Action, Failure> {
-        check_key(&key)?;
-        Ok(Action::Write {
-            key,
-            content,
-            intent: WriteIntent::Blind,
-            expires_at_ms: self.expires_at_ms(ttl_ms),
         })
     }
 
@@ -201,4 +185,18 @@ fn bytes_of_action(action: &kv::Action) -> usize {
         ]),
         None => 0,
     }
+}
+
+fn blind_action(
+    key: Bytes,
+    content: Content,
+    expires_at_ms: Option<u64>,
+) -> Result<Action, Failure> {
+    check_key(&key)?;
+    Ok(Action::Write {
+        key,
+        content,
+        intent: WriteIntent::Blind,
+        expires_at_ms,
+    })
 }

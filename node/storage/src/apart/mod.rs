@@ -283,6 +283,12 @@ impl Read for ApartEngine {
         Ok(self.get_resolved(key)?.map(|resolved| resolved.record))
     }
 
+    fn get_without_values(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.check_failed()?;
+        let record = self.records.get(key)?.filter(|_| !owners::is_own(key));
+        record.map(resolve::with_stand_ins).transpose()
+    }
+
     fn scan_partial(
         &self,
         from: &[u8],
@@ -375,6 +381,11 @@ impl Read for ApartView {
 
     fn get_partial(&self, key: &[u8]) -> Result<Option<PartialRecord>, StorageError> {
         Ok(self.get_resolved(key)?.map(|resolved| resolved.record))
+    }
+
+    fn get_without_values(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        let record = self.records.get(key)?.filter(|_| !owners::is_own(key));
+        record.map(resolve::with_stand_ins).transpose()
     }
 
     fn scan_partial(

@@ -105,6 +105,11 @@ impl PartialRecord {
 /// Fills `into` with the stand-in for a value: `0xff` bytes, then its checksum.
 pub(super) fn write_stand_in(place: Place, into: &mut [u8]) {
     into.fill(0xff);
+    write_checksum(place, into);
+}
+
+/// Writes the checksum of a value to the end of `into`.
+pub(super) fn write_checksum(place: Place, into: &mut [u8]) {
     let checksum = place.checksum.to_le_bytes();
     for (byte, of_checksum) in into.iter_mut().rev().zip(checksum) {
         *byte = of_checksum;

@@ -118,23 +118,23 @@ pub(super) fn whole(
 ) -> Result<Vec<u8>, StorageError> {
     let (parts, mut rest) = parts(record)?;
     let damaged = || corrupt("values overlap in a record that names places");
-    let mut whole = Vec::with_capacity(
-        parts
-            .last()
-            .map_or(0, |part| part.range().map_or(0, |range| range.end))
-            + rest.len(),
-    );
+    let value_bytes: usize = parts
+        .iter()
+        .map(|part| part.range().map_or(0, |range| range.len()))
+        .sum();
+    let (mut whole, mut filled) = (vec![0; value_bytes + rest.len()], 0);
     for part in parts {
         let range = part.range().ok_or_else(damaged)?;
-        let before = range.start.checked_sub(whole.len()).ok_or_else(damaged)?;
-        let (before, after) = rest.split_at_checked(before).ok_or_else(damaged)?;
-        whole.extend_from_slice(before);
-        whole.resize(range.end, 0);
-        let value = whole.get_mut(range).ok_or_else(damaged)?;
-        read(part, value)?;
-        rest = after;
+        let gap = whole.get_mut(filled..range.start).ok_or_else(damaged)?;
+        gap.copy_from_slice(rest.split_off(..gap.len()).ok_or_else(damaged)?);
+        filled = range.end;
+        read(part, whole.get_mut(range).ok_or_else(damaged)?)?;
     }
-    whole.extend_from_slice(rest);
+    // The values and the gaps so far are in bounds and do not overlap, so exactly the rest is left.
+    whole
+        .get_mut(filled..)
+        .ok_or_else(damaged)?
+        .copy_from_slice(rest);
     Ok(whole)
 }
 

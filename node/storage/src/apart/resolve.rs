@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::damage::DamageList;
 use super::files::{self, Pinned};
-use super::partial::{DamagedValue, PartialRecord, write_stand_in};
+use super::partial::{DamagedValue, PartialRecord, write_checksum, write_stand_in};
 use super::place;
 use crate::StorageError;
 
@@ -66,4 +66,17 @@ impl Resolver<'_> {
             error: first_error,
         })
     }
+}
+
+/// Returns a stored record with a stand-in for each value that is in a value file.
+pub(super) fn with_stand_ins(record: Bytes) -> Result<Bytes, StorageError> {
+    if !place::is_marked(&record) {
+        return Ok(record);
+    }
+    let bytes = place::whole(&record, |part, into| {
+        // The other bytes stay zero, which costs nothing for a large allocation.
+        write_checksum(part.place, into);
+        Ok(())
+    });
+    bytes.map(Bytes::from)
 }

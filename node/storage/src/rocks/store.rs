@@ -99,6 +99,10 @@ impl Read for DiskEngine {
         self.engine.get_partial(key)
     }
 
+    fn get_without_values(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.engine.get_without_values(key)
+    }
+
     fn scan_partial(
         &self,
         from: &[u8],

@@ -17,6 +17,7 @@ use crate::api::inner::InnerRequest;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
 use crate::api::mirror::MirrorWant;
 use crate::api::node::NodeAsk;
+use crate::api::put_then_add::has_put_then_add;
 use crate::api::transaction::{Action, OpenView, Transaction};
 use crate::api::users::UsersAsk;
 use crate::api::write::WriteIntent;
@@ -158,6 +159,9 @@ impl Request {
         if let Self::Conflicts(ask) = self {
             return ask.level();
         }
+        if self.has_put_then_add() {
+            return Level::PUT_THEN_ADD;
+        }
         if self.writes(|content| content.fields().is_some()) {
             return Level::MAPS;
         }
@@ -172,6 +176,14 @@ impl Request {
         } else {
             Level::FIRST
         }
+    }
+
+    fn has_put_then_add(&self) -> bool {
+        if let Self::AtHome(inner) = self {
+            return inner.has_put_then_add();
+        }
+        matches!(self, Self::Transact(transaction)
+            if has_put_then_add(&transaction.then) || has_put_then_add(&transaction.otherwise))
     }
 
     /// Whether it writes something that not every release understands.

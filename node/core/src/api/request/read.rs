@@ -149,6 +149,11 @@ pub enum Query {
     },
     /// Which keys of one shard may have changed: answered with [`Answer::Touched`](super::Answer::Touched).
     Touched(Touched),
+    /// Like [`Query::Examine`], but long values and the fields of maps are omitted (see [`crate::reads::metadata`]).
+    Metadata {
+        /// The key.
+        key: Bytes,
+    },
 }
 
 impl Query {
@@ -162,6 +167,7 @@ impl Query {
             } => Level::SURVEYS,
             Self::Changed(_) => Level::BACKUPS,
             Self::Touched(_) => Level::CACHES,
+            Self::Metadata { .. } => Level::METADATA_READS,
             Self::Get { .. }
             | Self::Scan { .. }
             | Self::Digest { .. }
@@ -176,7 +182,7 @@ impl Query {
     /// The shard that it reads.
     pub fn shard(&self, of: impl FnOnce(&[u8]) -> ShardId) -> ShardId {
         match self {
-            Self::Get { key } | Self::Examine { key } => of(key),
+            Self::Get { key } | Self::Examine { key } | Self::Metadata { key } => of(key),
             Self::Scan { shard, .. }
             | Self::Digest { shard }
             | Self::Count { shard, .. }

@@ -43,7 +43,9 @@ pub(super) fn touches(query: &Query, key: &Bytes) -> bool {
         from <= key.as_ref() && to.is_none_or(|to| key.as_ref() < to)
     };
     match query {
-        Query::Get { key: read } | Query::Examine { key: read } => read == key,
+        Query::Get { key: read } | Query::Examine { key: read } | Query::Metadata { key: read } => {
+            read == key
+        }
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => within(from, to.as_deref()),
         Query::Digest { .. } | Query::Count { .. } => true,
         Query::Changed(asked) => asked.want != Want::Nothing,
@@ -67,7 +69,9 @@ fn blockers(locks: &Locks, query: &Query) -> BTreeSet<TransactionId> {
         return BTreeSet::new();
     }
     match query {
-        Query::Get { key } | Query::Examine { key } => locks.writer_of(key).into_iter().collect(),
+        Query::Get { key } | Query::Examine { key } | Query::Metadata { key } => {
+            locks.writer_of(key).into_iter().collect()
+        }
         Query::Scan { from, to, .. } | Query::Range { from, to, .. } => {
             locks.writers_in(from, to.as_deref())
         }
@@ -99,6 +103,7 @@ fn is_wide(query: &Query) -> bool {
             .all(|one| matches!(one, Compare::Unchanged { .. })),
         Query::Get { .. }
         | Query::Examine { .. }
+        | Query::Metadata { .. }
         | Query::Leases { .. }
         | Query::Returned { .. } => false,
     }

@@ -1,0 +1,50 @@
+//! Reads of a key's metadata: whether it exists, its type, its expiry and the length of its value.
+//!
+//! No value file is read. A short value is returned as it is, so counters and lock tokens need no second read. A long value is
+//! replaced by a summary, and a map has no fields.
+
+use bytes::Bytes;
+use meridian_causal::{Content, Dot, SiblingSet};
+
+use crate::api::request::Answer;
+use crate::error::Error;
+use crate::shard::whole::Whole;
+
+/// The longest value that is returned. It holds any number, and is shorter than a summary.
+const VALUE_BYTES_MAX: usize = 40;
+
+/// Returns the length of the omitted value if `value`, which a metadata read has returned, is a summary.
+pub fn omitted_length(value: &[u8]) -> Option<usize> {
+    let summary = Some(value).filter(|value| value.len() > VALUE_BYTES_MAX)?;
+    let (length, _) = std::str::from_utf8(summary).ok()?.split_once(':')?;
+    length.parse().ok()
+}
+
+pub(super) fn read(whole: Whole<'_>, key: &[u8]) -> Result<Answer, Error> {
+    let (stamp, mut set) = whole.examine_without_values(key)?;
+    summarize(&mut set);
+    Ok(Answer::Examined {
+        set,
+        stamp,
+        held_through: 0,
+    })
+}
+
+/// Replaces each long value by its length and the position of the first equal one, so that the siblings form the same versions as before.
+fn summarize(set: &mut SiblingSet) {
+    set.clear_map();
+    let long = |content: &Content| {
+        let value = content.value();
+        value.filter(|value| value.len() > VALUE_BYTES_MAX).cloned()
+    };
+    let siblings = set.siblings().iter();
+    let values: Vec<(Dot, Bytes)> = siblings
+        .filter_map(|sibling| Some((sibling.dot, long(&sibling.content)?)))
+        .collect();
+    for (index, (dot, value)) in values.iter().enumerate() {
+        let mut earlier = values.iter().take(index);
+        let first = earlier.position(|(_, other)| other == value);
+        let summary = format!("{:020}:{:020}", value.len(), first.unwrap_or(index));
+        set.replace_value(*dot, summary.into());
+    }
+}
