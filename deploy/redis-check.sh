@@ -19,6 +19,7 @@ redis-server --port 0 --unixsocket "$work/redis.sock" --save '' --dir "$work" --
 host=${KV_ENDPOINTS%%:*}
 
 "$tools/bin/python" deploy/redis/same.py "$host" "$work/redis.sock" "${SEEDS:-60}"
+"$tools/bin/python" deploy/redis/lua.py "$host" "$work/redis.sock"
 "$tools/bin/python" deploy/redis/programs.py "$host" 7403
 "$tools/bin/python" -B deploy/redis/hashes.py "$work"
 "$tools/bin/python" -B deploy/redis/zones.py

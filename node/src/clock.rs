@@ -86,6 +86,12 @@ impl Clock {
         }
     }
 
+    /// The agreed wall clock, in microseconds since 1970.
+    pub(crate) fn wall_us(&self) -> u64 {
+        let now = self.now();
+        now.wall_ms * 1000 + now.mono_ns / 1000 % 1000
+    }
+
     /// The monotonic reading.
     pub(crate) fn mono_ns(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)

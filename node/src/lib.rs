@@ -36,6 +36,7 @@ mod metrics;
 mod pattern;
 mod redis;
 mod run;
+mod script_files;
 mod service;
 mod shared;
 mod task;

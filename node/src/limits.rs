@@ -132,10 +132,25 @@ pub(crate) const REDIS_SCRIPT_TIME_MAX: Duration = Duration::from_secs(1);
 /// Calls and turns of loops of a script: one that is near the limit of time on this machine fails on every other, too.
 pub(crate) const REDIS_SCRIPT_STEPS_MAX: u64 = 10_000_000;
 
-/// Memory of a script: some values of the largest size, as texts and as tables.
+/// Memory of a script: its Lua heap, the values that it reads and writes, and every copy that a library function makes.
 pub(crate) const REDIS_SCRIPT_MEMORY_MAX: usize = 32 << 20;
 
-/// A script's reply: as much as may wait for a client that reads it.
+/// Arguments and results of one call from Lua into the node, as in Redis. Each is copied before the memory budget can be checked.
+pub(crate) const REDIS_SCRIPT_ARGUMENTS_MAX: usize = 8000;
+
+/// Byte comparisons of one step of Lua's pattern matching, which cannot be interrupted: about a quarter of a second.
+pub(crate) const REDIS_SCRIPT_MATCH_WORK_MAX: usize = 1 << 28;
+
+/// Keys that one `SCAN` in a script examines, whatever its `COUNT`: the script runs again from its start for each page.
+pub(crate) const REDIS_SCRIPT_SCAN_KEYS_MIN: u32 = 256;
+
+/// Bytes of values or key names that are read for a script at once, before its memory budget is checked.
+pub(crate) const REDIS_READ_BATCH_BYTES_MAX: usize = 8 << 20;
+
+/// Length of a glob pattern: enough for the longest key with every byte escaped. Matching takes its length times the key's.
+pub(crate) const REDIS_PATTERN_BYTES_MAX: usize = 8192;
+
+/// The replies of the scripts of one transaction: as much as may wait for a client that reads it.
 pub(crate) const REDIS_SCRIPT_REPLY_MAX: usize = 16 << 20;
 
 /// How long a script goes on after it has asked for a key that was not read: it may ask for more, which are then read together.
@@ -144,10 +159,14 @@ pub(crate) const REDIS_SCRIPT_AHEAD: Duration = Duration::from_millis(5);
 /// Keys that it may ask for so.
 pub(crate) const REDIS_SCRIPT_AHEAD_KEYS: usize = 256;
 
-/// Bytes of scripts that a node keeps in memory; the others are read from the zone.
+/// Bytes of scripts that a node keeps in memory; the others are read from its files.
 pub(crate) const REDIS_SCRIPTS_KNOWN_BYTES_MAX: usize = 16 << 20;
 
-/// New scripts that a node writes to the store in an hour: some clients make another text for each call.
+/// Number and total size of a node's script files. Past either, the least recently used are deleted.
+pub(crate) const REDIS_SCRIPT_FILES_MAX: usize = 10_000;
+pub(crate) const REDIS_SCRIPT_FILES_BYTES_MAX: u64 = 64 << 20;
+
+/// New `EVAL` scripts that a node stores and sends to its peers in an hour: some clients make another text for each call.
 pub(crate) const REDIS_SCRIPTS_TOLD_MAX: usize = 1000;
 
 /// Connections for metrics.

@@ -22,6 +22,7 @@ use crate::health::Health;
 use crate::hearing::Hearing;
 use crate::history::History;
 use crate::metrics::Metrics;
+use crate::script_files::ScriptFiles;
 use crate::tls::Tls;
 use crate::watched::Watched;
 
@@ -82,6 +83,7 @@ pub(crate) struct Shared {
     pub(crate) watched: Arc<Watched>,
     pub(crate) channels: Channels,
     pub(crate) history: History,
+    pub(crate) script_files: Arc<ScriptFiles>,
 }
 
 impl Shared {
@@ -125,6 +127,7 @@ impl Shared {
             watched: Arc::default(),
             channels: Channels::default(),
             history: History::default(),
+            script_files: Arc::new(ScriptFiles::new(&config.data)),
         })
     }
 

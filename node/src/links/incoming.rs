@@ -9,7 +9,8 @@ use meridian_proto::peer::v1::frame::Frame as Body;
 use meridian_proto::peer::v1::peer_server::Peer;
 use meridian_proto::peer::v1::{
     Batch, Frame, HistoryRequest, HistoryResponse, JoinRequest, JoinResponse, LookRequest,
-    LookResponse, SubscribedRequest, SubscribedResponse, UsersRequest, UsersResponse, Welcome,
+    LookResponse, ScriptsRequest, ScriptsResponse, SubscribedRequest, SubscribedResponse,
+    UsersRequest, UsersResponse, Welcome,
 };
 use prost::Message as _;
 use tokio::sync::mpsc;
@@ -225,6 +226,21 @@ impl Peer for Incoming {
     ) -> Result<Response<SubscribedResponse>, Status> {
         let subscriptions = self.shared.channels.subscriptions().list(request.get_ref());
         Ok(Response::new(SubscribedResponse { subscriptions }))
+    }
+
+    async fn scripts(
+        &self,
+        request: Request<ScriptsRequest>,
+    ) -> Result<Response<ScriptsResponse>, Status> {
+        let action = request.into_inner().action;
+        let action = action.ok_or_else(|| Status::invalid_argument("the action is missing"))?;
+        match self.shared.script_files.execute(action).await {
+            Ok(text) => Ok(Response::new(ScriptsResponse { text })),
+            Err(error) => {
+                tracing::warn!(%error, "cannot access the script files for a peer");
+                Err(Status::internal(error.to_string()))
+            }
+        }
     }
 
     async fn history(

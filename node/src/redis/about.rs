@@ -74,8 +74,8 @@ pub(super) fn command(words: &[Bytes]) -> Result<Reply, Reply> {
 }
 
 /// Seconds, and the millionths after them.
-pub(super) fn time(now_ms: u64) -> Reply {
-    let (seconds, rest) = (now_ms / 1000, now_ms % 1000 * 1000);
+pub(super) fn time(now_us: u64) -> Reply {
+    let (seconds, rest) = (now_us / 1_000_000, now_us % 1_000_000);
     Reply::List(vec![
         Reply::text(&seconds.to_string()),
         Reply::text(&rest.to_string()),

@@ -7,9 +7,11 @@ use bytes::Bytes;
 use super::asking::Asker;
 use super::commands::Alone;
 use super::reply::{Protocol, Reply};
+use super::scanning::Listing;
 use super::session::Session;
 use super::waiting::{self, Written};
 use super::{arguments, refusals};
+use crate::limits::REDIS_KEYS_BYTES_MAX;
 
 impl Session {
     pub(super) async fn alone(&mut self, alone: Alone, words: &[Bytes]) -> Result<Reply, Reply> {
@@ -21,8 +23,14 @@ impl Session {
             Alone::Select => self.select(word(1))?,
             Alone::Auth => self.log_in(words).await?,
             Alone::Hello => return self.hello(words).await,
-            Alone::Scan => return self.asker().scan(words, &self.door.cursors).await,
-            Alone::Keys => return self.asker().keys(word(1)).await,
+            Alone::Scan => {
+                let page = self.asker().scan(words, &self.door.cursors, 1).await;
+                return page.map(Listing::into_scan_reply);
+            }
+            Alone::Keys => {
+                let keys = self.asker().keys(word(1), REDIS_KEYS_BYTES_MAX).await;
+                return keys.map(Listing::into_keys_reply);
+            }
             Alone::Dbsize => return self.asker().count_keys().await.map(Reply::count),
             Alone::Flushdb => {
                 check_flush(words)?;
@@ -73,10 +81,13 @@ impl Session {
             let message = format!("READONLY {name} is written in another zone: nothing was done");
             return Err(Reply::error(message));
         }
-        for name in databases {
+        for (flushed, name) in databases.into_iter().enumerate() {
             let by = (self.bearer.rights(), self.door.patience);
             let asker = Asker::new(service, name, by);
-            asker.flush().await?;
+            match asker.flush().await {
+                Err(refusal) if flushed > 0 => return Err(refusals::partly_deleted(refusal)),
+                result => result?,
+            };
         }
         Ok(())
     }

@@ -5,9 +5,19 @@ use meridian_causal::number_of;
 
 use super::refusals;
 use super::reply::Reply;
+use crate::limits::REDIS_PATTERN_BYTES_MAX;
 
 pub(super) fn number(argument: &[u8]) -> Result<i64, Reply> {
     number_of(argument).ok_or_else(refusals::not_a_number)
+}
+
+/// A glob pattern, unless it is so long that matching it would block the thread.
+pub(super) fn pattern(argument: &Bytes) -> Result<&Bytes, Reply> {
+    if argument.len() > REDIS_PATTERN_BYTES_MAX {
+        let message = format!("ERR a pattern has at most {REDIS_PATTERN_BYTES_MAX} bytes");
+        return Err(Reply::error(message));
+    }
+    Ok(argument)
 }
 
 /// An option as its name, in whatever case.

@@ -3,22 +3,19 @@
 //! What had no effect and will do later is asked again here, and so is a write of which nobody knows whether it had one: with the same op id
 //! it takes effect once. Clients of Redis do less: most send an unanswered command again as a new one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use meridian_core::catalog::level::Level;
 use meridian_proto::kv::v1 as kv;
 
+use super::retries::{Retries, pause_after};
 use super::telling::Telling;
 use crate::access::Rights;
 use crate::convert::Failure;
 use crate::service::{KvService, Single, Worded};
-
-/// The shortest time between two attempts.
-const PAUSE: Duration = Duration::from_millis(10);
-
-/// Reasons that trying again here does not mend: this node is about to end.
-const ENDING: &str = "DRAINING";
 
 /// What came of one operation.
 pub(super) type Answer = Result<Worded, Box<kv::Error>>;
@@ -62,6 +59,11 @@ impl<'a> Asker<'a> {
         })
     }
 
+    /// Whether every node of the cluster has the features of `level`.
+    pub(super) fn has_level(&self, level: Level) -> bool {
+        self.service.calls.shared.catalog().level >= level
+    }
+
     pub(super) fn left(&self) -> Duration {
         self.until.saturating_duration_since(Instant::now())
     }
@@ -78,11 +80,17 @@ impl<'a> Asker<'a> {
         let mut telling = Telling::new(singles.len(), tell);
         let mut places: Vec<usize> = (0..singles.len()).collect();
         let mut asked = singles.to_vec();
+        let mut retries: BTreeMap<usize, Retries> = BTreeMap::new();
         loop {
-            let take = |nth: usize, answer: Answer| {
-                if let Some(place) = places.get(nth) {
-                    telling.take(*place, answer, is_open);
+            let take = |nth: usize, mut answer: Answer| {
+                let Some(&place) = places.get(nth) else {
+                    return;
+                };
+                if let Err(error) = &mut answer {
+                    let is_write = singles.get(place).is_none_or(Single::writes);
+                    retries.entry(place).or_default().record(error, is_write);
                 }
+                telling.take(place, answer, is_open);
             };
             self.once(asked, take).await;
             let again = again(singles, telling.untold());
@@ -141,14 +149,6 @@ fn anew<'a>(
         singles.get(place).map(|single| single.named(op_id))
     });
     named.collect()
-}
-
-/// After which pause something may be asked again, if it may.
-pub(super) fn pause_after(error: &kv::Error) -> Option<Duration> {
-    let is_known = error.effect() == kv::Effect::None || error.op_id.is_some();
-    let may = error.retryable && error.reason != ENDING && is_known;
-    let asked = Duration::from_millis(u64::from(error.retry_after_ms));
-    may.then_some(asked.max(PAUSE))
 }
 
 /// What is to be asked again, and after which pause. Not a write that a later one on its key has overtaken: it would undo it.
@@ -217,7 +217,7 @@ mod tests {
         if let Err(error) = &mut named {
             error.op_id = Some(kv::OpId::default());
         }
-        let ending = refused(kv::Effect::None, ENDING);
+        let ending = refused(kv::Effect::None, "DRAINING");
         let singles = [put("a"), put("b"), put("c")];
         assert_eq!(places(&singles, &[unknown, named, ending]), [1]);
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::commands::Gathers;
+use super::read_set::ReadSet;
 use super::reply::Reply;
 use super::session::Session;
 use super::steps::{Gathered, Step};
@@ -49,10 +50,13 @@ impl Session {
             Gathers::Discard => return Err(Reply::error("ERR DISCARD without MULTI")),
             Gathers::Unwatch => self.watched.clear(),
             Gathers::Watch => {
-                let keys = words.iter().skip(1).cloned().collect();
-                let read = self.asker().read(keys).await?;
-                for (key, (_, stamp)) in read {
-                    self.watched.entry(key).or_insert(stamp);
+                let (keys, mut read) = (words.get(1..).unwrap_or_default(), ReadSet::default());
+                read.read_metadata(&self.asker(), keys.iter()).await?;
+                for (key, version) in keys
+                    .iter()
+                    .filter_map(|key| Some((key, read.version(key)?)))
+                {
+                    self.watched.entry(key.clone()).or_insert(version);
                 }
             }
         }

@@ -22,6 +22,7 @@ mod batch;
 mod census;
 mod chunks;
 mod commands;
+mod commit;
 mod crowds;
 mod cursors;
 mod framing;
@@ -32,8 +33,10 @@ mod inline;
 mod messages;
 mod outlet;
 mod parts;
+mod read_set;
 mod refusals;
 mod reply;
+mod retries;
 mod scanning;
 mod scripts;
 mod session;
@@ -41,6 +44,7 @@ mod simple;
 mod steps;
 mod talk;
 mod telling;
+mod time;
 mod transaction;
 mod turns;
 mod view;
@@ -58,10 +62,12 @@ use crate::access::{Passwords, People};
 use crate::connections::{Port, told};
 use crate::links::log_limit::LogLimit;
 use crate::service::KvService;
+use crate::task::AbortOnDrop;
 use census::Census;
 use crowds::Crowds;
 use cursors::Cursors;
 use scripts::Scripts;
+use time::UniqueTimes;
 use turns::Turns;
 
 /// See the module.
@@ -73,6 +79,7 @@ pub(crate) struct Redis {
     databases: Vec<String>,
     cursors: Cursors,
     scripts: Scripts,
+    times: UniqueTimes,
     turns: Turns,
     crowds: Arc<Crowds>,
     ids: AtomicU64,
@@ -108,6 +115,7 @@ impl Redis {
             started: Instant::now(),
             cursors: Cursors::new(entropy),
             scripts: Scripts::default(),
+            times: UniqueTimes::default(),
             turns: Turns::new(),
             crowds: Arc::default(),
             ids: AtomicU64::new(1),
@@ -119,6 +127,7 @@ impl Redis {
 
     /// Takes connections until `end` says so, and waits for the end of those that are open.
     pub(crate) async fn serve(self: Arc<Self>, mut port: Port, end: watch::Receiver<bool>) {
+        let _migration = AbortOnDrop(tokio::spawn(Arc::clone(&self).migrate_script_keys()));
         let mut open = JoinSet::new();
         let mut told_to_end = std::pin::pin!(told(end.clone()));
         loop {
@@ -148,6 +157,13 @@ impl Redis {
 
     fn next_id(&self) -> u64 {
         self.ids.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Reserves a distinct microsecond for each of `count` steps, and returns the first.
+    fn reserve_times(&self, count: usize) -> u64 {
+        let now_us = self.service.calls.shared.clock.wall_us();
+        self.times
+            .reserve(now_us, u64::try_from(count).unwrap_or(1))
     }
 
     /// By the clock that the nodes agree on, as expiries are.

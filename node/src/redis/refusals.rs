@@ -14,6 +14,7 @@ use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
 use super::reply::Reply;
+use crate::limits::REDIS_SCRIPT_MEMORY_MAX;
 
 pub(super) fn conflict(versions: usize) -> Reply {
     Reply::error(format!(
@@ -57,6 +58,22 @@ pub(super) fn too_long(bytes: usize, limit: usize) -> Reply {
     ))
 }
 
+pub(super) fn script_memory() -> String {
+    format!("the script takes more than {REDIS_SCRIPT_MEMORY_MAX} bytes of memory")
+}
+
+/// The reply to a command that has deleted some keys before it failed with `refusal`.
+pub(super) fn partly_deleted(refusal: Reply) -> Reply {
+    if let Reply::Error(why) = &refusal
+        && !why.starts_with("UNKNOWN ")
+    {
+        return Reply::error(format!(
+            "UNKNOWN some keys were deleted, and others remain: {why}"
+        ));
+    }
+    refusal
+}
+
 pub(super) fn not_logged_in() -> Reply {
     Reply::error("NOAUTH Authentication required.")
 }
@@ -85,6 +102,10 @@ pub(super) fn unknown(words: &[Bytes]) -> Reply {
 /// What the store has refused, or cannot say.
 pub(super) fn of(error: &kv::Error) -> Reply {
     let message = &error.message;
+    let reason = &error.reason;
+    if error.effect() != kv::Effect::None {
+        return Reply::error(format!("UNKNOWN {message} ({reason})"));
+    }
     match error.reason.as_str() {
         "NOT_A_NUMBER" => return not_a_number(),
         "OUT_OF_RANGE" => return overflow(),
@@ -98,11 +119,9 @@ pub(super) fn of(error: &kv::Error) -> Reply {
         "NOT_HOME_ZONE" => "READONLY",
         "DISK_FULL" | "TOO_MANY_SIBLINGS" | "SIBLINGS_TOO_LARGE" => "OOM",
         "CONFLICT" | "VERSION_MISMATCH" => "CONTENDED",
-        _ if error.effect() != kv::Effect::None => "UNKNOWN",
         _ if error.retryable => "UNAVAILABLE",
         _ => "ERR",
     };
-    let reason = &error.reason;
     Reply::error(format!("{word} {message} ({reason})"))
 }
 

@@ -36,6 +36,16 @@ pub(super) enum Reply {
     Map(Vec<(&'static str, Self)>),
     /// Of a hash.
     Fields(Vec<(Bytes, Bytes)>),
+    /// A map that a script returns: keys and values, alternating.
+    Pairs(Vec<Self>),
+    Set(Vec<Self>),
+    Boolean(bool),
+    /// A floating-point number, as text.
+    Double(String),
+    /// An integer of any size, as text.
+    BigNumber(String),
+    /// A text that begins with its format: three letters and a colon.
+    Verbatim(Bytes),
 }
 
 impl Reply {
@@ -71,12 +81,21 @@ impl Reply {
             Self::Nothing | Self::NotDone if is_new => line(out, '_', ""),
             Self::Nothing => line(out, '$', -1),
             Self::NotDone => line(out, '*', -1),
-            Self::List(replies) | Self::Push(replies) => {
-                let is_pushed = is_new && matches!(self, Self::Push(_));
-                line(out, if is_pushed { '>' } else { '*' }, replies.len());
-                for reply in replies {
-                    reply.write(protocol, out);
-                }
+            Self::Boolean(flag) if is_new => line(out, '#', if *flag { 't' } else { 'f' }),
+            Self::Boolean(flag) => line(out, ':', u8::from(*flag)),
+            Self::Double(text) if is_new => line(out, ',', text),
+            Self::BigNumber(text) if is_new => line(out, '(', text),
+            Self::Double(text) | Self::BigNumber(text) => bulk(out, '$', &text.clone().into()),
+            Self::Verbatim(text) if is_new => bulk(out, '=', text),
+            Self::Verbatim(text) => bulk(out, '$', &text.slice(text.len().min(4)..)),
+            Self::Pairs(replies) if is_new => write_all(out, protocol, ('%', 2), replies),
+            Self::Push(replies) if is_new => write_all(out, protocol, ('>', 1), replies),
+            Self::Set(replies) if is_new => write_all(out, protocol, ('~', 1), replies),
+            Self::List(replies)
+            | Self::Pairs(replies)
+            | Self::Push(replies)
+            | Self::Set(replies) => {
+                write_all(out, protocol, ('*', 1), replies);
             }
             Self::Fields(fields) => {
                 begin_map(out, is_new, fields.len());
@@ -93,6 +112,19 @@ impl Reply {
                 }
             }
         }
+    }
+}
+
+/// Writes an aggregate whose length counts groups of `width` replies.
+fn write_all(
+    out: &mut Chunks,
+    protocol: Protocol,
+    (mark, width): (char, usize),
+    replies: &[Reply],
+) {
+    line(out, mark, replies.len() / width);
+    for reply in replies {
+        reply.write(protocol, out);
     }
 }
 
@@ -130,6 +162,24 @@ mod tests {
             (Reply::text("é"), "$2\r\né\r\n", "$2\r\né\r\n"),
             (Reply::Text("x".into()), "$1\r\nx\r\n", "=5\r\ntxt:x\r\n"),
             (Reply::Nothing, "$-1\r\n", "_\r\n"),
+            (Reply::Boolean(false), ":0\r\n", "#f\r\n"),
+            (Reply::Double("3".into()), "$1\r\n3\r\n", ",3\r\n"),
+            (Reply::BigNumber("7".into()), "$1\r\n7\r\n", "(7\r\n"),
+            (
+                Reply::Verbatim("mkd:x".into()),
+                "$1\r\nx\r\n",
+                "=5\r\nmkd:x\r\n",
+            ),
+            (
+                Reply::Set(vec![Reply::OK]),
+                "*1\r\n+OK\r\n",
+                "~1\r\n+OK\r\n",
+            ),
+            (
+                Reply::Pairs(vec![Reply::OK; 2]),
+                "*2\r\n+OK\r\n+OK\r\n",
+                "%1\r\n+OK\r\n+OK\r\n",
+            ),
             (Reply::NotDone, "*-1\r\n", "_\r\n"),
             (map, "*2\r\n$1\r\na\r\n:-7\r\n", "%1\r\n$1\r\na\r\n:-7\r\n"),
             (

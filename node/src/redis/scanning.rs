@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use meridian_core::api::script_keys::{self, is_script_key};
 use meridian_proto::kv::v1 as kv;
 
-use super::arguments::is;
-use super::asking::Asker;
+use super::arguments::{self, is};
+use super::asking::{Answer, Asker};
 use super::cursors::{Cursors, Place};
 use super::refusals;
 use super::reply::Reply;
-use super::scripts::{RESERVED, is_reserved};
 use crate::convert::Failure;
-use crate::limits::REDIS_KEYS_BYTES_MAX;
 use crate::pattern;
 use crate::service::Single;
 
@@ -24,8 +23,8 @@ const SCAN_KEYS: u32 = 10;
 
 /// What a `SCAN` asks for.
 #[derive(Debug)]
-struct Wanted {
-    cursor: u64,
+pub(super) struct Wanted {
+    pub(super) cursor: u64,
     pattern: Option<Bytes>,
     limit: u32,
     /// The type of the keys, as `TYPE` says it.
@@ -33,7 +32,7 @@ struct Wanted {
 }
 
 impl Wanted {
-    fn read(words: &[Bytes]) -> Result<Self, Reply> {
+    pub(super) fn read(words: &[Bytes]) -> Result<Self, Reply> {
         let invalid = || Reply::error("ERR invalid cursor");
         let cursor = words
             .get(1)
@@ -50,9 +49,9 @@ impl Wanted {
                 return Err(refusals::syntax());
             };
             if is(option, "MATCH") {
-                wanted.pattern = Some(given.clone());
+                wanted.pattern = Some(arguments::pattern(given)?.clone());
             } else if is(option, "COUNT") {
-                let count = super::arguments::number(given)?;
+                let count = arguments::number(given)?;
                 let count = u32::try_from(count).ok().filter(|count| *count > 0);
                 wanted.limit = count.ok_or_else(refusals::syntax)?.min(PAGE_KEYS);
             } else if is(option, "TYPE") {
@@ -64,12 +63,40 @@ impl Wanted {
         Ok(wanted)
     }
 
-    fn has(&self, entry: &kv::Entry) -> bool {
-        let is_hash = matches!(entry.siblings.as_slice(), [only] if only.map.is_some());
+    /// Whether a key matches the pattern and the type.
+    pub(super) fn has(&self, key: &[u8], is_hash: bool) -> bool {
         let kind = if is_hash { "hash" } else { "string" };
-        let matches = |pattern: &Bytes| pattern::matches(pattern, &entry.key);
+        let matches = |pattern: &Bytes| pattern::matches(pattern, key);
         self.kind.as_ref().is_none_or(|wanted| is(wanted, kind))
             && self.pattern.as_ref().is_none_or(matches)
+    }
+}
+
+/// The result of `KEYS`, or one page of `SCAN`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Listing {
+    pub(super) keys: Vec<Bytes>,
+    /// The cursor of the next page; 0 after the last.
+    pub(super) cursor: u64,
+}
+
+impl Listing {
+    pub(super) fn into_keys_reply(self) -> Reply {
+        Reply::List(self.keys.into_iter().map(Reply::Bulk).collect())
+    }
+
+    pub(super) fn into_scan_reply(self) -> Reply {
+        Reply::List(vec![
+            Reply::text(&self.cursor.to_string()),
+            self.into_keys_reply(),
+        ])
+    }
+
+    pub(super) fn size_bytes(&self) -> usize {
+        self.keys
+            .iter()
+            .map(|key| key.len() + size_of::<Bytes>())
+            .sum()
     }
 }
 
@@ -87,12 +114,12 @@ impl Asker<'_> {
     /// One page of the clients' keys.
     async fn page(&self, scan: &kv::Scan) -> Result<kv::ScanResponse, Reply> {
         let mut page = self.whole_page(scan).await?;
-        page.entries.retain(|entry| !is_reserved(&entry.key));
+        page.entries.retain(|entry| !is_script_key(&entry.key));
         Ok(page)
     }
 
     /// One page, in its own time.
-    async fn whole_page(&self, scan: &kv::Scan) -> Result<kv::ScanResponse, Reply> {
+    pub(super) async fn whole_page(&self, scan: &kv::Scan) -> Result<kv::ScanResponse, Reply> {
         let scan = kv::Scan {
             level: self.level_at_mirror(),
             ..scan.clone()
@@ -115,7 +142,7 @@ impl Asker<'_> {
                 Ok(found) => return Ok(found),
                 Err(failure) => failure.into_wire(),
             };
-            let pause = super::asking::pause_after(&error);
+            let pause = super::retries::pause_after(&error);
             match pause.filter(|pause| *pause < asker.left()) {
                 Some(pause) => tokio::time::sleep(pause).await,
                 None => return Err(refusals::of(&error)),
@@ -123,7 +150,13 @@ impl Asker<'_> {
         }
     }
 
-    pub(super) async fn scan(&self, words: &[Bytes], cursors: &Cursors) -> Result<Reply, Reply> {
+    /// One page of a `SCAN`, which examines at least `keys_min` keys whatever its `COUNT`.
+    pub(super) async fn scan(
+        &self,
+        words: &[Bytes],
+        cursors: &Cursors,
+        keys_min: u32,
+    ) -> Result<Listing, Reply> {
         let wanted = Wanted::read(words)?;
         let begun = match wanted.cursor {
             0 => None,
@@ -147,13 +180,18 @@ impl Asker<'_> {
             return Err(Reply::error(message));
         }
         let scan = kv::Scan {
-            limit: wanted.limit,
+            limit: wanted.limit.max(keys_min),
             ..scan
         };
         let page = self.page(&scan).await?;
-        let found = page.entries.into_iter().filter(|entry| wanted.has(entry));
-        let keys = found.map(|entry| Reply::Bulk(entry.key)).collect();
-        let next = if page.next_page_token.is_empty() {
+        let is_hash =
+            |entry: &kv::Entry| matches!(entry.siblings.as_slice(), [only] if only.map.is_some());
+        let found = page
+            .entries
+            .into_iter()
+            .filter(|entry| wanted.has(&entry.key, is_hash(entry)));
+        let keys = found.map(|entry| entry.key).collect();
+        let cursor = if page.next_page_token.is_empty() {
             0
         } else {
             cursors.keep(Place {
@@ -165,13 +203,12 @@ impl Asker<'_> {
                 before: Some(wanted.cursor).filter(|number| *number > 0),
             })
         };
-        Ok(Reply::List(vec![
-            Reply::text(&next.to_string()),
-            Reply::List(keys),
-        ]))
+        Ok(Listing { keys, cursor })
     }
 
-    pub(super) async fn keys(&self, pattern: &Bytes) -> Result<Reply, Reply> {
+    /// All keys that match, unless they have more than `bytes_max` bytes.
+    pub(super) async fn keys(&self, pattern: &Bytes, bytes_max: usize) -> Result<Listing, Reply> {
+        let pattern = arguments::pattern(pattern)?;
         let (mut keys, mut bytes) = (Vec::new(), 0);
         let mut scan = scan_of(Some(pattern));
         loop {
@@ -179,15 +216,15 @@ impl Asker<'_> {
             let found = page.entries.into_iter().map(|entry| entry.key);
             for key in found.filter(|key| pattern::matches(pattern, key)) {
                 bytes += key.len();
-                keys.push(Reply::Bulk(key));
+                keys.push(key);
             }
-            if bytes > REDIS_KEYS_BYTES_MAX {
+            if bytes > bytes_max {
                 let message = "ERR these are more keys than one reply has; use SCAN";
                 return Err(Reply::error(message));
             }
             scan.page_token = page.next_page_token;
             if scan.page_token.is_empty() {
-                return Ok(Reply::List(keys));
+                return Ok(Listing { keys, cursor: 0 });
             }
         }
     }
@@ -196,19 +233,19 @@ impl Asker<'_> {
     pub(super) async fn count_keys(&self) -> Result<u64, Reply> {
         let counted =
             self.retried(|left| self.service.count_keys(self.keyspace, (&self.rights, left)));
-        let (counted, reserved) = tokio::try_join!(counted, self.count_pages(RESERVED))?;
-        let all = match counted {
-            Some(all) => all,
-            None => self.count_pages(&[]).await?,
-        };
-        Ok(all.saturating_sub(reserved))
+        let (counted, reserved) = tokio::try_join!(counted, self.count_pages(script_keys::PREFIX))?;
+        match counted {
+            Some(all) => Ok(all.saturating_sub(reserved)),
+            None => self.count_pages(&[]).await,
+        }
     }
 
     /// Their times to live, where the shards can tell.
     pub(super) async fn count_ends(&self) -> Option<u64> {
         let counted =
             self.retried(|left| self.service.count_ends(self.keyspace, (&self.rights, left)));
-        let (counted, reserved) = tokio::try_join!(counted, self.count_pages(RESERVED)).ok()?;
+        let (counted, reserved) =
+            tokio::try_join!(counted, self.count_pages(script_keys::PREFIX)).ok()?;
         Some(counted?.saturating_sub(reserved))
     }
 
@@ -216,7 +253,9 @@ impl Asker<'_> {
         let (mut count, mut scan) = (0, scan_of(None));
         scan.prefix = Bytes::from_static(prefix);
         loop {
-            let page = self.whole_page(&scan).await?;
+            let mut page = self.whole_page(&scan).await?;
+            page.entries
+                .retain(|entry| !prefix.is_empty() || !is_script_key(&entry.key));
             count += u64::try_from(page.entries.len()).unwrap_or(u64::MAX);
             scan.page_token = page.next_page_token;
             if scan.page_token.is_empty() {
@@ -227,7 +266,7 @@ impl Asker<'_> {
 
     /// Deletes what the zone holds, page by page.
     pub(super) async fn flush(&self) -> Result<Reply, Reply> {
-        let is_theirs = |key: &[u8]| !is_reserved(key);
+        let is_theirs = |key: &[u8]| !is_script_key(key);
         self.delete_all(&[], is_theirs).await.map(|()| Reply::OK)
     }
 
@@ -239,8 +278,17 @@ impl Asker<'_> {
     ) -> Result<(), Reply> {
         let mut scan = scan_of(None);
         scan.prefix = Bytes::from_static(prefix);
+        let mut has_deleted = false;
+        let failed = |refusal, has_deleted| {
+            if has_deleted {
+                refusals::partly_deleted(refusal)
+            } else {
+                refusal
+            }
+        };
         loop {
-            let mut page = self.whole_page(&scan).await?;
+            let page = self.whole_page(&scan).await;
+            let mut page = page.map_err(|refusal| failed(refusal, has_deleted))?;
             page.entries.retain(|entry| is_meant(&entry.key));
             let delete = |entry: kv::Entry| {
                 Single::Delete(kv::Delete {
@@ -250,8 +298,11 @@ impl Asker<'_> {
                 })
             };
             let deletes: Vec<Single> = page.entries.into_iter().map(delete).collect();
-            for answer in self.anew().ask(&deletes).await {
-                answer.map_err(|error| refusals::of(&error))?;
+            let answers = self.anew().ask(&deletes).await;
+            let had_no_effect = |answer: &Answer| matches!(answer, Err(error) if error.effect() == kv::Effect::None);
+            has_deleted |= !answers.iter().all(had_no_effect);
+            if let Some(error) = answers.into_iter().find_map(Result::err) {
+                return Err(failed(refusals::of(&error), has_deleted));
             }
             scan.page_token = page.next_page_token;
             if scan.page_token.is_empty() {

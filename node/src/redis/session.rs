@@ -251,7 +251,7 @@ impl Session {
             (Tells::Ping, [_]) => Reply::Status("PONG"),
             (Tells::Ping | Tells::Echo, [_, text]) => Reply::Bulk(text.clone()),
             (Tells::Ping | Tells::Echo, _) => refusals::arity("ping"),
-            (Tells::Time, _) => about::time(self.door.now_ms()),
+            (Tells::Time, _) => about::time(self.door.reserve_times(1)),
             (Tells::Command, _) => about::command(words)?,
             (Tells::Config, _) => about::config(words, self.door.databases.len())?,
             (Tells::Info, _) => self.info(words).await,

@@ -146,12 +146,11 @@ fn deleted(key: Bytes) -> Single {
 
 /// A time to live that is over is a delete, and goes the longer way.
 fn expired(key: Bytes, (words, unit): (Words<'_>, Unit), now_ms: u64) -> Option<Simple> {
-    let at_ms = unit.at_ms(words.at(2), now_ms).ok()??;
-    let ttl_ms = u64::try_from(at_ms).ok()?.checked_sub(now_ms)?;
-    (ttl_ms > 0).then(|| Simple {
+    let expires_at_ms = u64::try_from(unit.at_ms(words.at(2), now_ms).ok()??).ok()?;
+    (expires_at_ms > now_ms).then(|| Simple {
         single: Single::Expire(kv::Expire {
             key,
-            ttl_ms,
+            expires_at_ms,
             ..kv::Expire::default()
         }),
         says: Says::Flag,
@@ -168,10 +167,9 @@ fn set(key: Bytes, words: Words<'_>, now_ms: u64) -> Option<Simple> {
     if setting.tells || setting.keeps_time {
         return None;
     }
-    let ttl_ms = match setting.expires_at_ms {
-        Some(at_ms) => at_ms.checked_sub(now_ms).filter(|ttl_ms| *ttl_ms > 0)?,
-        None => 0,
-    };
+    if setting.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
+        return None;
+    }
     let says = if intent == kv::Intent::Overwrite {
         Says::Done
     } else if is(words.at(0), "setnx") {
@@ -183,7 +181,7 @@ fn set(key: Bytes, words: Words<'_>, now_ms: u64) -> Option<Simple> {
         key,
         value: value.clone(),
         intent: intent.into(),
-        ttl_ms,
+        expires_at_ms: setting.expires_at_ms.unwrap_or(0),
         ..kv::Put::default()
     };
     Some(Simple {

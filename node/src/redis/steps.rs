@@ -34,6 +34,7 @@ impl Step {
             Self::Script(call) => {
                 let (after, reply) = machine::run(call, std::mem::take(view), until);
                 *view = after;
+                view.time_us += 1;
                 reply
             }
             Self::Said(reply) => reply.clone(),

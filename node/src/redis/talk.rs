@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures::future::OptionFuture;
+use meridian_core::api::clearance::Clearance;
 use meridian_core::catalog::users::Users;
 use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, split};
@@ -58,6 +59,7 @@ pub(super) async fn talk(connection: Connection, door: Arc<Redis>, end: watch::R
     let has_left = Notify::new();
     let hearing = Hearing {
         users: session.bearer.watch(),
+        clearance: door.service.calls.shared.watch_clearance(),
         session,
         from: Some(&mut from),
         reader: Reader::default(),
@@ -86,6 +88,8 @@ struct Hearing<'a> {
     room: usize,
     may_be_silent: Arc<AtomicBool>,
     users: watch::Receiver<Arc<Users>>,
+    /// Whether the node is still a member of its cluster.
+    clearance: watch::Receiver<Clearance>,
     end: watch::Receiver<bool>,
     /// The other half has ended.
     has_left: &'a Notify,
@@ -179,6 +183,7 @@ impl Hearing<'_> {
             () = told(self.end.clone()) => return Break(()),
             () = self.session.out.down_to(down_to.unwrap_or(0)), if down_to.is_some() => {}
             Ok(()) = self.users.changed(), if self.session.subscribed.is_some() => return self.session.judge_subscriptions(),
+            Ok(()) = self.clearance.changed(), if self.session.subscribed.is_some() => return self.session.judge_subscriptions(),
             Some(read) = OptionFuture::from(read) => match read {
                 Ok(0) | Err(_) => self.from = None,
                 Ok(bytes) => self.room = (bytes * 2).clamp(READ_BYTES_MIN, READ_BYTES_MAX),

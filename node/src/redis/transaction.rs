@@ -9,42 +9,47 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use meridian_causal::number_of;
-use meridian_core::limits::TRANSACTION_OPERATIONS_MAX;
-use meridian_proto::kv::v1 as kv;
+use meridian_core::api::fields::check_unreserved;
+use meridian_core::limits::{KEY_SIZE_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 
 use super::Redis;
+use super::arguments::is;
 use super::asking::Asker;
+use super::commands::Words;
+use super::commit::Ended;
 use super::messages::Publisher;
-use super::refusals;
+use super::read_set::{KeyVersion, ReadSet};
 use super::reply::Reply;
 use super::steps::{self, CarriedOut, Step};
 use super::turns::Turn;
-use super::view::{Held, View};
-use crate::convert::Failure;
-use crate::service::{Single, Worded};
+use super::view::{Listings, View};
+use crate::limits::{REDIS_READ_BATCH_BYTES_MAX, REDIS_SCRIPT_SCAN_KEYS_MIN};
 
 /// The longest pause between two attempts.
 const PAUSE_MS_MAX: u64 = 64;
 
-/// Keys that somebody watches, each with its stamp when they began.
-pub(super) type Watched = BTreeMap<Bytes, Bytes>;
-
-/// What a key held when it was read, and the stamp by which it is compared.
-type Read = BTreeMap<Bytes, (Held, Bytes)>;
-
-/// How an attempt ended.
-enum Ended {
-    /// With what numbers held before they were added to.
-    Done(BTreeMap<Bytes, i64>),
-    /// Something else has changed a key.
-    Overtaken,
-    /// A key that was added to holds no number, or too large a one.
-    Uncounted,
-}
+/// The keys that a client watches, each with its version at the time of `WATCH`.
+pub(super) type Watched = BTreeMap<Bytes, KeyVersion>;
 
 /// The replies of all steps, nothing where a watched key has changed; and whether anything was written.
 pub(super) type Done = (Option<Vec<Reply>>, bool);
+
+/// Keys to read before the steps run.
+#[derive(Clone, Debug, Default)]
+struct WantedKeys {
+    all: BTreeSet<Bytes>,
+    /// Those of `all` whose values are read too.
+    with_values: BTreeSet<Bytes>,
+}
+
+impl WantedKeys {
+    fn add_values<'k>(&mut self, keys: impl IntoIterator<Item = &'k Bytes>) {
+        for key in keys {
+            self.all.insert(key.clone());
+            self.with_values.insert(key.clone());
+        }
+    }
+}
 
 /// One transaction that is being tried.
 struct Trial<'a> {
@@ -52,8 +57,11 @@ struct Trial<'a> {
     door: &'a Redis,
     steps: Arc<[Step]>,
     watched: &'a Watched,
+    /// The valid keys that the steps name. An invalid one is an error only if a command uses it.
+    named: Vec<Bytes>,
     /// Keys that have decided something in an attempt.
-    known: BTreeSet<Bytes>,
+    known: WantedKeys,
+    has_script: bool,
     adds_unseen: bool,
 }
 
@@ -64,11 +72,14 @@ impl Asker<'_> {
         watched: &Watched,
         door: &Redis,
     ) -> Result<Done, Reply> {
+        let has_script = steps.iter().any(Step::is_script);
         let mut trial = Trial {
             asker: self,
             door,
-            known: BTreeSet::new(),
-            adds_unseen: !steps.iter().any(Step::is_script),
+            named: valid_keys(steps.iter()),
+            known: WantedKeys::default(),
+            has_script,
+            adds_unseen: !has_script,
             steps: steps.into(),
             watched,
         };
@@ -84,133 +95,85 @@ impl Asker<'_> {
         }
         Err(contended())
     }
-
-    /// What keys hold, each with its stamp. A mirror has none, and there nothing is written.
-    pub(super) async fn read(&self, keys: BTreeSet<Bytes>) -> Result<Read, Reply> {
-        let level = self.level_at_mirror();
-        let get = |key: &Bytes| {
-            Single::Get(kv::Get {
-                key: key.clone(),
-                stamped: level.is_none(),
-                level,
-                ..kv::Get::default()
-            })
-        };
-        let gets: Vec<Single> = keys.iter().map(get).collect();
-        let answers = self.ask(&gets).await;
-        let read = keys.into_iter().zip(answers).map(|(key, answer)| {
-            let Worded::Get(mut get) = answer.map_err(|error| refusals::of(&error))? else {
-                return Err(refusals::of(&Failure::unexpected_answer().into_wire()));
-            };
-            let stamp = std::mem::take(&mut get.stamp);
-            Ok((key, (Held::read(get), stamp)))
-        });
-        read.collect()
-    }
-
-    async fn commit(
-        &self,
-        view: &View,
-        (read, watched): (&Read, &Watched),
-    ) -> Result<Ended, Reply> {
-        let compared = view.looked_at().iter().chain(watched.keys());
-        let compared: BTreeSet<&Bytes> = compared.collect();
-        let changes = view.changes_anything();
-        if !changes && (compared.len() < 2 || self.level_at_mirror().is_some()) {
-            return Ok(Ended::Done(BTreeMap::new()));
-        }
-        let compare = compared.into_iter().filter_map(|key| {
-            let (_, stamp) = read.get(key)?;
-            let unchanged = kv::Unchanged {
-                key: key.clone(),
-                stamp: stamp.clone(),
-            };
-            Some(kv::Compare {
-                compare: Some(kv::compare::Compare::Unchanged(unchanged)),
-            })
-        });
-        let compare: Vec<kv::Compare> = compare.collect();
-        if !changes {
-            return self.validate(compare).await;
-        }
-        let transact = kv::Transact {
-            compare,
-            then: view
-                .all_unseen()
-                .map(looked_up)
-                .chain(view.actions())
-                .collect(),
-            ..kv::Transact::default()
-        };
-        let has_unseen = view.all_unseen().next().is_some();
-        match self.ask_one(Single::Transact(transact)).await {
-            Ok(Worded::Transact(done)) if has_unseen && done.repeated => {
-                let message = "UNKNOWN it was done, and nobody knows the sums any more";
-                Err(Reply::error(message))
-            }
-            Ok(Worded::Transact(done)) => Ok(Ended::Done(numbers(done))),
-            Ok(_) => Err(refusals::of(&Failure::unexpected_answer().into_wire())),
-            Err(error) => match error.reason.as_str() {
-                "CONFLICT" => Ok(Ended::Overtaken),
-                "NOT_A_NUMBER" | "OUT_OF_RANGE" | "WRONG_TYPE" if has_unseen => {
-                    Ok(Ended::Uncounted)
-                }
-                _ => Err(refusals::of(&error)),
-            },
-        }
-    }
-
-    /// Whether all that was read held at one time.
-    async fn validate(&self, compare: Vec<kv::Compare>) -> Result<Ended, Reply> {
-        let by = (&*self.rights, self.left());
-        match self.service.holds(self.keyspace, compare, by).await {
-            Ok(true) => Ok(Ended::Done(BTreeMap::new())),
-            Ok(false) => Ok(Ended::Overtaken),
-            Err(failure) => Err(refusals::of(&failure.into_wire())),
-        }
-    }
 }
 
 impl<'a> Trial<'a> {
     /// Nothing if something else has changed a key.
     async fn attempt(&mut self) -> Result<Option<Done>, Reply> {
-        let now_ms = self.door.now_ms();
-        let (mut read, mut turn) = (Read::new(), None);
-        let mut wanted = self.wanted_at_once();
+        let (mut read, mut listings) = (ReadSet::default(), Arc::new(Listings::new()));
+        let (mut turn, mut time_us) = (None, None);
+        let mut wanted = self.wanted_at_once(&read);
         loop {
-            if !wanted.is_empty() {
+            if !wanted.all.is_empty() {
                 if turn.is_none() {
-                    turn = self.turn(&wanted).await?;
+                    turn = self.turn(&wanted.all).await?;
                 }
-                read.extend(self.asker.read(wanted).await?);
-                if !self.is_as_watched(&read) {
+                Box::pin(self.read(&mut read, &wanted)).await?;
+                let is_unchanged = |(key, version)| read.version(key).as_ref() == Some(version);
+                if !self.watched.iter().all(is_unchanged) {
                     return Ok(Some((None, false)));
                 }
             }
-            let held = read.iter();
-            let held = held.map(|(key, (held, _))| (key.clone(), held.clone()));
-            let mut view = View::new(now_ms, held.collect());
+            // A script must see one time in all its runs, or it might request other keys each time.
+            let kept_us = time_us.filter(|_| self.has_script);
+            let now_us = kept_us.unwrap_or_else(|| self.door.reserve_times(self.steps.len()));
+            time_us = Some(now_us);
+            let mut view = View::new(now_us / 1000, read.contents());
+            view.time_us = now_us;
+            view.set_listings(Arc::clone(&listings));
             view.publisher = Some(Publisher::new(self.asker));
             view.adds_unseen = self.adds_unseen && read.is_empty();
             let mut carried_out = self.carry_out(view).await?;
-            wanted = self.lacking(&carried_out.view, &read)?;
-            if wanted.is_empty() {
+            wanted = self.missing_keys(&carried_out.view, &read)?;
+            let missing_listing = carried_out.view.missing_listing.take();
+            if wanted.all.is_empty() && missing_listing.is_none() {
                 if let Some(refusal) = carried_out.view.refusal.take() {
                     return Err(refusal);
                 }
                 return self.commit(carried_out, &read).await;
             }
+            drop(carried_out);
+            if self.asker.left().is_zero() {
+                let message = "UNAVAILABLE there was no time for all keys; nothing was done";
+                return Err(Reply::error(message));
+            }
+            if let Some(words) = missing_listing {
+                Box::pin(self.list(Arc::make_mut(&mut listings), words)).await;
+            }
         }
+    }
+
+    async fn read(&self, read: &mut ReadSet, wanted: &WantedKeys) -> Result<(), Reply> {
+        let with_values: Vec<Bytes> = wanted.with_values.iter().cloned().collect();
+        if self.has_script {
+            read.read_script_values(self.asker, &with_values).await?;
+        } else {
+            read.read_values(self.asker, &with_values).await?;
+        }
+        read.read_metadata(self.asker, wanted.all.iter()).await
+    }
+
+    /// Runs a script's `KEYS` or `SCAN` command. An error is the script's to handle.
+    async fn list(&self, listings: &mut Listings, words: Vec<Bytes>) {
+        let (asker, command) = (self.asker, Words(&words));
+        let listing = if is(command.at(0), "keys") {
+            asker.keys(command.at(1), REDIS_READ_BATCH_BYTES_MAX).await
+        } else {
+            asker
+                .scan(&words, &self.door.cursors, REDIS_SCRIPT_SCAN_KEYS_MIN)
+                .await
+        };
+        listings.insert(words, listing);
     }
 
     async fn commit(
         &mut self,
         mut carried_out: CarriedOut,
-        read: &Read,
+        read: &ReadSet,
     ) -> Result<Option<Done>, Reply> {
-        let (view, compared) = (&carried_out.view, (read, self.watched));
+        let view = &carried_out.view;
         let changes = view.changes_anything();
-        Ok(match self.asker.commit(view, compared).await? {
+        Ok(match self.asker.commit(view, read, self.watched).await? {
             Ended::Done(before) => {
                 if let Some(publisher) = carried_out.view.publisher.take() {
                     publisher.send(self.asker.left()).await;
@@ -225,12 +188,17 @@ impl<'a> Trial<'a> {
         })
     }
 
-    /// Whoever watches compares, and a script mostly reads the keys that it names.
-    fn wanted_at_once(&self) -> BTreeSet<Bytes> {
-        let of_scripts = self.steps.iter().filter(|step| step.is_script());
-        let named = of_scripts.flat_map(Step::keys);
-        let all = named.chain(self.watched.keys()).chain(&self.known);
-        all.cloned().collect()
+    /// The keys to read before the first run: the watched ones, and those that scripts name, because they usually read them.
+    fn wanted_at_once(&self, read: &ReadSet) -> WantedKeys {
+        let mut wanted = self.known.clone();
+        let of_scripts = valid_keys(self.steps.iter().filter(|step| step.is_script()));
+        if read.first_batch(&of_scripts).len() == of_scripts.len() {
+            wanted.add_values(&of_scripts);
+        }
+        wanted
+            .all
+            .extend(of_scripts.into_iter().chain(self.watched.keys().cloned()));
+        wanted
     }
 
     /// Whoever may write waits for those of this node who change the same keys.
@@ -243,14 +211,9 @@ impl<'a> Trial<'a> {
         turn.map(Some).ok_or_else(contended)
     }
 
-    fn is_as_watched(&self, read: &Read) -> bool {
-        let stands = |(key, stamp)| read.get(key).is_some_and(|(_, now)| now == stamp);
-        self.watched.iter().all(stands)
-    }
-
     /// Scripts run where they hold up nobody else.
     async fn carry_out(&self, view: View) -> Result<CarriedOut, Reply> {
-        if !self.steps.iter().any(Step::is_script) {
+        if !self.has_script {
             return Ok(steps::carry_out(&self.steps, view, Instant::now()));
         }
         let steps = Arc::clone(&self.steps);
@@ -258,52 +221,48 @@ impl<'a> Trial<'a> {
         self.door.scripts.pool.run(self.asker.left(), work).await
     }
 
-    /// Keys that have decided something without having been read; then the others that are named are read with them.
-    fn lacking(&mut self, view: &View, read: &Read) -> Result<BTreeSet<Bytes>, Reply> {
-        let is_new = |key: &&Bytes| !read.contains_key(*key);
-        let looked_at = view.looked_at().iter().filter(is_new);
-        let mut lacking: BTreeSet<Bytes> = looked_at.cloned().collect();
-        if lacking.is_empty() {
-            return Ok(lacking);
+    /// The keys and values that a run has used without having them. Other named keys are read with them, to save further runs.
+    fn missing_keys(&mut self, view: &View, read: &ReadSet) -> Result<WantedKeys, Reply> {
+        let mut missing = WantedKeys::default();
+        let is_new = |key: &&Bytes| !read.contains(key);
+        let is_unread = |key: &&Bytes| read.unread_bytes(key).is_some();
+        missing
+            .all
+            .extend(view.looked_at().iter().filter(is_new).cloned());
+        missing.add_values(view.missing_values().iter().filter(is_unread));
+        if missing.all.is_empty() {
+            return Ok(missing);
         }
-        let named = self.steps.iter().flat_map(Step::keys);
-        lacking.extend(named.filter(is_new).cloned());
-        self.known.extend(lacking.iter().cloned());
-        if self.known.len() > TRANSACTION_OPERATIONS_MAX {
+        if self.has_script
+            && self
+                .named
+                .iter()
+                .any(|key| missing.with_values.contains(key))
+        {
+            let unread: Vec<Bytes> = self.named.iter().filter(is_unread).cloned().collect();
+            missing.add_values(read.first_batch(&unread));
+        }
+        missing
+            .all
+            .extend(self.named.iter().filter(is_new).cloned());
+        self.known.all.extend(missing.all.iter().cloned());
+        self.known.add_values(&missing.with_values);
+        if self.known.all.len() > TRANSACTION_OPERATIONS_MAX {
             let limit = TRANSACTION_OPERATIONS_MAX;
             let message = format!("ERR a transaction has at most {limit} keys; nothing was done");
             return Err(Reply::error(message));
         }
-        if self.asker.left().is_zero() {
-            let message = "UNAVAILABLE there was no time for all keys; nothing was done";
-            return Err(Reply::error(message));
-        }
-        Ok(lacking)
+        Ok(missing)
     }
 }
 
-/// What a key holds before the transaction.
-fn looked_up(key: &Bytes) -> kv::Action {
-    let get = kv::Get {
-        key: key.clone(),
-        ..kv::Get::default()
+/// The keys that steps name and that the store accepts, each once.
+fn valid_keys<'s>(steps: impl Iterator<Item = &'s Step>) -> Vec<Bytes> {
+    let is_valid = |key: &&Bytes| {
+        (1..=KEY_SIZE_BYTES_MAX).contains(&key.len()) && check_unreserved(key).is_ok()
     };
-    kv::Action {
-        action: Some(kv::action::Action::Get(get)),
-    }
-}
-
-/// Those that were looked up.
-fn numbers(done: kv::TransactResponse) -> BTreeMap<Bytes, i64> {
-    let results = done.results.into_iter();
-    let number = |result: kv::ActionResult| match result.result {
-        Some(kv::action_result::Result::Get(get)) => match Held::read(get) {
-            Held::One(value) => Some((result.key, number_of(&value.bytes)?)),
-            Held::Nothing | Held::Several(_) => None,
-        },
-        _ => None,
-    };
-    results.filter_map(number).collect()
+    let keys: BTreeSet<&Bytes> = steps.flat_map(Step::keys).filter(is_valid).collect();
+    keys.into_iter().cloned().collect()
 }
 
 pub(super) fn contended() -> Reply {

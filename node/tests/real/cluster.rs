@@ -190,6 +190,20 @@ impl Cluster {
         child.wait().unwrap();
     }
 
+    /// The most memory that the node's process has had resident, in MiB.
+    pub(crate) fn peak_memory_mib(&self, index: usize) -> u64 {
+        let pid = self.nodes[index].child.as_ref().unwrap().id();
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+        let kib: u64 = line
+            .unwrap()
+            .trim()
+            .trim_end_matches(" kB")
+            .parse()
+            .unwrap();
+        kib >> 10
+    }
+
     /// The node's disk is gone.
     pub(crate) fn wipe(&self, index: usize) {
         std::fs::remove_dir_all(&self.nodes[index].data).unwrap();

@@ -58,6 +58,10 @@ mod readers;
 #[cfg(test)]
 mod redis;
 #[cfg(test)]
+mod redis_guarantees;
+#[cfg(test)]
+mod redis_limits;
+#[cfg(test)]
 mod reflection;
 #[cfg(test)]
 mod refusals;

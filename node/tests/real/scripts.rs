@@ -13,13 +13,13 @@ const RELEASE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redi
 const LIMIT: &str = "local n = redis.call('incr', KEYS[1]) if n == 1 then redis.call('pexpire', KEYS[1], ARGV[1]) end return n";
 
 /// Nodes that try for long: machines of CI are slow.
-fn patient(zones: &[usize]) -> Cluster {
+pub(crate) fn patient(zones: &[usize]) -> Cluster {
     let cluster = Cluster::prepare(zones, &[]);
     cluster.set("redis_answer_ms = 30000");
     cluster.started()
 }
 
-fn loaded(client: &mut Client, script: &str) -> String {
+pub(crate) fn loaded(client: &mut Client, script: &str) -> String {
     let name = client.call(&["SCRIPT", "LOAD", script]);
     assert_eq!(name.len(), 40, "{name}");
     name

@@ -25,7 +25,7 @@ pub(super) fn pexpireat(view: &mut View, words: Words<'_>) -> Result<Reply, Repl
 }
 
 pub(super) fn persist(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    let found = view.any(words.key())?;
+    let found = view.metadata(words.key())?;
     let timed = found.filter(|found| found.expires_at_ms.is_some());
     let changes = timed.is_some();
     if let Some(found) = timed {
@@ -91,7 +91,7 @@ fn limit(view: &mut View, words: Words<'_>, (unit, command): (Unit, &str)) -> Re
     let at_ms = u64::try_from(at_ms).unwrap_or(0);
     let found = match view.unseen(words.key()).filter(|_| whens.is_empty()) {
         Some(found) => Some(found),
-        None => view.any(words.key())?,
+        None => view.metadata(words.key())?,
     };
     let holds = |expires_at_ms| whens.iter().all(|when| when.holds(expires_at_ms, at_ms));
     let found = found.filter(|found| holds(found.expires_at_ms));
@@ -107,7 +107,7 @@ const ABSENT: i64 = -2;
 const LASTING: i64 = -1;
 
 fn time(view: &mut View, words: Words<'_>, (from_ms, ms): (u64, u64)) -> Result<Reply, Reply> {
-    let Some(found) = view.any(words.key())? else {
+    let Some(found) = view.metadata(words.key())? else {
         return Ok(Reply::Number(ABSENT));
     };
     let number = found.expires_at_ms.map_or(LASTING, |at_ms| {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::words::Words;
 use crate::pattern;
-use crate::redis::arguments::{is, number};
+use crate::redis::arguments::{self, is, number};
 use crate::redis::refusals;
 use crate::redis::reply::Reply;
 use crate::redis::view::View;
@@ -133,7 +133,7 @@ fn scan_options(options: &[Bytes]) -> Result<(Option<&Bytes>, usize), Reply> {
         }
         let given = options.next().ok_or_else(refusals::syntax)?;
         if is(option, "MATCH") {
-            pattern = Some(given);
+            pattern = Some(arguments::pattern(given)?);
         } else if !is(option, "COUNT") || number(given)? < 1 {
             return Err(refusals::syntax());
         }

@@ -158,7 +158,7 @@ pub(super) fn set(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
     let found = if setting.tells || compares {
         view.value(key)?
     } else {
-        view.any(key)?
+        view.metadata(key)?
     };
     let holds = setting.holds(found.as_ref());
     let (before, expires_at_ms) = match found {

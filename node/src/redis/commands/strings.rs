@@ -98,8 +98,13 @@ pub(super) fn msetnx(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> 
 }
 
 pub(super) fn strlen(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    let found = view.value(words.key())?;
-    Ok(length(found.as_ref().map_or(&[], |found| &found.bytes)))
+    match view.metadata(words.key())? {
+        None => Ok(Reply::Number(0)),
+        Some(found) if found.fields.is_some() => Err(refusals::wrong_type()),
+        Some(found) => Ok(Reply::count(
+            found.omitted_bytes.unwrap_or(found.bytes.len()),
+        )),
+    }
 }
 
 /// Writes a text into that of a key, from this place on; it keeps its time to live.

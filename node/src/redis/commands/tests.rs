@@ -135,14 +135,17 @@ fn a_number_and_its_time_to_live_are_one_change() {
         ("expire hits 60", Reply::Number(1)),
         ("incr hits", Reply::Number(6)),
     ]);
-    let actions = played.view.actions();
+    let actions = played.view.actions(true);
     let [one] = &actions[..] else {
         panic!("{actions:?}")
     };
     let Some(meridian_proto::kv::v1::action::Action::Add(add)) = &one.action else {
         panic!("{one:?}")
     };
-    assert_eq!((add.by, add.ttl_ms, add.renews), (2, 60_000, true));
+    assert_eq!(
+        (add.by, add.expires_at_ms, add.renews),
+        (2, NOW_MS + 60_000, true)
+    );
 }
 
 #[test]
@@ -375,10 +378,115 @@ fn only_fields_that_changed_are_written_and_an_add_stays_an_add() {
         ("n".into(), FieldChange::Add(3)),
     ];
     let change = kv::ChangeFields {
-        ttl_ms: 700,
+        expires_at_ms: NOW_MS + 700,
         renews: true,
         ..change_of_fields("h".into(), changes)
     };
     let action = Some(kv::action::Action::ChangeFields(change));
-    assert_eq!(played.view.actions(), [kv::Action { action }]);
+    assert_eq!(played.view.actions(true), [kv::Action { action }]);
+}
+
+/// The actions that commit these commands on an empty database, as text.
+fn committed(lines: &[&str], may_put_then_add: bool) -> Vec<String> {
+    use meridian_proto::kv::v1::action::Action;
+    let mut played = Played::on(&[]);
+    for line in lines {
+        assert!(!matches!(played.run(line), Reply::Error(_)), "{line}");
+    }
+    let actions = played.view.actions(may_put_then_add).into_iter();
+    let describe = |action| match action {
+        Action::Put(put) => format!("put {}", put.value.escape_ascii()),
+        Action::Add(add) => format!("add {}", add.by),
+        Action::ChangeFields(change) => {
+            let changes: Vec<_> = change
+                .fields
+                .into_iter()
+                .filter_map(|field| field.change)
+                .collect();
+            format!("{changes:?}")
+        }
+        Action::Get(_) | Action::Delete(_) | Action::Expire(_) => "other".to_owned(),
+    };
+    actions
+        .filter_map(|action| action.action.map(describe))
+        .collect()
+}
+
+#[test]
+fn an_increment_after_a_put_stays_an_add() {
+    for (lines, expected) in [
+        (
+            &["set c 0 nx ex 600", "incrby c 10"][..],
+            &["put 0", "add 10"][..],
+        ),
+        (
+            &["set c 100", "decr c", "expire c 9", "decr c"],
+            &["put 100", "add -2"],
+        ),
+        (&["incr c", "del c", "incrby c 3"], &["put 0", "add 3"]),
+        (
+            &["hsetnx h n 5", "hincrby h n 2"],
+            &[r#"[Put(b"5")]"#, "[Add(2)]"],
+        ),
+        (
+            &["set h x", "del h", "hincrby h n 2"],
+            &[r#"[Put(b"0")]"#, "[Add(2)]"],
+        ),
+        (&["hincrby h n 2", "hincrby h n 2"], &["[Add(4)]"]),
+    ] {
+        assert_eq!(committed(lines, true), expected, "{lines:?}");
+    }
+}
+
+#[test]
+fn an_increment_that_is_overwritten_or_too_large_is_a_put() {
+    let most = "incrby c 9223372036854775807";
+    for (lines, expected) in [
+        (&["set c 0", "incr c", "set c 7"][..], "put 7"),
+        (&["set c 0", "incr c", "append c 1"], "put 11"),
+        (
+            &["set c -9223372036854775807", most, most],
+            "put 9223372036854775807",
+        ),
+        (
+            &["hset h n 0", "hincrby h n 1", "hset h n 7"],
+            r#"[Put(b"7")]"#,
+        ),
+    ] {
+        assert_eq!(committed(lines, true), [expected], "{lines:?}");
+    }
+    assert_eq!(committed(&["set c 0", "incr c"], false), ["put 1"]);
+}
+
+#[test]
+fn only_commands_that_use_a_value_request_it() {
+    let requests_value = |line: &str| {
+        let held = Held::One(Value::text("text".into(), None)).omit(|_| Some(1 << 20));
+        let mut played = Played::on(&[]);
+        played.view = View::new(NOW_MS, BTreeMap::from([("k".into(), held)]));
+        played.run(line);
+        !played.view.missing_values().is_empty()
+    };
+    for line in [
+        "exists k",
+        "del k",
+        "type k",
+        "ttl k",
+        "expire k 5",
+        "strlen k",
+        "set k v nx",
+    ] {
+        assert!(!requests_value(line), "{line}");
+    }
+    for line in [
+        "get k",
+        "mget k",
+        "append k x",
+        "incr k",
+        "rename k l",
+        "getdel k",
+        "set k v get",
+    ] {
+        assert!(requests_value(line), "{line}");
+    }
 }

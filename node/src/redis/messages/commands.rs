@@ -119,8 +119,13 @@ impl Session {
         )
     }
 
-    /// Whoever may not listen any more hears so, and loses the connection: silence would pass for no news.
+    /// Closes the connection with an error if the subscriber has lost its permission, or the node has left the cluster. Otherwise the
+    /// client could not distinguish that from a channel without messages.
     pub(in crate::redis) fn judge_subscriptions(&self) -> ControlFlow<()> {
+        if let Some(reason) = self.door.service.calls.shared.withheld() {
+            self.say(&Reply::error(format!("UNAVAILABLE {reason}")));
+            return ControlFlow::Break(());
+        }
         for ((topic, name), database) in self.subscribed.iter().flat_map(|own| &own.names) {
             if let Err(refusal) = self.may_listen(*database, (*topic, name)) {
                 self.say(&refusal);

@@ -1,24 +1,20 @@
 //! `EVAL` and its kin, and `SCRIPT`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_core::catalog::users::Right;
-use tokio::time::timeout;
 
 use super::Call;
-use super::text::{Script, name_of};
-use crate::limits::REDIS_SCRIPTS_TOLD_MAX;
+use super::known::SentBy;
+use super::text::Script;
 use crate::redis::arguments::{is, number};
 use crate::redis::commands::Scripts;
 use crate::redis::reply::Reply;
 use crate::redis::session::Session;
 use crate::redis::steps::Step;
 use crate::redis::{about, refusals};
-
-/// How long the first call of a script waits until the zone knows it. Clients send the text again where it does not.
-const TELLING: Duration = Duration::from_millis(300);
+use crate::script_files::{is_name, name_of};
 
 fn no_script() -> Reply {
     Reply::error("NOSCRIPT No matching script. Please use EVAL.")
@@ -65,7 +61,7 @@ impl Session {
                 None => return Ok(Step::Said(no_script())),
             }
         } else {
-            self.sent(text).await?
+            self.sent(text, SentBy::Eval).await?
         };
         Ok(Step::Script(Arc::new(Call {
             script,
@@ -76,33 +72,34 @@ impl Session {
         })))
     }
 
-    /// The script of this name, if anybody in the zone knows it.
+    /// Returns the script with this name, if any reachable node has it.
     async fn named(&self, name: &Bytes) -> Result<Option<Arc<Script>>, Reply> {
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-        if let Some(script) = self.door.scripts.known.find(&name) {
-            return Ok(Some(script));
+        let cached = self.cached(&name);
+        if cached.is_some() || !is_name(&name) {
+            return Ok(cached);
         }
-        if name.len() != name_of(b"").len() {
-            return Ok(None);
-        }
-        match self.door.recall_script(&name).await? {
+        match Box::pin(self.door.find_script(&name)).await {
             Some(text) => self.made(text).await.map(Some),
             None => Ok(None),
         }
     }
 
-    /// The script of this text, which the zone then knows.
-    async fn sent(&self, text: &Bytes) -> Result<Arc<Script>, Reply> {
-        let known = self.door.scripts.known.find(&name_of(text));
-        let script = match known {
+    /// Returns the script with this text, and shares it with the other nodes if it is new.
+    async fn sent(&self, text: &Bytes, sent_by: SentBy) -> Result<Arc<Script>, Reply> {
+        let script = match self.cached(&name_of(text)) {
             Some(script) => script,
             None => self.made(text.clone()).await?,
         };
-        if self.door.scripts.known.is_to_be_told(&script.name) {
-            // Whether it was in time or not, the script runs.
-            let _told = timeout(TELLING, self.door.tell_script(&script)).await;
+        if self.door.scripts.known.begin_sharing(&script.name, sent_by) {
+            Box::pin(self.door.share_script(&script.text)).await;
         }
         Ok(script)
+    }
+
+    fn cached(&self, name: &str) -> Option<Arc<Script>> {
+        let flushes = self.door.service.calls.shared.script_files.flushes();
+        self.door.scripts.known.find(name, flushes)
     }
 
     fn may_write(&self) -> bool {
@@ -125,13 +122,7 @@ impl Session {
     async fn keep(&self, words: &[Bytes]) -> Result<Reply, Reply> {
         match words {
             [_, part, text] if is(part, "LOAD") => {
-                if !self.door.scripts.known.may_be_told() {
-                    let limit = REDIS_SCRIPTS_TOLD_MAX;
-                    let message = format!("ERR a node takes {limit} new scripts in an hour");
-                    return Err(Reply::error(message));
-                }
-                let script = self.made(text.clone()).await?;
-                self.door.tell_script(&script).await?;
+                let script = self.sent(text, SentBy::Load).await?;
                 Ok(Reply::text(&script.name))
             }
             [_, part, names @ ..] if is(part, "EXISTS") && !names.is_empty() => {
@@ -151,8 +142,7 @@ impl Session {
                     let message = "NOPERM whoever may write nothing may not forget scripts";
                     return Err(Reply::error(message));
                 }
-                self.door.forget_scripts().await?;
-                self.door.scripts.known.clear();
+                self.door.flush_scripts().await?;
                 Ok(Reply::OK)
             }
             // They end by themselves.

@@ -8,32 +8,36 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use mlua::{Lua, LuaString, MultiValue, Table, Value};
+use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
+use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
 use super::progress::Run;
-use super::text::name_of;
-use super::{bits, json, msgpack, packed, values};
+use super::random::Random;
+use super::{bits, json, msgpack, packed, patterns, values};
+use crate::limits::REDIS_SCRIPT_ARGUMENTS_MAX;
 use crate::redis::about::{self, REDIS_VERSION};
-use crate::redis::commands::{self, Does, Tells, Words};
+use crate::redis::commands::{self, Alone, Does, Tells, Words};
+use crate::redis::refusals;
 use crate::redis::reply::Reply;
+use crate::script_files::name_of;
 
 /// Bytes of a line that a script has logged.
 const LOG_BYTES_MAX: usize = 1024;
 
-pub(super) fn redis(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
+/// Bytes of an unknown command's name that its error repeats.
+const NAME_BYTES_MAX: usize = 128;
+
+fn redis(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
     let asked = Rc::clone(run);
-    let ask = move |lua: &Lua, words: MultiValue| {
-        let reply = match words.iter().map(word).collect::<Option<Vec<Bytes>>>() {
-            Some(words) if !words.is_empty() => asked.ask(&words),
-            Some(_) => {
-                Reply::error("ERR Please specify at least one argument for this redis.call() call")
-            }
-            None => Reply::error("ERR Lua redis lib command arguments must be strings or integers"),
-        };
+    let ask = move |lua: &Lua, arguments: MultiValue| {
+        asked.reserve(lua, arguments.iter().map(values::string_bytes).sum())?;
+        let reply = words(&asked, &arguments).and_then(|words| asked.ask(&words));
+        let reply = reply.unwrap_or_else(|refusal| refusal);
         asked.heed();
+        asked.limit_heap(lua)?;
         let has_failed = matches!(reply, Reply::Error(_));
-        Ok((has_failed, values::value(lua, reply, asked.is_resp3.get())?))
+        Ok((has_failed, values::value(lua, &asked, reply)?))
     };
     redis.raw_set("ask", lua.create_function(ask)?)?;
     let resp = Rc::clone(run);
@@ -54,7 +58,7 @@ fn add_plain(lua: &Lua, redis: &Table) -> mlua::Result<()> {
     let status = |lua: &Lua, text: LuaString| lua.create_table_from([("ok", text)]);
     redis.raw_set("status_reply", lua.create_function(status)?)?;
     let error = |lua: &Lua, text: LuaString| {
-        let text = values::error_text(&text.to_string_lossy());
+        let text = values::error_text(&values::message(&text));
         lua.create_table_from([("err", text)])
     };
     redis.raw_set("error_reply", lua.create_function(error)?)?;
@@ -83,10 +87,14 @@ fn add_plain(lua: &Lua, redis: &Table) -> mlua::Result<()> {
 
 /// For whoever looks for it: clients could fill a log that others read.
 #[expect(clippy::unnecessary_wraps, reason = "functions of Lua have one form")]
-fn log(_: &Lua, (level, texts): (i64, mlua::Variadic<LuaString>)) -> mlua::Result<()> {
-    let texts: Vec<String> = texts.iter().map(LuaString::to_string_lossy).collect();
-    let text: String = texts.join(" ").chars().take(LOG_BYTES_MAX).collect();
-    tracing::debug!(level, text, "a script says");
+fn log(_: &Lua, (level, texts): (i64, Variadic<LuaString>)) -> mlua::Result<()> {
+    let mut line = Vec::new();
+    for text in texts.iter() {
+        let room = LOG_BYTES_MAX.saturating_sub(line.len());
+        line.extend(text.as_bytes().iter().chain(b" ").take(room));
+    }
+    let text = String::from_utf8_lossy(line.trim_ascii_end());
+    tracing::debug!(level, %text, "log line of a script");
     Ok(())
 }
 
@@ -96,49 +104,104 @@ pub(super) fn libraries(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
         ("bit", bits::library(lua)?),
         ("cjson", json::library(lua, run)?),
         ("cmsgpack", msgpack::library(lua, run)?),
-        ("struct", packed::library(lua)?),
+        ("redis", redis(lua, run)?),
+        ("struct", packed::library(lua, run)?),
     ])
 }
 
-fn word(value: &Value) -> Option<Bytes> {
-    match value {
-        Value::String(text) => Some(Bytes::copy_from_slice(&text.as_bytes())),
-        Value::Integer(number) => Some(number.to_string().into()),
-        Value::Number(number) => Some(values::text_of(*number).into()),
-        _ => None,
-    }
+/// The functions and limits that only `prelude.lua` sees.
+pub(super) fn internals(lua: &Lua, run: &Rc<Run>, seed: i32) -> mlua::Result<Table> {
+    let internals = lua.create_table()?;
+    internals.raw_set("arguments_max", REDIS_SCRIPT_ARGUMENTS_MAX)?;
+    internals.raw_set("check_pattern", lua.create_function(patterns::check)?)?;
+    let run = Rc::clone(run);
+    let describe = move |lua: &Lua, error: Value| {
+        let Value::Error(error) = error else {
+            return Ok(error);
+        };
+        if values::is_memory(&error) {
+            run.end(refusals::script_memory);
+        }
+        lua.create_string(values::said(&error)).map(Value::String)
+    };
+    internals.raw_set("describe", lua.create_function(describe)?)?;
+    let random = Rc::new(Random::default());
+    random.seed(seed.into());
+    let drawn = Rc::clone(&random);
+    let draw = move |_: &Lua, bounds: Variadic<f64>| drawn.draw(&bounds);
+    internals.raw_set("random", lua.create_function(draw)?)?;
+    let reseed = move |_: &Lua, seed: f64| {
+        random.seed(values::whole(seed));
+        Ok(())
+    };
+    internals.raw_set("randomseed", lua.create_function(reseed)?)?;
+    Ok(internals)
+}
+
+/// Copies the arguments of `redis.call`.
+fn words(run: &Run, arguments: &MultiValue) -> Result<Vec<Bytes>, Reply> {
+    let word = |value: &Value| match value {
+        Value::String(text) => match &*text.as_bytes() {
+            long if long.len() > VALUE_SIZE_BYTES_MAX => Err(long.len()),
+            bytes => Ok(Some(Bytes::copy_from_slice(bytes))),
+        },
+        Value::Integer(number) => Ok(Some(number.to_string().into())),
+        Value::Number(number) => Ok(Some(values::text_of(*number).into())),
+        _ => Ok(None),
+    };
+    let words: Result<Option<Vec<Bytes>>, usize> = arguments.iter().map(word).collect();
+    let words = words.map_err(|bytes| {
+        // As for any write that the store rejects, the whole script has no effect.
+        run.end(|| {
+            format!("an argument of {bytes} bytes exceeds the limit of {VALUE_SIZE_BYTES_MAX}")
+        });
+        refusals::too_long(bytes, VALUE_SIZE_BYTES_MAX)
+    })?;
+    words.ok_or_else(|| {
+        Reply::error("ERR Lua redis lib command arguments must be strings or integers")
+    })
 }
 
 impl Run {
     /// One command.
-    fn ask(&self, words: &[Bytes]) -> Reply {
-        let name = words.first().map(|name| name.escape_ascii().to_string());
-        let name = name.unwrap_or_default();
-        let refused = |why: &str| Reply::error(format!("ERR {why}: '{name}'"));
-        let Some(spec) = words.first().and_then(|name| commands::named(name)) else {
-            return refused("Unknown Redis command called from script");
+    fn ask(&self, words: &[Bytes]) -> Result<Reply, Reply> {
+        let missing = "ERR Please specify at least one argument for this redis.call() call";
+        let name = words.first().ok_or_else(|| Reply::error(missing))?;
+        let shown = name.get(..NAME_BYTES_MAX).unwrap_or(name).escape_ascii();
+        let refused = |why: &str| Reply::error(format!("ERR {why}: '{shown}'"));
+        let unsupported = |why: &str| {
+            self.unsupported.replace(Some(format!("{why}: '{shown}'")));
+            refused(why)
         };
+        let spec = commands::named(name);
+        let spec = spec.ok_or_else(|| unsupported("Unknown Redis command called from script"))?;
         if !spec.takes(words.len()) {
-            return refused("Wrong number of args calling Redis command from script");
+            return Err(refused(
+                "Wrong number of args calling Redis command from script",
+            ));
         }
+        let mut view = self.view.borrow_mut();
         match spec.does {
             Does::Data(_, run) => {
                 if self.reads_only && !commands::reads_only(spec.name.as_bytes()) {
-                    return refused("Write commands are not allowed from read-only scripts");
+                    return Err(refused(
+                        "Write commands are not allowed from read-only scripts",
+                    ));
                 }
-                let mut view = self.view.borrow_mut();
-                run(&mut view, Words(words)).unwrap_or_else(|refused| refused)
+                run(&mut view, Words(words))
             }
-            Does::Tells(Tells::Time) => about::time(self.view.borrow().now_ms),
-            Does::Tells(Tells::Ping | Tells::Echo) => match words.get(1) {
+            Does::Alone(Alone::Keys) => view.keys(Words(words)),
+            Does::Alone(Alone::Scan) => view.scan(Words(words)),
+            Does::Tells(Tells::Time) => Ok(about::time(view.time_us)),
+            Does::Tells(Tells::Ping | Tells::Echo) => Ok(match words.get(1) {
                 Some(text) => Reply::Bulk(text.clone()),
                 None => Reply::Status("PONG"),
-            },
+            }),
             Does::Listens(..)
             | Does::Tells(_)
             | Does::Gathers(_)
             | Does::Scripts(_)
-            | Does::Alone(_) => refused("This Redis command is not allowed from script"),
+            | Does::Alone(_) => Err(unsupported("This Redis command is not allowed from script")),
         }
     }
 }

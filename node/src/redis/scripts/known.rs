@@ -7,18 +7,27 @@ use std::time::{Duration, Instant};
 use super::text::Script;
 use crate::limits::{REDIS_SCRIPTS_KNOWN_BYTES_MAX, REDIS_SCRIPTS_TOLD_MAX};
 
-/// After this time a script that is still used is told to the zone anew.
-const TOLD_FOR: Duration = Duration::from_hours(12);
+/// After this time a script that is still used is shared again, which marks its files as recently used.
+const SHARED_FOR: Duration = Duration::from_hours(12);
 
-/// The time of `REDIS_SCRIPTS_TOLD_MAX`.
-const TOLD_IN: Duration = Duration::from_hours(1);
+/// The period of `REDIS_SCRIPTS_TOLD_MAX`.
+const QUOTA_PERIOD: Duration = Duration::from_hours(1);
+
+/// The command that has sent a script's text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SentBy {
+    /// The client may never call it by name, so sharing it counts against the quota.
+    Eval,
+    /// The client is about to call it by name, at any node.
+    Load,
+}
 
 #[derive(Debug)]
 struct Kept {
     script: Arc<Script>,
     /// By the count of uses.
     used: u64,
-    told: Option<Instant>,
+    shared_at: Option<Instant>,
 }
 
 impl Kept {
@@ -32,8 +41,10 @@ struct Table {
     scripts: BTreeMap<String, Kept>,
     bytes: usize,
     uses: u64,
-    /// Since when, and how many were told to the zone.
-    told: Option<(Instant, usize)>,
+    /// The start of the quota's period, and the number of `EVAL` scripts that were shared in it.
+    quota: Option<(Instant, usize)>,
+    /// The number of flushes of the script files that this table reflects.
+    flushes: u64,
 }
 
 /// See the module.
@@ -45,8 +56,15 @@ impl Known {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn find(&self, name: &str) -> Option<Arc<Script>> {
+    /// Returns a script. All are forgotten first if the script files' count of `flushes` has grown.
+    pub(super) fn find(&self, name: &str, flushes: u64) -> Option<Arc<Script>> {
         let mut table = self.table();
+        if flushes > table.flushes {
+            *table = Table {
+                flushes,
+                ..Table::default()
+            };
+        }
         table.uses += 1;
         let uses = table.uses;
         let kept = table.scripts.get_mut(name)?;
@@ -61,7 +79,7 @@ impl Known {
         let kept = Kept {
             script: Arc::clone(script),
             used: table.uses,
-            told: None,
+            shared_at: None,
         };
         table.bytes += kept.bytes();
         let before = table.scripts.insert(script.name.clone(), kept);
@@ -76,29 +94,25 @@ impl Known {
         }
     }
 
-    /// Whether the zone is to be told of a script now. Texts that are made anew for each call would fill the store.
-    pub(super) fn is_to_be_told(&self, name: &str) -> bool {
-        let now = Instant::now();
-        if let Some(kept) = self.table().scripts.get_mut(name) {
-            let before = kept.told.replace(now);
-            if before.is_some_and(|before| now - before < TOLD_FOR) {
+    /// Returns whether a script should be stored and sent to peers now, and if so records that it is.
+    pub(super) fn begin_sharing(&self, name: &str, sent_by: SentBy) -> bool {
+        let (mut table, now) = (self.table(), Instant::now());
+        let shared_at = table.scripts.get(name).and_then(|kept| kept.shared_at);
+        if shared_at.is_some_and(|at| now - at < SHARED_FOR) {
+            return false;
+        }
+        if sent_by == SentBy::Eval {
+            let quota = table.quota.filter(|(since, _)| now - *since < QUOTA_PERIOD);
+            let (since, count) = quota.unwrap_or((now, 0));
+            if count >= REDIS_SCRIPTS_TOLD_MAX {
                 return false;
             }
+            table.quota = Some((since, count + 1));
         }
-        self.may_be_told()
-    }
-
-    /// Whether the zone may be told of one more.
-    pub(super) fn may_be_told(&self) -> bool {
-        let (mut table, now) = (self.table(), Instant::now());
-        let told = table.told.filter(|(since, _)| now - *since < TOLD_IN);
-        let (since, count) = told.unwrap_or((now, 0));
-        table.told = Some((since, count + 1));
-        count < REDIS_SCRIPTS_TOLD_MAX
-    }
-
-    pub(super) fn clear(&self) {
-        *self.table() = Table::default();
+        if let Some(kept) = table.scripts.get_mut(name) {
+            kept.shared_at = Some(now);
+        }
+        true
     }
 }
 
@@ -117,21 +131,22 @@ mod tests {
         let scripts: Vec<_> = (0..20).map(|number| script(number, 1 << 20)).collect();
         for one in &scripts {
             known.keep(one);
-            assert!(known.find(&scripts[0].name).is_some());
+            assert!(known.find(&scripts[0].name, 0).is_some());
         }
-        assert!(known.find(&scripts[1].name).is_none());
-        assert!(known.find(&scripts[19].name).is_some());
-        known.clear();
-        assert!(known.find(&scripts[19].name).is_none());
+        assert!(known.find(&scripts[1].name, 0).is_none());
+        assert!(known.find(&scripts[19].name, 0).is_some());
+        assert!(known.find(&scripts[19].name, 1).is_none());
     }
 
     #[test]
-    fn the_zone_is_told_once_and_not_of_endless_texts() {
+    fn a_script_is_shared_once_and_only_eval_has_a_quota() {
         let (known, one) = (Known::default(), script(0, 0));
         known.keep(&one);
-        assert!(known.is_to_be_told(&one.name));
-        assert!(!known.is_to_be_told(&one.name));
-        let more = (0..REDIS_SCRIPTS_TOLD_MAX * 2).filter(|_| known.is_to_be_told("other"));
-        assert_eq!(more.count(), REDIS_SCRIPTS_TOLD_MAX - 1);
+        let evals =
+            (0..REDIS_SCRIPTS_TOLD_MAX * 2).filter(|_| known.begin_sharing("other", SentBy::Eval));
+        assert_eq!(evals.count(), REDIS_SCRIPTS_TOLD_MAX);
+        assert!(!known.begin_sharing(&one.name, SentBy::Eval));
+        assert!(known.begin_sharing(&one.name, SentBy::Load));
+        assert!(!known.begin_sharing(&one.name, SentBy::Load));
     }
 }

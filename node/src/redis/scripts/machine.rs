@@ -19,7 +19,6 @@ use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value, VmState};
 use super::progress::Run;
 use super::text::compiled;
 use super::{Call, functions, values};
-use crate::limits::REDIS_SCRIPT_MEMORY_MAX;
 use crate::redis::reply::Reply;
 use crate::redis::view::View;
 
@@ -39,7 +38,7 @@ pub(in crate::redis) fn run(call: &Call, view: View, until: Instant) -> (View, R
 fn play(call: &Call, run: &Rc<Run>) -> mlua::Result<Reply> {
     let libraries = StdLib::COROUTINE | StdLib::MATH | StdLib::STRING | StdLib::TABLE;
     let lua = Lua::new_with(libraries, LuaOptions::new())?;
-    lua.set_memory_limit(REDIS_SCRIPT_MEMORY_MAX)?;
+    run.limit_heap(&lua)?;
     let watching = Rc::clone(run);
     lua.set_interrupt(move |_| watching.step().map(|()| VmState::Continue));
     let scope = scope(&lua, (call, run))?;
@@ -48,14 +47,20 @@ fn play(call: &Call, run: &Rc<Run>) -> mlua::Result<Reply> {
     let protected: Function = lua.globals().get("pcall")?;
     let (is_done, value): (bool, Value) = protected.call(script.into_function()?)?;
     if is_done {
-        return values::reply(run, &value);
+        return values::reply(&lua, run, &value);
     }
     match &value {
         Value::Error(error) if values::is_memory(error) => Err((**error).clone()),
         Value::String(text) if *text == NO_MEMORY => {
             Err(mlua::Error::MemoryError(NO_MEMORY.to_owned()))
         }
-        _ => Ok(values::failure(&value, &call.script.name)),
+        _ => {
+            let failure = values::failure(&value, &call.script.name);
+            if let Reply::Error(message) = &failure {
+                run.view.borrow_mut().reply_bytes += message.len();
+            }
+            Ok(failure)
+        }
     }
 }
 
@@ -67,12 +72,10 @@ fn scope(lua: &Lua, (call, run): (&Call, &Rc<Run>)) -> mlua::Result<Table> {
         lua.create_sequence_from(words.iter().map(|word| mlua::LuaString::wrap(&word[..])))
     };
     let prelude = lua.load(&PRELUDE[..]).set_mode(ChunkMode::Binary);
-    let own = (functions::redis(lua, run)?, functions::libraries(lua, run)?);
     prelude.call((
-        own.0,
-        own.1,
+        functions::libraries(lua, run)?,
+        functions::internals(lua, run, call.seed)?,
         texts(&call.keys)?,
         texts(&call.arguments)?,
-        call.seed,
     ))
 }

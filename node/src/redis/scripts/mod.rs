@@ -1,11 +1,12 @@
 //! Scripts of clients: Lua that runs in this node, on what its keys hold, as one transaction with what stands beside it.
 //!
-//! ```text
-//! commands  EVAL and its kin, SCRIPT        machine    one run, within its bounds
-//! known     texts by name; zone: all nodes'  functions  what a script finds under `redis`
-//! pool      a few at once                   values     between Lua's values and replies
-//!                                           json, msgpack, packed, bits: libraries that scripts know from Redis
-//! ```
+//! | module | job |
+//! |---|---|
+//! | `commands` | `EVAL`, its variants, and `SCRIPT` |
+//! | `known`, `sharing`, `legacy_keys` | scripts by name: in memory, at other nodes, and as keys of earlier releases |
+//! | `pool`, `machine`, `progress` | the threads, one run, and its limits |
+//! | `functions`, `values` | the table `redis`; conversion between Lua values and replies |
+//! | `bits`, `json`, `msgpack`, `packed`, `random`, `patterns` | the libraries of Redis, and the bound on pattern matching |
 //!
 //! What it is not: nothing is asked of the store while a script runs. Where it looks at a key that was not read, it runs again from its
 //! beginning, at the same time by its clock, and nothing is left of the run before.
@@ -17,23 +18,25 @@ mod commands;
 mod functions;
 mod json;
 mod known;
+mod legacy_keys;
 pub(super) mod machine;
 mod msgpack;
 mod packed;
+mod patterns;
 mod pool;
 mod progress;
+mod random;
+mod sharing;
 #[cfg(test)]
 mod tests;
 mod text;
 mod values;
-mod zone;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub(super) use zone::{PREFIX as RESERVED, is_reserved};
-
+use crate::links::log_limit::LogLimit;
 use known::Known;
 use pool::Pool;
 use text::Script;
@@ -43,6 +46,7 @@ use text::Script;
 pub(super) struct Scripts {
     pub(super) pool: Pool,
     known: Known,
+    file_errors: LogLimit,
 }
 
 /// A script with what it is called with.

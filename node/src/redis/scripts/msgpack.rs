@@ -9,9 +9,9 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
-use super::progress::Run;
+use super::progress::{Buffer, Run};
 use super::values::whole;
-use crate::limits::REDIS_SCRIPT_MEMORY_MAX;
+use crate::limits::REDIS_SCRIPT_ARGUMENTS_MAX;
 
 /// Deeper tables are written as nothing.
 const WRITTEN_DEPTH_MAX: usize = 16;
@@ -25,11 +25,11 @@ pub(super) fn library(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
         if values.is_empty() {
             return Err(mlua::Error::runtime("MessagePack pack needs input."));
         }
-        let mut out = Vec::new();
+        let mut out = Buffer::new(lua, &own);
         for value in values.iter() {
-            write(&own, value, (&mut out, WRITTEN_DEPTH_MAX))?;
+            write(&mut out, value, WRITTEN_DEPTH_MAX)?;
         }
-        lua.create_string(out)
+        out.finish()
     };
     cmsgpack.raw_set("pack", lua.create_function(pack)?)?;
     let own = Rc::clone(run);
@@ -37,6 +37,9 @@ pub(super) fn library(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
         let text = text.as_bytes();
         let (mut rest, mut values) = (&text[..], Vec::new());
         while !rest.is_empty() {
+            if values.len() == REDIS_SCRIPT_ARGUMENTS_MAX {
+                return Err(mlua::Error::runtime("too many return values at once"));
+            }
             values.push(read((lua, &own), &mut rest, READ_DEPTH_MAX)?);
         }
         Ok(MultiValue::from_vec(values))
@@ -65,26 +68,29 @@ fn small(out: &mut Vec<u8>, length: usize, (mark, most): (u8, u8)) -> bool {
     length.is_some()
 }
 
-fn write(run: &Run, value: &Value, (out, depth): (&mut Vec<u8>, usize)) -> mlua::Result<()> {
-    run.step()?;
-    if out.len() > REDIS_SCRIPT_MEMORY_MAX {
-        return Err(mlua::Error::runtime("the packed text would be too long"));
-    }
+fn write(out: &mut Buffer<'_>, value: &Value, depth: usize) -> mlua::Result<()> {
+    out.run.step()?;
+    let mut header = Vec::new();
     match value {
-        Value::Boolean(flag) => out.push(0xc2 | u8::from(*flag)),
-        Value::Integer(number) => write_whole(*number, out),
-        Value::Number(number) => write_number(*number, out),
+        Value::Boolean(flag) => header.push(0xc2 | u8::from(*flag)),
+        Value::Integer(number) => write_whole(*number, &mut header),
+        Value::Number(number) => write_number(*number, &mut header),
         Value::String(text) => {
             let text = text.as_bytes();
-            if !small(out, text.len(), (0xa0, 31)) {
-                head(out, text.len(), [Some(0xd9), Some(0xda), Some(0xdb)]);
+            if !small(&mut header, text.len(), (0xa0, 31)) {
+                head(
+                    &mut header,
+                    text.len(),
+                    [Some(0xd9), Some(0xda), Some(0xdb)],
+                );
             }
-            out.extend_from_slice(&text);
+            out.push(&header)?;
+            return out.push(&text);
         }
-        Value::Table(table) if depth > 0 => write_table(run, table, (out, depth - 1))?,
-        _ => out.push(0xc0),
+        Value::Table(table) if depth > 0 => return write_table(out, table, depth - 1),
+        _ => header.push(0xc0),
     }
-    Ok(())
+    out.push(&header)
 }
 
 fn write_number(number: f64, out: &mut Vec<u8>) {
@@ -127,29 +133,31 @@ fn write_whole(number: i64, out: &mut Vec<u8>) {
     out.extend(number.to_be_bytes().iter().skip(8 - width));
 }
 
-fn write_table(run: &Run, table: &Table, (out, depth): (&mut Vec<u8>, usize)) -> mlua::Result<()> {
-    let pairs = table.pairs::<Value, Value>();
-    let pairs = pairs.collect::<mlua::Result<Vec<(Value, Value)>>>()?;
-    let length = i64::try_from(pairs.len()).unwrap_or(i64::MAX);
-    let is_place = |key: &Value| {
-        key.as_i64()
-            .is_some_and(|place| (1..=length).contains(&place))
-    };
-    if pairs.iter().all(|(key, _)| is_place(key)) {
-        if !small(out, pairs.len(), (0x90, 15)) {
-            head(out, pairs.len(), [None, Some(0xdc), Some(0xdd)]);
-        }
-        for place in 1..=length {
-            write(run, &table.raw_get(place)?, (out, depth))?;
-        }
-        return Ok(());
+fn write_table(out: &mut Buffer<'_>, table: &Table, depth: usize) -> mlua::Result<()> {
+    // The keys are 1 to `length` if all are positive integers and the greatest equals their number.
+    let (mut length, mut greatest) = (0, Some(0));
+    for pair in table.pairs::<Value, Value>() {
+        out.run.step()?;
+        let index = pair?.0.as_usize().filter(|index| *index > 0);
+        greatest = greatest
+            .zip(index)
+            .map(|(greatest, index)| index.max(greatest));
+        length += 1;
     }
-    if !small(out, pairs.len(), (0x80, 15)) {
-        head(out, pairs.len(), [None, Some(0xde), Some(0xdf)]);
+    let is_array = greatest == Some(length);
+    let (fixed, wide) = if is_array { (0x90, 0xdc) } else { (0x80, 0xde) };
+    let mut header = Vec::new();
+    if !small(&mut header, length, (fixed, 15)) {
+        head(&mut header, length, [None, Some(wide), Some(wide + 1)]);
     }
-    for (key, value) in pairs {
-        write(run, &key, (out, depth))?;
-        write(run, &value, (out, depth))?;
+    out.push(&header)?;
+    if is_array {
+        return (1..=length).try_for_each(|index| write(out, &table.raw_get(index)?, depth));
+    }
+    for pair in table.pairs::<Value, Value>() {
+        let (key, value) = pair?;
+        write(out, &key, depth)?;
+        write(out, &value, depth)?;
     }
     Ok(())
 }

@@ -1,202 +1,296 @@
 //! `struct`: values in bytes, by a format such as `>I2s`.
 
+use std::rc::Rc;
+
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
+use super::progress::{Buffer, Run};
 use super::values::whole;
+use crate::limits::REDIS_SCRIPT_ARGUMENTS_MAX;
 
-/// Bytes of a number at most.
+/// The widest integer, and the alignment that `!` selects without a number.
 const WIDTH_MAX: usize = 8;
 
-/// One item of a format.
+/// The type of one item of a format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Item {
-    Whole {
-        width: usize,
-        is_signed: bool,
-    },
-    Short,
-    Long,
-    /// It ends with a zero.
-    Ended,
-    /// Of this length; of that before it, if it is 0.
-    Fixed(usize),
-    Gap,
+enum Kind {
+    Signed,
+    Unsigned,
+    Float,
+    Double,
+    /// A string that ends with a zero byte.
+    Terminated,
+    /// A string of the item's width. With width 0, `unpack` takes the length from the previous value.
+    Fixed,
+    Padding,
 }
 
-/// An item, and whether its lowest byte comes first.
-type Placed = (Item, bool);
+/// One item of a format.
+#[derive(Clone, Copy, Debug)]
+struct Item {
+    kind: Kind,
+    /// In bytes; 0 if it depends on the value.
+    width: usize,
+    is_little_endian: bool,
+    alignment_max: usize,
+}
 
-fn items(format: &LuaString) -> mlua::Result<Vec<Placed>> {
-    let format = format.to_string_lossy();
-    let mut letters = format.chars().peekable();
-    let (mut items, mut is_little) = (Vec::new(), true);
-    while let Some(letter) = letters.next() {
-        let mut given = String::new();
-        if "iIc!".contains(letter) {
-            while let Some(digit) = letters.next_if(char::is_ascii_digit) {
-                given.push(digit);
+impl Item {
+    /// The number of padding bytes before this item, if it would start at `offset`.
+    fn padding(self, offset: usize) -> usize {
+        let alignment = self.width.min(self.alignment_max);
+        if self.kind == Kind::Fixed || alignment == 0 {
+            return 0;
+        }
+        // As in Redis, which uses this formula also for widths that are not a power of two.
+        (alignment - (offset & (alignment - 1))) & (alignment - 1)
+    }
+
+    /// Converts the first `width` bytes between little-endian order and the item's order.
+    fn reordered(self, bytes: &[u8]) -> Vec<u8> {
+        let mut bytes: Vec<u8> = bytes.iter().take(self.width).copied().collect();
+        if !self.is_little_endian {
+            bytes.reverse();
+        }
+        bytes
+    }
+}
+
+/// The rest of a format, and the options that its earlier part has set.
+struct Format<'a> {
+    run: &'a Run,
+    rest: &'a [u8],
+    is_little_endian: bool,
+    alignment_max: usize,
+}
+
+impl<'a> Format<'a> {
+    const fn new(run: &'a Run, format: &'a [u8]) -> Self {
+        Self {
+            run,
+            rest: format,
+            is_little_endian: true,
+            alignment_max: 1,
+        }
+    }
+
+    fn next_item(&mut self) -> mlua::Result<Option<Item>> {
+        while let Some(letter) = self.rest.split_off_first() {
+            self.run.step()?;
+            let integer = if letter.is_ascii_lowercase() {
+                Kind::Signed
+            } else {
+                Kind::Unsigned
+            };
+            let (kind, width) = match letter {
+                b'b' | b'B' => (integer, 1),
+                b'h' | b'H' => (integer, 2),
+                b'l' | b'L' | b'T' => (integer, 8),
+                b'i' | b'I' => (integer, self.integer_width()?),
+                b'f' => (Kind::Float, 4),
+                b'd' | b'n' => (Kind::Double, 8),
+                b's' => (Kind::Terminated, 0),
+                b'c' => (Kind::Fixed, self.number(1)?),
+                b'x' => (Kind::Padding, 1),
+                option => {
+                    self.set_option(*option)?;
+                    continue;
+                }
+            };
+            let Self {
+                is_little_endian,
+                alignment_max,
+                ..
+            } = *self;
+            return Ok(Some(Item {
+                kind,
+                width,
+                is_little_endian,
+                alignment_max,
+            }));
+        }
+        Ok(None)
+    }
+
+    fn set_option(&mut self, option: u8) -> mlua::Result<()> {
+        match option {
+            b' ' => {}
+            b'<' | b'=' | b'>' => self.is_little_endian = option != b'>',
+            b'!' => {
+                let alignment = self.number(WIDTH_MAX)?;
+                if !alignment.is_power_of_two() {
+                    return Err(error(format!("alignment {alignment} is not a power of 2")));
+                }
+                self.alignment_max = alignment;
+            }
+            _ => {
+                return Err(error(format!(
+                    "invalid format option '{}'",
+                    char::from(option)
+                )));
             }
         }
-        let given: Option<usize> = given.parse().ok();
-        let whole = |width, is_signed| Item::Whole { width, is_signed };
-        items.push((
-            match letter {
-                '<' | '=' | '!' | ' ' => {
-                    is_little = is_little || letter == '<' || letter == '=';
-                    continue;
-                }
-                '>' => {
-                    is_little = false;
-                    continue;
-                }
-                'b' | 'B' => whole(1, letter == 'b'),
-                'h' | 'H' => whole(2, letter == 'h'),
-                'l' | 'L' => whole(8, letter == 'l'),
-                'T' => whole(8, false),
-                'i' | 'I' => {
-                    let width = given.unwrap_or(4);
-                    if !(1..=WIDTH_MAX).contains(&width) {
-                        let message =
-                            format!("integral size {width} is larger than limit of {WIDTH_MAX}");
-                        return Err(mlua::Error::runtime(message));
-                    }
-                    whole(width, letter == 'i')
-                }
-                'f' => Item::Short,
-                'd' | 'n' => Item::Long,
-                's' => Item::Ended,
-                'c' => Item::Fixed(given.unwrap_or(1)),
-                'x' => Item::Gap,
-                _ => {
-                    return Err(mlua::Error::runtime(format!(
-                        "invalid format option '{letter}'"
-                    )));
-                }
-            },
-            is_little,
-        ));
+        Ok(())
     }
-    Ok(items)
+
+    fn integer_width(&mut self) -> mlua::Result<usize> {
+        let width = self.number(4)?;
+        if !(1..=WIDTH_MAX).contains(&width) {
+            return Err(error(format!(
+                "integral size {width} is larger than limit of {WIDTH_MAX}"
+            )));
+        }
+        Ok(width)
+    }
+
+    /// Reads the digits after a letter.
+    fn number(&mut self, default: usize) -> mlua::Result<usize> {
+        let length = self
+            .rest
+            .iter()
+            .take_while(|byte| byte.is_ascii_digit())
+            .count();
+        let (digits, rest) = self.rest.split_at(length);
+        self.rest = rest;
+        if digits.is_empty() {
+            return Ok(default);
+        }
+        let number = String::from_utf8_lossy(digits).parse::<u32>().ok();
+        let number = number.and_then(|number| usize::try_from(number).ok());
+        number.ok_or_else(|| error("integral size overflow"))
+    }
 }
 
-pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
+fn error(message: impl Into<String>) -> mlua::Error {
+    mlua::Error::RuntimeError(message.into())
+}
+
+pub(super) fn library(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    table.raw_set("pack", lua.create_function(pack)?)?;
-    table.raw_set("unpack", lua.create_function(unpack)?)?;
-    let size = |_: &Lua, format: LuaString| {
-        let sizes = items(&format)?.into_iter().map(|(item, _)| match item {
-            Item::Whole { width, .. } | Item::Fixed(width @ 1..) => Ok(width),
-            Item::Short => Ok(4),
-            Item::Long => Ok(8),
-            Item::Gap => Ok(1),
-            Item::Ended | Item::Fixed(0) => Err(mlua::Error::runtime("variable-size format")),
-        });
-        sizes.sum::<mlua::Result<usize>>()
+    let own = Rc::clone(run);
+    let packer = move |lua: &Lua, (format, values): (LuaString, Variadic<Value>)| {
+        pack(lua, Format::new(&own, &format.as_bytes()), values)
     };
-    table.raw_set("size", lua.create_function(size)?)?;
+    table.raw_set("pack", lua.create_function(packer)?)?;
+    let own = Rc::clone(run);
+    let unpacker = move |lua: &Lua, (format, text, from): (LuaString, LuaString, Option<usize>)| {
+        let offset = from.unwrap_or(1).checked_sub(1);
+        let offset = offset.ok_or_else(|| error("offset must be 1 or greater"))?;
+        unpack(
+            lua,
+            Format::new(&own, &format.as_bytes()),
+            &text.as_bytes(),
+            offset,
+        )
+    };
+    table.raw_set("unpack", lua.create_function(unpacker)?)?;
+    let own = Rc::clone(run);
+    let sizer = move |_: &Lua, format: LuaString| size(Format::new(&own, &format.as_bytes()));
+    table.raw_set("size", lua.create_function(sizer)?)?;
     Ok(table)
 }
 
-/// Bytes from the lowest to the highest, as they are to stand.
-fn placed(bytes: &[u8], is_little: bool) -> Vec<u8> {
-    let mut bytes = bytes.to_vec();
-    if !is_little {
-        bytes.reverse();
+fn size(mut format: Format<'_>) -> mlua::Result<usize> {
+    let mut size = 0;
+    while let Some(item) = format.next_item()? {
+        if item.width == 0 {
+            return Err(error("variable-size format"));
+        }
+        size += item.padding(size) + item.width;
     }
-    bytes
+    Ok(size)
 }
 
-fn pack(lua: &Lua, (format, values): (LuaString, Variadic<Value>)) -> mlua::Result<LuaString> {
-    let (mut out, mut values) = (Vec::new(), values.into_iter());
-    for (item, is_little) in items(&format)? {
-        if item == Item::Gap {
-            out.push(0);
-            continue;
-        }
-        let value = values
-            .next()
-            .ok_or_else(|| mlua::Error::runtime("a value is missing"))?;
-        match item {
-            Item::Whole { width, .. } => {
-                let bytes = whole(lua.unpack(value)?).to_le_bytes();
-                out.extend(placed(bytes.get(..width).unwrap_or(&bytes), is_little));
+fn pack(lua: &Lua, mut format: Format<'_>, values: Variadic<Value>) -> mlua::Result<LuaString> {
+    let (mut out, mut values) = (Buffer::new(lua, format.run), values.into_iter());
+    let mut next = || values.next().ok_or_else(|| error("a value is missing"));
+    while let Some(item) = format.next_item()? {
+        out.push(&vec![0; item.padding(out.len())])?;
+        match item.kind {
+            Kind::Padding => out.push(&[0])?,
+            Kind::Signed | Kind::Unsigned => {
+                out.push(&item.reordered(&integer_bytes(lua.unpack(next()?)?)))?;
             }
-            Item::Short => {
-                let number: f32 = lua.unpack(value)?;
-                out.extend(placed(&number.to_le_bytes(), is_little));
+            Kind::Float => out.push(&item.reordered(&lua.unpack::<f32>(next()?)?.to_le_bytes()))?,
+            Kind::Double => {
+                out.push(&item.reordered(&lua.unpack::<f64>(next()?)?.to_le_bytes()))?;
             }
-            Item::Long => {
-                let number: f64 = lua.unpack(value)?;
-                out.extend(placed(&number.to_le_bytes(), is_little));
-            }
-            Item::Ended | Item::Fixed(_) => {
-                let text: LuaString = lua.unpack(value)?;
+            Kind::Terminated | Kind::Fixed => {
+                let text: LuaString = lua.unpack(next()?)?;
                 let text = text.as_bytes();
-                let length = if let Item::Fixed(length @ 1..) = item {
-                    length
-                } else {
+                let length = if item.width == 0 {
                     text.len()
+                } else {
+                    item.width
                 };
-                let text = text.get(..length);
-                out.extend_from_slice(
-                    text.ok_or_else(|| mlua::Error::runtime("string too short"))?,
-                );
-                out.extend((item == Item::Ended).then_some(0));
+                out.push(
+                    text.get(..length)
+                        .ok_or_else(|| error("string too short"))?,
+                )?;
+                if item.kind == Kind::Terminated {
+                    out.push(&[0])?;
+                }
             }
-            Item::Gap => {}
         }
     }
-    lua.create_string(out)
+    out.finish()
 }
 
-/// The values, and the place after them.
+/// The little-endian bytes of a number, which may be as large as an unsigned 64-bit integer.
+fn integer_bytes(number: f64) -> [u8; 8] {
+    let wrap = if number >= 2_f64.powi(63) {
+        2_f64.powi(64)
+    } else {
+        0.0
+    };
+    whole(number - wrap).to_le_bytes()
+}
+
+/// Returns the values, and the position after them.
 fn unpack(
     lua: &Lua,
-    (format, text, from): (LuaString, LuaString, Option<usize>),
+    mut format: Format<'_>,
+    text: &[u8],
+    mut offset: usize,
 ) -> mlua::Result<MultiValue> {
-    let text = text.as_bytes();
-    let short = || mlua::Error::runtime("data string too short");
-    let mut at = from.unwrap_or(1).saturating_sub(1);
+    let short = || error("data string too short");
     let mut values: Vec<Value> = Vec::new();
-    for (item, is_little) in items(&format)? {
-        let rest = text.get(at..).ok_or_else(short)?;
-        let length = match item {
-            Item::Whole { width, .. } => width,
-            Item::Short => 4,
-            Item::Long => 8,
-            Item::Gap => 1,
-            Item::Ended => rest.iter().position(|byte| *byte == 0).ok_or_else(short)?,
-            Item::Fixed(0) => {
-                let before = values.pop().and_then(|value| value.as_usize());
-                before.ok_or_else(|| mlua::Error::runtime("format 'c0' needs a previous size"))?
+    while let Some(item) = format.next_item()? {
+        if values.len() == REDIS_SCRIPT_ARGUMENTS_MAX {
+            return Err(error("too many results"));
+        }
+        offset = offset.saturating_add(item.padding(offset));
+        let rest = text.get(offset..).ok_or_else(short)?;
+        let length = match (item.kind, item.width) {
+            (Kind::Terminated, _) => rest.iter().position(|byte| *byte == 0).ok_or_else(short)?,
+            (Kind::Fixed, 0) => {
+                let previous = lua.coerce_number(values.pop().unwrap_or(Value::Nil))?;
+                let previous =
+                    previous.ok_or_else(|| error("format 'c0' needs a previous size"))?;
+                usize::try_from(whole(previous)).map_err(|_negative| short())?
             }
-            Item::Fixed(length) => length,
+            (_, width) => width,
         };
         let bytes = rest.get(..length).ok_or_else(short)?;
-        at += length + usize::from(item == Item::Ended);
-        let number = || {
-            let bytes = placed(bytes, is_little).into_iter().rev();
-            bytes.fold(0_u64, |number, byte| number << 8 | u64::from(byte))
+        offset += length + usize::from(item.kind == Kind::Terminated);
+        let bits = || {
+            let bytes = item.reordered(bytes).into_iter().rev();
+            bytes.fold(0_u64, |bits, byte| bits << 8 | u64::from(byte))
         };
-        values.push(match item {
-            Item::Gap => continue,
-            Item::Whole { width, is_signed } => {
-                let free = 64 - 8 * width;
-                let number = number() << free;
-                Value::Number(if is_signed {
-                    (number.cast_signed() >> free) as f64
-                } else {
-                    (number >> free) as f64
-                })
+        values.push(match item.kind {
+            Kind::Padding => continue,
+            Kind::Signed => {
+                let unused = 64 - 8 * item.width;
+                Value::Number(((bits() << unused).cast_signed() >> unused) as f64)
             }
-            Item::Short => {
-                let bits = u32::try_from(number()).unwrap_or_default();
-                Value::Number(f32::from_bits(bits).into())
+            Kind::Unsigned => Value::Number(bits() as f64),
+            Kind::Float => {
+                Value::Number(f32::from_bits(u32::try_from(bits()).unwrap_or_default()).into())
             }
-            Item::Long => Value::Number(f64::from_bits(number())),
-            Item::Ended | Item::Fixed(_) => Value::String(lua.create_string(bytes)?),
+            Kind::Double => Value::Number(f64::from_bits(bits())),
+            Kind::Terminated | Kind::Fixed => Value::String(lua.create_string(bytes)?),
         });
     }
-    values.push(Value::Number((at + 1) as f64));
+    values.push(Value::Number(offset as f64 + 1.0));
     Ok(MultiValue::from_vec(values))
 }

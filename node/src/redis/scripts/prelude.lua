@@ -1,8 +1,34 @@
--- Makes the names that scripts know, of Lua's own and of what the door gives: as in Redis, and no others.
-local redis, names, keys, arguments, seed = ...
+-- Builds the global names of a script from Lua's libraries and the node's functions: those of Redis, and no others.
+local names, internals, keys, arguments = ...
 
-local ask, error, type, tostring = redis.ask, error, type, tostring
+local error, pcall, rawget, select, type = error, pcall, rawget, select, type
+local describe, check_pattern, arguments_max = internals.describe, internals.check_pattern, internals.arguments_max
+
+-- An error of a node's function is userdata. Scripts expect a string with the position of their call.
+local function results(is_done, ...)
+    if not is_done then error(describe((...)), 3) end
+    return ...
+end
+
+local function guarded(native)
+    return function(...)
+        if select("#", ...) > arguments_max then
+            error("too many arguments: the limit is " .. arguments_max, 2)
+        end
+        return results(pcall(native, ...))
+    end
+end
+
+local redis = names.redis
+local ask = redis.ask
 redis.ask = nil
+for _, library in names do
+    for name, native in library do
+        if type(native) == "function" then library[name] = guarded(native) end
+    end
+end
+math.random, math.randomseed = guarded(internals.random), guarded(internals.randomseed)
+ask, check_pattern = guarded(ask), guarded(check_pattern)
 
 function redis.call(...)
     local failed, reply = ask(...)
@@ -15,19 +41,33 @@ function redis.pcall(...)
     return reply
 end
 
--- These two run in C without asking whether they may go on: as long as texts are long.
-local find, sort = string.find, table.sort
-
-function string.find(text, pattern, ...)
-    if #tostring(text) * #tostring(pattern) > 2 ^ 32 then
-        error("the texts are too long to search one in the other", 2)
+-- One step of a search runs in C and cannot be interrupted, so its work is checked first.
+for _, name in { "find", "gmatch", "gsub", "match" } do
+    local search = string[name]
+    string[name] = function(text, pattern, ...)
+        if type(text) == "string" and type(pattern) == "string" and #text * #pattern > 2 ^ 20 then
+            check_pattern(text, pattern, name == "find", name == "find" and select(2, ...) and true or false)
+        end
+        return search(text, pattern, ...)
     end
-    return find(text, pattern, ...)
 end
+string.split = nil
+
+-- Only a Lua function can be interrupted, so these must not call a C function directly for each element.
+local function interruptible(callback)
+    if type(callback) ~= "function" then return callback end
+    return function(first, second) return callback(first, second) end
+end
+
+local sort, foreach, foreachi = table.sort, table.foreach, table.foreachi
 
 function table.sort(list, precedes)
-    return sort(list, precedes or function(one, other) return one < other end)
+    return sort(list, interruptible(precedes) or function(one, other) return one < other end)
 end
+
+function table.foreach(list, visit) return foreach(list, interruptible(visit)) end
+
+function table.foreachi(list, visit) return foreachi(list, interruptible(visit)) end
 
 for _, name in { "move", "create", "find", "clone", "freeze", "isfrozen" } do
     table[name] = nil
@@ -40,16 +80,15 @@ for _, name in {
     names[name] = getfenv()[name]
 end
 
--- An error of a command is told as its text.
-local pcall, rawget = pcall, rawget
-local function told(is_done, reply, ...)
+-- As in Redis, pcall returns the text of a command's error, not its table.
+local function unwrapped(is_done, ...)
+    local reply = ...
     if not is_done and type(reply) == "table" and rawget(reply, "err") then return false, rawget(reply, "err") end
-    return is_done, reply, ...
+    return is_done, ...
 end
-function names.pcall(...) return told(pcall(...)) end
+function names.pcall(...) return unwrapped(pcall(...)) end
 
-names.redis, names.KEYS, names.ARGV, names._G = redis, keys, arguments, names
-math.randomseed(seed)
+names.KEYS, names.ARGV, names._G = keys, arguments, names
 
 return setmetatable(names, {
     __index = function(_, name)

@@ -4,23 +4,25 @@ use std::cell::{Cell, RefCell};
 use std::time::Instant;
 
 use meridian_core::limits::TRANSACTION_BYTES_MAX;
+use mlua::{Lua, LuaString};
 
 use crate::limits::{
-    REDIS_SCRIPT_AHEAD, REDIS_SCRIPT_AHEAD_KEYS, REDIS_SCRIPT_STEPS_MAX, REDIS_SCRIPT_TIME_MAX,
+    REDIS_SCRIPT_AHEAD, REDIS_SCRIPT_AHEAD_KEYS, REDIS_SCRIPT_MEMORY_MAX, REDIS_SCRIPT_STEPS_MAX,
+    REDIS_SCRIPT_TIME_MAX,
 };
+use crate::redis::refusals;
 use crate::redis::reply::Reply;
 use crate::redis::view::View;
 
-/// Steps between two looks at the clock.
-const STEPS_UNLOOKED: u64 = 16;
-
-/// See the module.
+/// The state and the limits of one run of a script.
 #[derive(Debug)]
 pub(super) struct Run {
     pub(super) view: RefCell<View>,
     pub(super) reads_only: bool,
     /// What is nothing to a script that asks for the newer protocol.
     pub(super) is_resp3: Cell<bool>,
+    /// The error of the last command that Redis may have but Meridian does not support in scripts.
+    pub(super) unsupported: RefCell<Option<String>>,
     until: Cell<Instant>,
     steps: Cell<u64>,
     /// Why it goes no further.
@@ -33,6 +35,7 @@ impl Run {
             view: RefCell::new(view),
             reads_only,
             is_resp3: Cell::new(false),
+            unsupported: RefCell::new(None),
             until: Cell::new(until),
             steps: Cell::new(0),
             end: RefCell::new(None),
@@ -46,7 +49,8 @@ impl Run {
         if steps > REDIS_SCRIPT_STEPS_MAX {
             self.end(|| format!("the script takes more than {REDIS_SCRIPT_STEPS_MAX} steps"));
         }
-        if steps.is_multiple_of(STEPS_UNLOOKED) && Instant::now() > self.until.get() {
+        // The clock is read at every step, because one step may copy or search megabytes.
+        if Instant::now() > self.until.get() {
             let limit = REDIS_SCRIPT_TIME_MAX.as_millis();
             self.end(|| format!("the script runs for more than {limit} ms"));
         }
@@ -60,6 +64,26 @@ impl Run {
         self.end.borrow_mut().get_or_insert_with(why);
     }
 
+    /// Ends the script unless its memory budget has room for a copy of `bytes` bytes outside of Lua.
+    pub(super) fn reserve(&self, lua: &Lua, bytes: usize) -> mlua::Result<()> {
+        let outside = self.view.borrow().retained_bytes().saturating_add(bytes);
+        let fits = || lua.used_memory().saturating_add(outside) <= REDIS_SCRIPT_MEMORY_MAX;
+        if !fits() {
+            lua.gc_collect()?;
+            if !fits() {
+                self.end(refusals::script_memory);
+            }
+        }
+        self.step()
+    }
+
+    /// Limits the Lua heap to the part of the memory budget that the transaction does not use.
+    pub(super) fn limit_heap(&self, lua: &Lua) -> mlua::Result<()> {
+        let left = REDIS_SCRIPT_MEMORY_MAX.saturating_sub(self.view.borrow().retained_bytes());
+        // A limit of 0 would mean none.
+        lua.set_memory_limit(left.max(1)).map(drop)
+    }
+
     /// After a call: whether what it has led to is too much, or a guess.
     pub(super) fn heed(&self) {
         let view = self.view.borrow();
@@ -71,7 +95,7 @@ impl Run {
             let ahead = Instant::now() + REDIS_SCRIPT_AHEAD;
             self.until.set(self.until.get().min(ahead));
         }
-        if view.unread() > REDIS_SCRIPT_AHEAD_KEYS {
+        if view.unread() > REDIS_SCRIPT_AHEAD_KEYS || view.missing_listing.is_some() {
             self.end(|| "enough keys to read first".to_owned());
         }
     }
@@ -79,10 +103,53 @@ impl Run {
     /// What is left when it is over.
     pub(super) fn left(&self, reply: Reply) -> (View, Reply) {
         let mut view = self.view.take();
-        if let Some(why) = self.end.take() {
+        // Redis would have run the command and the rest of the script, so the earlier writes alone are a state that it never has.
+        let unsupported = self
+            .unsupported
+            .take()
+            .filter(|_| matches!(reply, Reply::Error(_)));
+        if let Some(why) = self.end.take().or(unsupported) {
             let refusal = Reply::error(format!("ERR {why}; nothing was done"));
             view.refusal = Some(refusal);
         }
         (view, reply)
+    }
+}
+
+/// Bytes that a library function builds outside of Lua, within the script's memory budget.
+pub(super) struct Buffer<'a> {
+    pub(super) lua: &'a Lua,
+    pub(super) run: &'a Run,
+    bytes: Vec<u8>,
+}
+
+impl<'a> Buffer<'a> {
+    pub(super) const fn new(lua: &'a Lua, run: &'a Run) -> Self {
+        Self {
+            lua,
+            run,
+            bytes: Vec::new(),
+        }
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(super) fn push(&mut self, bytes: &[u8]) -> mlua::Result<()> {
+        let length = self.bytes.len() + bytes.len();
+        if length > self.bytes.capacity() {
+            let capacity = length + length / 4 + 64;
+            self.run.reserve(self.lua, capacity)?;
+            self.bytes.reserve_exact(capacity - self.bytes.len());
+        }
+        self.bytes.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Copies the bytes into a Lua string.
+    pub(super) fn finish(self) -> mlua::Result<LuaString> {
+        self.run.reserve(self.lua, 2 * self.bytes.len())?;
+        self.lua.create_string(self.bytes)
     }
 }

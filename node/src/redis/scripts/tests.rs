@@ -132,7 +132,10 @@ fn replies_become_values_as_in_redis() {
 fn what_a_script_cannot_use_is_named() {
     expect_error(&[
         ("redis.call('zadd', 'a', 1, 'b')", "'zadd'"),
-        ("redis.call('scan', 0)", "not allowed from script: 'scan'"),
+        (
+            "redis.call('flushdb')",
+            "not allowed from script: 'flushdb'",
+        ),
         ("redis.call('get')", "Wrong number of args"),
         ("redis.call('get', {})", "must be strings or integers"),
         ("redis.call()", "at least one argument"),
@@ -142,7 +145,10 @@ fn what_a_script_cannot_use_is_named() {
         ("return loadstring('return 1')", "'loadstring'"),
         ("x = 1", "global variable 'x'"),
         ("error('boom')", "ERR user_script:1: boom"),
-        ("return redis.sha1hex(nil)", "ERR bad argument #1"),
+        (
+            "return redis.sha1hex(nil)",
+            "ERR user_script:1: bad argument #1",
+        ),
         ("error({err = 'MINE alone'})", "MINE alone script: "),
     ]);
 }
@@ -169,7 +175,7 @@ fn a_number_that_a_script_adds_to_stays_an_add() {
     let limiter = "local n = redis.call('INCR', KEYS[1]) if n == 2 then redis.call('PEXPIRE', KEYS[1], 500) end return n";
     let (view, reply) = play(&call(limiter, &["a"]));
     assert_eq!(reply, Reply::Number(2));
-    let actions = view.actions();
+    let actions = view.actions(true);
     let [
         kv::Action {
             action: Some(kv::action::Action::Add(add)),
@@ -178,7 +184,10 @@ fn a_number_that_a_script_adds_to_stays_an_add() {
     else {
         panic!("{actions:?}")
     };
-    assert_eq!((add.by, add.ttl_ms, add.renews), (1, 500, true));
+    assert_eq!(
+        (add.by, add.expires_at_ms, add.renews),
+        (1, NOW_MS + 500, true)
+    );
 }
 
 #[test]
@@ -344,4 +353,153 @@ fn chance_differs_from_call_to_call_and_not_from_run_to_run() {
 fn a_flag_that_is_not_known_is_refused() {
     assert!(Script::new("#!lua flags=no-writes,allow-oom\nreturn 1".into()).is_ok());
     assert!(Script::new("#!lua flags=no-write\nreturn 1".into()).is_err());
+}
+
+#[test]
+fn a_script_that_fails_at_an_unsupported_command_has_no_effect() {
+    let is_discarded = |rest: &str| {
+        let (view, _) = play(&call(&format!("redis.call('set', 'n', 1) {rest}"), &[]));
+        view.refusal.is_some()
+    };
+    assert!(is_discarded("redis.call('sadd', 's', 1)"));
+    assert!(is_discarded("return redis.pcall('dbsize')"));
+    assert!(!is_discarded("redis.pcall('sadd', 's', 1) return 1"));
+    assert!(!is_discarded("redis.call('incr', 't')"));
+}
+
+#[test]
+fn every_copy_outside_of_lua_counts_against_the_memory_budget() {
+    let many = "local s, t = string.rep('x', 1e6), {} for i = 1, 800 do t[i] = s end";
+    for copy in [
+        "struct.pack(string.rep('s', 800), unpack(t))",
+        "redis.call('mget', unpack(t))",
+        "cmsgpack.pack(t)",
+        "cjson.encode(t)",
+        "for i = 1, 200 do redis.call('exists', s .. i) end",
+    ] {
+        let mut held = BTreeMap::new();
+        // With the keys read, the run is not cut short to read them.
+        held.extend(
+            (1..=200)
+                .map(|i| {
+                    (
+                        format!("{}{i}", "x".repeat(1_000_000)).into(),
+                        Held::Nothing,
+                    )
+                })
+                .filter(|_| copy.contains("exists")),
+        );
+        let until = Instant::now() + Duration::from_mins(1);
+        let (view, _) = machine::run(
+            &call(&format!("{many} {copy}"), &[]),
+            View::new(NOW_MS, held),
+            until,
+        );
+        let refusal = format!("{:?}", view.refusal);
+        assert!(refusal.contains("bytes of memory"), "{copy}: {refusal}");
+    }
+    expect(&[(&format!("{many} redis.log(0, unpack(t))"), Reply::Nothing)]);
+    expect_error(&[
+        (
+            &format!("{many} for i = 1, 800 do t[i] = {{ok = s}} end return t"),
+            "too large",
+        ),
+        (
+            "return cmsgpack.unpack(string.rep('a', 9000))",
+            "too many return values",
+        ),
+        (
+            "return struct.unpack(string.rep('b', 9000), string.rep('a', 9000))",
+            "too many results",
+        ),
+        (
+            "return redis.call('del', string.byte(string.rep('a', 8000), 1, -1))",
+            "too many arguments",
+        ),
+    ]);
+}
+
+#[test]
+fn no_library_function_runs_long_without_an_interrupt() {
+    let texts = "local a = string.rep('a', 1e6) local class = '[' .. string.rep('b', 1e5) .. 'a]*'";
+    for search in [
+        "a:find(class)",
+        "a:match(class)",
+        "a:gmatch(class)",
+        "a:gsub(class, '')",
+    ] {
+        expect_error(&[(&format!("{texts} return {search}"), "too long to search")]);
+    }
+    let sort = "local a, t = string.rep('a', 4e6), {} for i = 1, 1e4 do t[i] = a end table.sort(t, string.upper)";
+    expect_error(&[("return ('a,b'):split(',')", "split"), (sort, "script")]);
+    expect(&[(
+        &format!("{texts} return #a:match('[a-z]*')"),
+        Reply::Number(1_000_000),
+    )]);
+}
+
+#[test]
+fn resp3_values_become_replies_of_their_type() {
+    expect(&[
+        ("return {double = 3}", Reply::Double("3".to_owned())),
+        (
+            "return {map = {a = 1}}",
+            Reply::Pairs(vec![text("a"), Reply::Number(1)]),
+        ),
+        ("return {set = {a = true}}", Reply::Set(vec![text("a")])),
+        (
+            "return {big_number = '12'}",
+            Reply::BigNumber("12".to_owned()),
+        ),
+        (
+            "return {verbatim_string = {format = 'md', string = 'x'}}",
+            Reply::Verbatim("md :x".into()),
+        ),
+        ("redis.setresp(3) return false", Reply::Boolean(false)),
+        ("return {double = 'x'}", Reply::List(Vec::new())),
+    ]);
+}
+
+#[test]
+fn libraries_match_redis_in_their_corners() {
+    let yes = Reply::Number(1);
+    expect(&[
+        ("return (struct.unpack('Bc0', '\\2abc'))", text("ab")),
+        (
+            "return #struct.pack('!4bi', 1, 2) + struct.size('!bd')",
+            Reply::Number(24),
+        ),
+        (
+            "return type(select(2, pcall(cjson.decode, '{')))",
+            text("string"),
+        ),
+        (
+            "return cjson.decode('2.2250738585072011e-308') == 2.2250738585072011e-308",
+            yes.clone(),
+        ),
+        (
+            "return cjson.decode(cjson.encode('\\255\\0')) == '\\255\\0'",
+            yes.clone(),
+        ),
+        (
+            r#"return cjson.decode('"\\ud83d\\ude00\\u00e9"')"#,
+            text("😀é"),
+        ),
+        (
+            "math.randomseed(1.7e12) local a = math.random() math.randomseed(1.7e12 + 1) return a ~= math.random()",
+            yes,
+        ),
+        (
+            "math.randomseed(0) return math.random(1e6)",
+            Reply::Number(170_829),
+        ),
+    ]);
+    expect_error(&[
+        ("return struct.unpack('c0', 'a')", "needs a previous size"),
+        ("return struct.size('!3i')", "not a power of 2"),
+        (r#"return cjson.decode('"\\ud83d"')"#, "escape code"),
+        ("return cjson.decode('[1,]')", "Expected value"),
+        ("return cjson.decode('1 2')", "Expected the end"),
+        ("return math.random(0)", "interval is empty"),
+    ]);
 }

@@ -1,13 +1,12 @@
 //! A script as it was sent, and made ready to run.
 
-use std::fmt::Write as _;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
 use mlua::chunk::Compiler;
-use sha1::{Digest as _, Sha1};
 
 use crate::redis::reply::Reply;
+use crate::script_files::name_of;
 
 /// What a script may say of itself. A mistyped `no-writes` must not let it write.
 const FLAGS: [&str; 5] = [
@@ -46,15 +45,6 @@ impl Script {
             text,
         })
     }
-}
-
-pub(super) fn name_of(text: &[u8]) -> String {
-    let mut name = String::new();
-    for byte in Sha1::digest(text) {
-        // Into memory it cannot fail.
-        let _written = write!(name, "{byte:02x}");
-    }
-    name
 }
 
 /// Code that runs only here.

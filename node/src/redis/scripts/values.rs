@@ -11,16 +11,33 @@ use mlua::{Lua, LuaString, Table, Value};
 
 use super::progress::Run;
 use crate::limits::REDIS_SCRIPT_REPLY_MAX;
+use crate::redis::refusals;
 use crate::redis::reply::Reply;
 
 /// Tables within tables.
 const DEPTH_MAX: usize = 100;
 
-/// What an element counts beside its text.
-const ELEMENT_BYTES: usize = 16;
+/// The memory of one element of a reply, without its text.
+const ELEMENT_BYTES: usize = size_of::<Reply>();
 
-/// What a script sees of a reply.
-pub(super) fn value(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Value> {
+/// Bytes of an error or status text that reach the client.
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
+
+/// The length of a string, and 0 for any other value.
+pub(super) fn string_bytes(value: &Value) -> usize {
+    value.as_string().map_or(0, |text| text.as_bytes().len())
+}
+
+/// Copies the start of an error or status text.
+pub(super) fn message(text: &LuaString) -> String {
+    let text = text.as_bytes();
+    String::from_utf8_lossy(text.get(..MESSAGE_BYTES_MAX).unwrap_or(&text)).into_owned()
+}
+
+/// Converts the reply of a command into the value that `redis.call` returns.
+pub(super) fn value(lua: &Lua, run: &Run, reply: Reply) -> mlua::Result<Value> {
+    run.step()?;
+    let is_resp3 = run.is_resp3.get();
     let named = |name: &str, text: String| {
         let table = lua.create_table_from([(name, text)]);
         table.map(Value::Table)
@@ -30,81 +47,155 @@ pub(super) fn value(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Val
         Reply::Told(status) => named("ok", status),
         Reply::Error(message) => named("err", message),
         Reply::Number(number) => Ok(Value::Number(number as f64)),
-        Reply::Bulk(bytes) => lua.create_string(&bytes[..]).map(Value::String),
-        Reply::Text(text) => lua.create_string(text).map(Value::String),
+        Reply::Boolean(flag) => Ok(Value::Boolean(flag)),
+        Reply::Bulk(bytes) | Reply::Verbatim(bytes) => {
+            lua.create_string(&bytes[..]).map(Value::String)
+        }
+        Reply::Text(text) | Reply::Double(text) | Reply::BigNumber(text) => {
+            lua.create_string(text).map(Value::String)
+        }
         Reply::Nothing | Reply::NotDone if is_resp3 => Ok(Value::Nil),
         Reply::Nothing | Reply::NotDone => Ok(Value::Boolean(false)),
-        Reply::List(replies) | Reply::Push(replies) => {
-            let values = replies.into_iter().map(|reply| value(lua, reply, is_resp3));
-            let values = values.collect::<mlua::Result<Vec<Value>>>()?;
-            lua.create_sequence_from(values).map(Value::Table)
+        Reply::List(replies)
+        | Reply::Pairs(replies)
+        | Reply::Push(replies)
+        | Reply::Set(replies) => {
+            let table = lua.create_table_with_capacity(replies.len(), 0)?;
+            for (index, reply) in replies.into_iter().enumerate() {
+                table.raw_set(index + 1, value(lua, run, reply)?)?;
+            }
+            Ok(Value::Table(table))
         }
         Reply::Fields(fields) if is_resp3 => {
-            let text = |bytes: &[u8]| lua.create_string(bytes);
-            let pairs = fields
-                .iter()
-                .map(|(name, value)| Ok((text(name)?, text(value)?)));
-            let map = lua.create_table_from(pairs.collect::<mlua::Result<Vec<_>>>()?)?;
+            let map = lua.create_table()?;
+            for (name, value) in fields {
+                map.raw_set(
+                    lua.create_string(&name[..])?,
+                    lua.create_string(&value[..])?,
+                )?;
+            }
             lua.create_table_from([("map", map)]).map(Value::Table)
         }
         Reply::Fields(fields) => {
             let flat = fields.into_iter().flat_map(<[_; 2]>::from);
-            value(lua, Reply::List(flat.map(Reply::Bulk).collect()), is_resp3)
+            value(lua, run, Reply::List(flat.map(Reply::Bulk).collect()))
         }
         Reply::Map(entries) => {
             let table = lua.create_table()?;
             for (name, reply) in entries {
-                table.raw_set(name, value(lua, reply, is_resp3)?)?;
+                table.raw_set(name, value(lua, run, reply)?)?;
             }
             Ok(Value::Table(table))
         }
     }
 }
 
-/// What a client is told of the value that a script returns.
-pub(super) fn reply(run: &Run, value: &Value) -> mlua::Result<Reply> {
-    part(run, value, (&mut REDIS_SCRIPT_REPLY_MAX.clone(), DEPTH_MAX))
+/// Converts the value that a script returns into its reply.
+pub(super) fn reply(lua: &Lua, run: &Run, value: &Value) -> mlua::Result<Reply> {
+    ReplyBuilder { lua, run }.build(value, DEPTH_MAX)
 }
 
-fn part(run: &Run, value: &Value, (left, depth): (&mut usize, usize)) -> mlua::Result<Reply> {
-    run.step()?;
-    let bytes = if let Value::String(text) = value {
-        text.as_bytes().len()
-    } else {
-        0
-    };
-    let rest = left.checked_sub(bytes + ELEMENT_BYTES);
-    let rest = rest.filter(|_| depth > 0);
-    *left = rest.ok_or_else(|| mlua::Error::runtime("the script's reply is too large"))?;
-    Ok(match value {
-        Value::String(text) => Reply::Bulk(text.as_bytes().to_vec().into()),
-        Value::Integer(number) => Reply::Number(*number),
-        Value::Number(number) => Reply::Number(whole(*number)),
-        Value::Boolean(true) => Reply::Number(1),
-        Value::Table(table) => return of_table(run, table, (left, depth - 1)),
-        _ => Reply::Nothing,
-    })
+/// Copies a Lua value into a reply, and counts the copy in the view.
+struct ReplyBuilder<'a> {
+    lua: &'a Lua,
+    run: &'a Run,
 }
 
-fn of_table(run: &Run, table: &Table, (left, depth): (&mut usize, usize)) -> mlua::Result<Reply> {
-    if let Value::String(message) = table.raw_get("err")? {
-        return Ok(Reply::Error(message.to_string_lossy()));
-    }
-    if let Value::String(status) = table.raw_get("ok")? {
-        return Ok(Reply::Told(status.to_string_lossy()));
-    }
-    if let Value::Number(number) = table.raw_get("double")? {
-        return Ok(Reply::text(&text_of(number)));
-    }
-    let mut replies = Vec::new();
-    for place in 1.. {
-        let value: Value = table.raw_get(place)?;
-        if value.is_nil() {
-            break;
+impl ReplyBuilder<'_> {
+    fn count(&self, bytes: usize, depth: usize) -> mlua::Result<()> {
+        let total = self.run.view.borrow().reply_bytes + bytes;
+        if total > REDIS_SCRIPT_REPLY_MAX || depth == 0 {
+            return Err(mlua::Error::runtime("the script's reply is too large"));
         }
-        replies.push(part(run, &value, (left, depth))?);
+        self.run.reserve(self.lua, bytes)?;
+        self.run.view.borrow_mut().reply_bytes = total;
+        Ok(())
     }
-    Ok(Reply::List(replies))
+
+    fn build(&self, value: &Value, depth: usize) -> mlua::Result<Reply> {
+        self.count(string_bytes(value) + ELEMENT_BYTES, depth)?;
+        Ok(match value {
+            Value::String(text) => Reply::Bulk(text.as_bytes().to_vec().into()),
+            Value::Integer(number) => Reply::Number(*number),
+            Value::Number(number) => Reply::Number(whole(*number)),
+            Value::Boolean(flag) if self.run.is_resp3.get() => Reply::Boolean(*flag),
+            Value::Boolean(true) => Reply::Number(1),
+            Value::Table(table) => match self.scalar(table, depth)? {
+                Some(reply) => reply,
+                None => self.aggregate(table, depth - 1)?,
+            },
+            _ => Reply::Nothing,
+        })
+    }
+
+    /// The reply for a table such as `{ok = …}` or `{double = …}`.
+    fn scalar(&self, table: &Table, depth: usize) -> mlua::Result<Option<Reply>> {
+        let text = |table: &Table, name: &str| -> mlua::Result<Option<LuaString>> {
+            let value: Value = table.raw_get(name)?;
+            self.count(string_bytes(&value), depth)?;
+            Ok(value.as_string().cloned())
+        };
+        if let Some(error) = text(table, "err")? {
+            return Ok(Some(Reply::Error(message(&error))));
+        }
+        if let Some(status) = text(table, "ok")? {
+            return Ok(Some(Reply::Told(message(&status))));
+        }
+        if let Some(number) = number(&table.raw_get("double")?) {
+            return Ok(Some(Reply::Double(text_of(number))));
+        }
+        if let Some(digits) = text(table, "big_number")? {
+            return Ok(Some(Reply::BigNumber(
+                message(&digits).replace(['\r', '\n'], " "),
+            )));
+        }
+        let Value::Table(verbatim) = table.raw_get("verbatim_string")? else {
+            return Ok(None);
+        };
+        let parts = text(&verbatim, "format")?.zip(text(&verbatim, "string")?);
+        Ok(parts.map(|(format, string)| {
+            let mut bytes: Vec<u8> = format
+                .as_bytes()
+                .iter()
+                .chain(b"   ")
+                .take(3)
+                .copied()
+                .collect();
+            bytes.push(b':');
+            bytes.extend_from_slice(&string.as_bytes());
+            Reply::Verbatim(bytes.into())
+        }))
+    }
+
+    fn aggregate(&self, table: &Table, depth: usize) -> mlua::Result<Reply> {
+        let mut replies = Vec::new();
+        if let Value::Table(map) = table.raw_get("map")? {
+            for pair in map.pairs::<Value, Value>() {
+                let (key, value) = pair?;
+                replies.extend([self.build(&key, depth)?, self.build(&value, depth)?]);
+            }
+            return Ok(Reply::Pairs(replies));
+        }
+        if let Value::Table(set) = table.raw_get("set")? {
+            for pair in set.pairs::<Value, Value>() {
+                replies.push(self.build(&pair?.0, depth)?);
+            }
+            return Ok(Reply::Set(replies));
+        }
+        for value in table.sequence_values::<Value>() {
+            replies.push(self.build(&value?, depth)?);
+        }
+        Ok(Reply::List(replies))
+    }
+}
+
+/// The value of a Lua number, which mlua presents as an integer or as a float.
+pub(super) const fn number(value: &Value) -> Option<f64> {
+    match value {
+        Value::Integer(number) => Some(*number as f64),
+        Value::Number(number) => Some(*number),
+        _ => None,
+    }
 }
 
 /// What a client is told of an error that nobody in the script has caught.
@@ -114,9 +205,9 @@ pub(super) fn failure(value: &Value, script: &str) -> Reply {
         _ => None,
     };
     let text = match (said, value) {
-        (Some(said), _) => said.to_string_lossy(),
+        (Some(said), _) => message(&said),
         (None, Value::Error(error)) => format!("ERR {}", self::said(error)),
-        (None, Value::String(text)) => format!("ERR {}", text.to_string_lossy()),
+        (None, Value::String(text)) => format!("ERR {}", message(text)),
         (None, _) => "ERR the script has failed with an error that is no text".to_owned(),
     };
     Reply::error(format!("{text} script: {script}"))
@@ -143,10 +234,7 @@ pub(super) fn is_memory(error: &mlua::Error) -> bool {
 /// Why the machine has given up.
 pub(super) fn said(error: &mlua::Error) -> String {
     match error {
-        mlua::Error::MemoryError(_) => {
-            let limit = crate::limits::REDIS_SCRIPT_MEMORY_MAX;
-            format!("the script takes more than {limit} bytes of memory")
-        }
+        mlua::Error::MemoryError(_) => refusals::script_memory(),
         mlua::Error::CallbackError { cause, .. } => said(cause),
         mlua::Error::RuntimeError(text) => text.clone(),
         other => other.to_string(),

@@ -38,13 +38,7 @@ pub(super) enum Change {
 impl Change {
     pub(super) fn value_bytes(&self) -> usize {
         match self {
-            Self::Put(value) => {
-                let fields = value.fields.iter().flat_map(|fields| fields.iter());
-                value.bytes.len()
-                    + fields
-                        .map(|(name, value)| name.len() + value.len())
-                        .sum::<usize>()
-            }
+            Self::Put(value) => value.size_bytes(),
             Self::Fields { changes, .. } => {
                 let bytes =
                     |(name, change): (&Bytes, &FieldChange)| name.len() + change.encoded_len();
@@ -56,10 +50,11 @@ impl Change {
 }
 
 impl Lasts {
-    fn ttl_ms(self, now_ms: u64) -> u64 {
+    /// The expiry time as the service takes it: 0 for none.
+    fn expires_at_ms(self) -> u64 {
         match self {
             Self::AsBefore => 0,
-            Self::Until(at) => ttl_ms(at, now_ms),
+            Self::Until(at) => at.unwrap_or(0),
         }
     }
 }
@@ -80,12 +75,8 @@ pub(in crate::redis) fn change_of_fields(
     }
 }
 
-/// How long is left until then; 0: for ever.
-fn ttl_ms(expires_at_ms: Option<u64>, now_ms: u64) -> u64 {
-    expires_at_ms.map_or(0, |at| at.saturating_sub(now_ms).max(1))
-}
-
-pub(super) fn action(key: Bytes, change: Change, now_ms: u64) -> kv::action::Action {
+/// Returns the action for a change. Expiry times are absolute, so the time that a commit takes does not extend them.
+pub(super) fn action(key: Bytes, change: Change) -> kv::action::Action {
     match change {
         Change::Put(Value {
             fields: Some(fields),
@@ -97,12 +88,12 @@ pub(super) fn action(key: Bytes, change: Change, now_ms: u64) -> kv::action::Act
                 .map(|(name, value)| (name.clone(), FieldChange::Put(value.clone())));
             kv::action::Action::ChangeFields(kv::ChangeFields {
                 intent: kv::Intent::Overwrite.into(),
-                ttl_ms: ttl_ms(expires_at_ms, now_ms),
+                expires_at_ms: expires_at_ms.unwrap_or(0),
                 ..change_of_fields(key, puts)
             })
         }
         Change::Fields { changes, lasts } => kv::action::Action::ChangeFields(kv::ChangeFields {
-            ttl_ms: lasts.ttl_ms(now_ms),
+            expires_at_ms: lasts.expires_at_ms(),
             renews: lasts != Lasts::AsBefore,
             ..change_of_fields(key, changes)
         }),
@@ -110,7 +101,7 @@ pub(super) fn action(key: Bytes, change: Change, now_ms: u64) -> kv::action::Act
             key,
             value: value.bytes,
             intent: kv::Intent::Overwrite.into(),
-            ttl_ms: ttl_ms(value.expires_at_ms, now_ms),
+            expires_at_ms: value.expires_at_ms.unwrap_or(0),
             ..kv::Put::default()
         }),
         Change::Delete => kv::action::Action::Delete(kv::Delete {
@@ -121,13 +112,13 @@ pub(super) fn action(key: Bytes, change: Change, now_ms: u64) -> kv::action::Act
         Change::Add { by, lasts } => kv::action::Action::Add(kv::Add {
             key,
             by,
-            ttl_ms: lasts.ttl_ms(now_ms),
+            expires_at_ms: lasts.expires_at_ms(),
             renews: lasts != Lasts::AsBefore,
             ..kv::Add::default()
         }),
         Change::Expire(at) => kv::action::Action::Expire(kv::Expire {
             key,
-            ttl_ms: ttl_ms(at, now_ms),
+            expires_at_ms: at.unwrap_or(0),
             ..kv::Expire::default()
         }),
     }

@@ -30,6 +30,7 @@ impl View {
         let mut fields = Arc::unwrap_or_clone(self.fields(key)?);
         let (mut changes, mut count) = (BTreeMap::new(), 0);
         for (name, value) in values {
+            self.increments.forget_field(key, name);
             if let Some(value) = value {
                 count += usize::from(fields.insert(name.clone(), value.clone()).is_none());
                 changes.insert(name.clone(), FieldChange::Put(value.clone()));
@@ -52,10 +53,8 @@ impl View {
     ) -> Result<i64, Reply> {
         let mut fields = Arc::unwrap_or_clone(self.fields(key)?);
         let number = fields.get(name).map_or(Some(0), |text| number_of(text));
-        let sum = number
-            .ok_or_else(refusals::field_is_no_number)?
-            .checked_add(by);
-        let sum = sum.ok_or_else(refusals::overflow)?;
+        let number = number.ok_or_else(refusals::field_is_no_number)?;
+        let sum = number.checked_add(by).ok_or_else(refusals::overflow)?;
         let text = Bytes::from(sum.to_string());
         fields.insert(name.clone(), text.clone());
         let before = match self.changes.get(key) {
@@ -70,6 +69,7 @@ impl View {
             Some(_) => FieldChange::Put(text),
         };
         self.change_fields(key, fields, [(name.clone(), change)].into());
+        self.increments.record(key, Some(name.clone()), number);
         Ok(sum)
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_core::limits::MAP_BYTES_MAX;
 use meridian_proto::kv::v1 as kv;
 
 /// Of a hash, by their names.
@@ -17,6 +18,8 @@ pub(in crate::redis) struct Value {
     pub(in crate::redis) fields: Option<Arc<Fields>>,
     /// By the clock that the nodes agree on.
     pub(in crate::redis) expires_at_ms: Option<u64>,
+    /// Set if the value was not read: its length, or an upper bound for a hash. `bytes` and `fields` are then empty.
+    pub(in crate::redis) omitted_bytes: Option<usize>,
 }
 
 /// What the zone holds of a key.
@@ -43,8 +46,40 @@ impl Held {
                 },
                 fields: one.map.map(fields_of),
                 expires_at_ms: Some(one.expires_at_ms).filter(|at| *at > 0),
+                omitted_bytes: None,
             }),
             (Some(_), others) => Self::Several(others + 1),
+        }
+    }
+
+    /// Drops a hash's fields, and a text whose length `omitted_length` returns.
+    pub(in crate::redis) fn omit(
+        mut self,
+        omitted_length: impl Fn(&[u8]) -> Option<usize>,
+    ) -> Self {
+        if let Self::One(value) = &mut self {
+            if let Some(fields) = &mut value.fields {
+                (*fields, value.omitted_bytes) = (Arc::default(), Some(MAP_BYTES_MAX));
+            } else if let Some(length) = omitted_length(&value.bytes) {
+                (value.bytes, value.omitted_bytes) = (Bytes::new(), Some(length));
+            }
+        }
+        self
+    }
+
+    /// See [`Value::omitted_bytes`].
+    pub(in crate::redis) const fn omitted_bytes(&self) -> Option<usize> {
+        match self {
+            Self::One(value) => value.omitted_bytes,
+            Self::Nothing | Self::Several(_) => None,
+        }
+    }
+
+    /// The bytes of the value that are in memory.
+    pub(in crate::redis) fn size_bytes(&self) -> usize {
+        match self {
+            Self::One(value) => value.size_bytes(),
+            Self::Nothing | Self::Several(_) => 0,
         }
     }
 }
@@ -60,6 +95,14 @@ impl Value {
             bytes,
             fields: None,
             expires_at_ms,
+            omitted_bytes: None,
         }
+    }
+
+    /// The bytes of the text, or of the names and values of the fields.
+    pub(in crate::redis) fn size_bytes(&self) -> usize {
+        let fields = self.fields.iter().flat_map(|fields| fields.iter());
+        let field_bytes = fields.map(|(name, value)| name.len() + value.len());
+        self.bytes.len() + field_bytes.sum::<usize>()
     }
 }

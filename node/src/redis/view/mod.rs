@@ -6,8 +6,11 @@
 mod change;
 mod fields;
 mod held;
+mod increments;
+mod listings;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_causal::number_of;
@@ -16,6 +19,8 @@ use meridian_proto::kv::v1 as kv;
 use change::{Change, Lasts, action};
 pub(super) use change::{FieldChange, change_of_fields};
 pub(super) use held::{Held, Value};
+use increments::Increments;
+pub(super) use listings::Listings;
 
 use super::messages::Publisher;
 use super::refusals;
@@ -25,9 +30,22 @@ use super::reply::Reply;
 #[derive(Debug, Default)]
 pub(super) struct View {
     pub(super) now_ms: u64,
+    /// The reply to `TIME` in the next script, in microseconds.
+    pub(super) time_us: u64,
     held: BTreeMap<Bytes, Held>,
     looked_at: BTreeSet<Bytes>,
+    /// The keys whose value was needed, but not read.
+    missing_values: BTreeSet<Bytes>,
     changes: BTreeMap<Bytes, Change>,
+    increments: Increments,
+    /// The results of `KEYS` and `SCAN` for scripts.
+    listings: Arc<Listings>,
+    /// The `KEYS` or `SCAN` command whose result a script needs next.
+    pub(super) missing_listing: Option<Vec<Bytes>>,
+    /// Bytes of the values, key names and listings that were read or requested.
+    read_bytes: usize,
+    /// Bytes of the replies of earlier scripts.
+    pub(super) reply_bytes: usize,
     /// Of the keys and values that are to be written.
     written_bytes: usize,
     /// Keys that were looked at, but not read: what was decided by them is a guess.
@@ -48,6 +66,8 @@ impl View {
     pub(super) fn new(now_ms: u64, held: BTreeMap<Bytes, Held>) -> Self {
         Self {
             now_ms,
+            time_us: now_ms * 1000,
+            read_bytes: held.values().map(Held::size_bytes).sum(),
             held,
             ..Self::default()
         }
@@ -58,6 +78,7 @@ impl View {
         let decides = is_unseen || !self.changes.contains_key(key);
         if decides && self.looked_at.insert(key.clone()) {
             self.unread += usize::from(is_unseen || !self.held.contains_key(key));
+            self.read_bytes += key.len();
         }
         self.held.get(key).unwrap_or(&Held::Nothing)
     }
@@ -78,6 +99,16 @@ impl View {
 
     /// What the key has, of whatever type. A conflict is somebody's to settle.
     pub(super) fn any(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
+        let held = self.held.get(key).filter(|_| !self.unseen.contains(key));
+        let is_omitted = held.is_some_and(|held| held.omitted_bytes().is_some());
+        if (is_omitted || held.is_none()) && self.missing_values.insert(key.clone()) {
+            self.unread += usize::from(is_omitted);
+        }
+        self.metadata(key)
+    }
+
+    /// Like [`View::any`], for a command that does not use the value, which may be omitted.
+    pub(super) fn metadata(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
         match self.held(key) {
             Held::Nothing => Ok(None),
             Held::One(value) => Ok(Some(value.clone())),
@@ -91,6 +122,7 @@ impl View {
 
     /// One that expires in the past is gone.
     pub(super) fn put_any(&mut self, key: &Bytes, value: Value) {
+        self.increments.forget_key(key);
         if value.expires_at_ms.is_some_and(|at| at <= self.now_ms) {
             return self.change(key, Held::Nothing, Change::Delete);
         }
@@ -158,6 +190,7 @@ impl View {
                 None => return Err(refusals::overflow()),
             },
             Some(Change::Put(_) | Change::Delete | Change::Fields { .. }) => {
+                self.increments.record(key, None, number);
                 Change::Put(value.clone())
             }
         };
@@ -190,6 +223,9 @@ impl View {
     }
 
     fn change(&mut self, key: &Bytes, held: Held, change: Change) {
+        if held == Held::Nothing {
+            self.increments.forget_key(key);
+        }
         self.held.insert(key.clone(), held);
         self.written_bytes += key.len() + change.value_bytes();
         if let Some(before) = self.changes.insert(key.clone(), change) {
@@ -210,6 +246,15 @@ impl View {
         self.written_bytes + self.publisher.as_ref().map_or(0, Publisher::bytes)
     }
 
+    /// The bytes that the transaction keeps in memory outside of Lua.
+    pub(super) fn retained_bytes(&self) -> usize {
+        self.read_bytes + self.written_bytes() + self.reply_bytes
+    }
+
+    pub(super) const fn missing_values(&self) -> &BTreeSet<Bytes> {
+        &self.missing_values
+    }
+
     pub(super) const fn unread(&self) -> usize {
         self.unread
     }
@@ -223,13 +268,16 @@ impl View {
         &self.looked_at
     }
 
-    /// What is to be done.
-    pub(super) fn actions(&self) -> Vec<kv::Action> {
-        let changes = self.changes.iter();
-        changes
-            .map(|(key, change)| kv::Action {
-                action: Some(action(key.clone(), change.clone(), self.now_ms)),
+    /// The actions that commit the changes. Without `may_put_then_add`, a number that was put and incremented is put as its sum.
+    pub(super) fn actions(&self, may_put_then_add: bool) -> Vec<kv::Action> {
+        let actions = self.changes.iter().flat_map(|(key, change)| {
+            let mut change = change.clone();
+            let add = may_put_then_add.then(|| self.increments.split(key, &mut change));
+            let changes = std::iter::once(change).chain(add.flatten());
+            changes.map(|change| kv::Action {
+                action: Some(action(key.clone(), change)),
             })
-            .collect()
+        });
+        actions.collect()
     }
 }

@@ -1,0 +1,131 @@
+//! The commit of one attempt: the changes of a view, conditional on the stamps of the keys that have influenced them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use meridian_causal::number_of;
+use meridian_core::catalog::level::Level;
+use meridian_proto::kv::v1 as kv;
+
+use super::asking::Asker;
+use super::read_set::ReadSet;
+use super::refusals;
+use super::reply::Reply;
+use super::transaction::Watched;
+use super::view::{Held, View};
+use crate::convert::Failure;
+use crate::service::{Single, Worded};
+
+/// How an attempt ended.
+pub(super) enum Ended {
+    /// With what numbers held before they were added to.
+    Done(BTreeMap<Bytes, i64>),
+    /// Something else has changed a key.
+    Overtaken,
+    /// A key that was added to holds no number, or too large a one.
+    Uncounted,
+}
+
+impl Asker<'_> {
+    pub(super) async fn commit(
+        &self,
+        view: &View,
+        read: &ReadSet,
+        watched: &Watched,
+    ) -> Result<Ended, Reply> {
+        let compared = view.looked_at().iter().chain(watched.keys());
+        let compared: BTreeSet<&Bytes> = compared.collect();
+        let (changes, is_mirror) = (view.changes_anything(), self.level_at_mirror().is_some());
+        if !changes && (compared.len() < 2 || is_mirror) {
+            return Ok(Ended::Done(BTreeMap::new()));
+        }
+        let mut compare = Vec::with_capacity(compared.len());
+        for key in compared {
+            let stamp = read.version(key).map(|version| version.stamp);
+            let Some(stamp) = stamp.filter(|stamp| !stamp.is_empty()) else {
+                // A mirror has returned the key. If this zone has become the home zone since, the next attempt gets stamps.
+                return if is_mirror {
+                    Err(self.read_only())
+                } else {
+                    Ok(Ended::Overtaken)
+                };
+            };
+            let unchanged = kv::Unchanged {
+                key: key.clone(),
+                stamp,
+            };
+            compare.push(kv::Compare {
+                compare: Some(kv::compare::Compare::Unchanged(unchanged)),
+            });
+        }
+        if !changes {
+            return self.validate(compare).await;
+        }
+        let transact = kv::Transact {
+            compare,
+            then: view
+                .all_unseen()
+                .map(looked_up)
+                .chain(view.actions(self.has_level(Level::PUT_THEN_ADD)))
+                .collect(),
+            ..kv::Transact::default()
+        };
+        let has_unseen = view.all_unseen().next().is_some();
+        match self.ask_one(Single::Transact(transact)).await {
+            Ok(Worded::Transact(done)) if has_unseen && done.repeated => {
+                let message = "UNKNOWN it was done, and nobody knows the sums any more";
+                Err(Reply::error(message))
+            }
+            Ok(Worded::Transact(done)) => Ok(Ended::Done(numbers(done))),
+            Ok(_) => Err(refusals::of(&Failure::unexpected_answer().into_wire())),
+            Err(error) => match error.reason.as_str() {
+                "CONFLICT" => Ok(Ended::Overtaken),
+                "NOT_A_NUMBER" | "OUT_OF_RANGE" | "WRONG_TYPE" if has_unseen => {
+                    Ok(Ended::Uncounted)
+                }
+                _ => Err(refusals::of(&error)),
+            },
+        }
+    }
+
+    /// Whether all that was read held at one time.
+    async fn validate(&self, compare: Vec<kv::Compare>) -> Result<Ended, Reply> {
+        let by = (&*self.rights, self.left());
+        match self.service.holds(self.keyspace, compare, by).await {
+            Ok(true) => Ok(Ended::Done(BTreeMap::new())),
+            Ok(false) => Ok(Ended::Overtaken),
+            Err(failure) => Err(refusals::of(&failure.into_wire())),
+        }
+    }
+
+    fn read_only(&self) -> Reply {
+        let keyspace = self.keyspace;
+        Reply::error(format!(
+            "READONLY keyspace {keyspace} is written in another zone; nothing was done (NOT_HOME_ZONE)"
+        ))
+    }
+}
+
+/// What a key holds before the transaction.
+fn looked_up(key: &Bytes) -> kv::Action {
+    let get = kv::Get {
+        key: key.clone(),
+        ..kv::Get::default()
+    };
+    kv::Action {
+        action: Some(kv::action::Action::Get(get)),
+    }
+}
+
+/// Those that were looked up.
+fn numbers(done: kv::TransactResponse) -> BTreeMap<Bytes, i64> {
+    let results = done.results.into_iter();
+    let number = |result: kv::ActionResult| match result.result {
+        Some(kv::action_result::Result::Get(get)) => match Held::read(get) {
+            Held::One(value) => Some((result.key, number_of(&value.bytes)?)),
+            Held::Nothing | Held::Several(_) => None,
+        },
+        _ => None,
+    };
+    results.filter_map(number).collect()
+}

@@ -1,0 +1,168 @@
+//! The keys that one attempt of a transaction has read, each with the stamp by which the commit checks it.
+//!
+//! A key's value is read only if a command needs it. For scripts, values are read in batches of bounded size.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use meridian_core::catalog::level::Level;
+use meridian_core::limits::VALUE_SIZE_BYTES_MAX;
+use meridian_core::reads::metadata::omitted_length;
+use meridian_proto::kv::v1 as kv;
+
+use super::asking::Asker;
+use super::refusals;
+use super::reply::Reply;
+use super::view::Held;
+use crate::convert::Failure;
+use crate::limits::{REDIS_READ_BATCH_BYTES_MAX, REDIS_SCRIPT_MEMORY_MAX};
+use crate::service::{Single, Worded};
+
+/// The version of a key that a client watches, or that a transaction has read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct KeyVersion {
+    /// Empty if a mirror has returned the key.
+    pub(super) stamp: Bytes,
+    /// A key that expires keeps its stamp until the expiry is logged.
+    exists: bool,
+}
+
+/// The keys that were read.
+#[derive(Debug, Default)]
+pub(super) struct ReadSet(BTreeMap<Bytes, (Held, Bytes)>);
+
+impl ReadSet {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn contains(&self, key: &Bytes) -> bool {
+        self.0.contains_key(key)
+    }
+
+    pub(super) fn version(&self, key: &Bytes) -> Option<KeyVersion> {
+        let (held, stamp) = self.0.get(key)?;
+        Some(KeyVersion {
+            stamp: stamp.clone(),
+            exists: *held != Held::Nothing,
+        })
+    }
+
+    /// The most bytes that reading the key's value may take, or `None` if the set has that value.
+    pub(super) fn unread_bytes(&self, key: &Bytes) -> Option<usize> {
+        let read = self.0.get(key);
+        read.map_or(Some(VALUE_SIZE_BYTES_MAX), |(held, _)| held.omitted_bytes())
+    }
+
+    pub(super) fn contents(&self) -> BTreeMap<Bytes, Held> {
+        let contents = self.0.iter();
+        contents
+            .map(|(key, (held, _))| (key.clone(), held.clone()))
+            .collect()
+    }
+
+    /// Reads these keys with their values, all at once.
+    pub(super) async fn read_values(
+        &mut self,
+        asker: &Asker<'_>,
+        keys: &[Bytes],
+    ) -> Result<(), Reply> {
+        self.0.extend(read(asker, keys, Single::Get).await?);
+        Ok(())
+    }
+
+    /// Reads the values of these keys for a script, and fails once they exceed its memory.
+    pub(super) async fn read_script_values(
+        &mut self,
+        asker: &Asker<'_>,
+        keys: &[Bytes],
+    ) -> Result<(), Reply> {
+        if self.first_batch(keys).len() < keys.len() {
+            // Most values are small: with their lengths, one batch is usually enough.
+            self.read_metadata(asker, keys.iter()).await?;
+        }
+        let unread = keys.iter().filter(|key| self.unread_bytes(key).is_some());
+        let mut unread: Vec<Bytes> = unread.cloned().collect();
+        while !unread.is_empty() {
+            let batch: Vec<Bytes> = unread.drain(..self.first_batch(&unread).len()).collect();
+            self.read_values(asker, &batch).await?;
+            let bytes: usize = self.0.values().map(|(held, _)| held.size_bytes()).sum();
+            if bytes > REDIS_SCRIPT_MEMORY_MAX {
+                let why = refusals::script_memory();
+                return Err(Reply::error(format!("ERR {why}; nothing was done")));
+            }
+        }
+        Ok(())
+    }
+
+    /// The first keys whose values fit into one batch; at least one.
+    pub(super) fn first_batch<'k>(&self, keys: &'k [Bytes]) -> &'k [Bytes] {
+        let mut bytes = 0;
+        let fits = |key: &&Bytes| {
+            bytes += self.unread_bytes(key).unwrap_or(0);
+            bytes <= REDIS_READ_BATCH_BYTES_MAX
+        };
+        let count = keys.iter().take_while(fits).count();
+        keys.get(..count.max(1)).unwrap_or(keys)
+    }
+
+    /// Reads those of the keys that the set does not contain, without long values.
+    pub(super) async fn read_metadata(
+        &mut self,
+        asker: &Asker<'_>,
+        keys: impl Iterator<Item = &Bytes>,
+    ) -> Result<(), Reply> {
+        let keys: BTreeSet<&Bytes> = keys.filter(|key| !self.contains(key)).collect();
+        let keys: Vec<Bytes> = keys.into_iter().cloned().collect();
+        if asker.level_at_mirror().is_none() && asker.has_level(Level::METADATA_READS) {
+            self.insert_omitting(read(asker, &keys, Single::Metadata).await?, omitted_length);
+            return Ok(());
+        }
+        // Mirrors and nodes of earlier releases return whole values, so only a few are in memory at a time.
+        for batch in keys.chunks(REDIS_SCRIPT_MEMORY_MAX / VALUE_SIZE_BYTES_MAX) {
+            let found = read(asker, batch, Single::Get).await?;
+            self.insert_omitting(found, |value| Some(value.len()));
+        }
+        Ok(())
+    }
+
+    fn insert_omitting(
+        &mut self,
+        found: Vec<(Bytes, (Held, Bytes))>,
+        omitted_length: fn(&[u8]) -> Option<usize>,
+    ) {
+        for (key, (held, stamp)) in found {
+            self.0.insert(key, (held.omit(omitted_length), stamp));
+        }
+    }
+}
+
+/// Reads keys concurrently, and returns the content and the stamp of each.
+async fn read(
+    asker: &Asker<'_>,
+    keys: &[Bytes],
+    operation: fn(kv::Get) -> Single,
+) -> Result<Vec<(Bytes, (Held, Bytes))>, Reply> {
+    if keys.is_empty() {
+        return Ok(Vec::new());
+    }
+    let level = asker.level_at_mirror();
+    let get = |key: &Bytes| {
+        operation(kv::Get {
+            key: key.clone(),
+            stamped: level.is_none(),
+            level,
+            ..kv::Get::default()
+        })
+    };
+    let gets: Vec<Single> = keys.iter().map(get).collect();
+    let answers = asker.ask(&gets).await;
+    let found = keys.iter().zip(answers).map(|(key, answer)| {
+        let Worded::Get(mut get) = answer.map_err(|error| refusals::of(&error))? else {
+            return Err(refusals::of(&Failure::unexpected_answer().into_wire()));
+        };
+        let stamp = std::mem::take(&mut get.stamp);
+        Ok((key.clone(), (Held::read(get), stamp)))
+    });
+    found.collect()
+}

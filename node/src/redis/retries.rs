@@ -1,0 +1,125 @@
+//! The attempts of one operation that the front end sends to the service. `meridian_proto::retry` makes the decisions.
+
+use std::time::Duration;
+
+use meridian_proto::kv::v1 as kv;
+use meridian_proto::retry::Attempts;
+
+/// The shortest time between two attempts.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// The reason of a node that is stopping: another attempt at this node cannot succeed.
+const DRAINING: &str = "DRAINING";
+
+/// The failed attempts of one operation.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Retries {
+    attempts: Attempts,
+    /// The op id of the first attempt that got one.
+    op_id: Option<kv::OpId>,
+}
+
+impl Retries {
+    /// Records a failed attempt, and rewrites its error so that it describes all attempts so far.
+    pub(super) fn record(&mut self, error: &mut kv::Error, is_write: bool) {
+        if !is_write {
+            error.set_effect(kv::Effect::None);
+        }
+        self.attempts.record(error.effect());
+        self.op_id = self.op_id.take().or(error.op_id.take());
+        error.op_id.clone_from(&self.op_id);
+        if error.reason != DRAINING {
+            error.retryable = self.attempts.should_resend(&error.reason, error.retryable);
+        }
+        if error.effect() == kv::Effect::None && self.attempts.effect() != kv::Effect::None {
+            error.retryable &= error.reason != DRAINING;
+            error.message = format!(
+                "an attempt may have taken effect; the last one failed with {}: {}",
+                error.reason, error.message
+            );
+            "OUTCOME_UNKNOWN".clone_into(&mut error.reason);
+            error.set_effect(self.attempts.effect());
+        }
+    }
+}
+
+/// The pause before the operation is sent again, or `None` if this error is final.
+pub(super) fn pause_after(error: &kv::Error) -> Option<Duration> {
+    let is_safe = error.effect() == kv::Effect::None || error.op_id.is_some();
+    let may_resend = error.retryable && error.reason != DRAINING && is_safe;
+    let requested = Duration::from_millis(u64::from(error.retry_after_ms));
+    may_resend.then_some(requested.max(PAUSE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::refusals;
+    use crate::redis::reply::Reply;
+
+    fn error(reason: &str, effect: kv::Effect, retryable: bool) -> kv::Error {
+        kv::Error {
+            reason: reason.to_owned(),
+            effect: effect.into(),
+            retryable,
+            ..kv::Error::default()
+        }
+    }
+
+    fn timeout() -> kv::Error {
+        kv::Error {
+            op_id: Some(kv::OpId::default()),
+            ..error("DEADLINE_EXCEEDED", kv::Effect::Unknown, true)
+        }
+    }
+
+    /// The first word of the reply after these attempts, and whether another attempt follows.
+    fn after(errors: Vec<kv::Error>, is_write: bool) -> (String, bool) {
+        let mut retries = Retries::default();
+        let mut last = kv::Error::default();
+        for error in errors {
+            last = error;
+            retries.record(&mut last, is_write);
+        }
+        let Reply::Error(message) = refusals::of(&last) else {
+            panic!("not an error")
+        };
+        let word = message.split(' ').next().unwrap().to_owned();
+        (word, pause_after(&last).is_some())
+    }
+
+    #[test]
+    fn no_rejection_hides_an_attempt_that_may_have_taken_effect() {
+        for (reason, is_retryable, is_resent) in [
+            ("NO_QUORUM", true, true),
+            ("CONFLICT", false, true),
+            ("DRAINING", true, false),
+            ("VERSION_MISMATCH", false, false),
+            ("NOT_A_NUMBER", false, false),
+            ("NOT_HOME_ZONE", false, false),
+        ] {
+            let errors = vec![timeout(), error(reason, kv::Effect::None, is_retryable)];
+            let expected = ("UNKNOWN".to_owned(), is_resent);
+            assert_eq!(after(errors, true), expected, "{reason}");
+        }
+    }
+
+    #[test]
+    fn the_op_id_survives_an_attempt_that_was_rejected_before_it_got_one() {
+        let mut retries = Retries::default();
+        retries.record(&mut timeout(), true);
+        let mut rejection = error("NOT_ADMITTED", kv::Effect::None, true);
+        retries.record(&mut rejection, true);
+        assert_eq!(rejection.op_id, timeout().op_id);
+    }
+
+    #[test]
+    fn rejections_and_failed_reads_have_no_effect() {
+        let conflict = error("CONFLICT", kv::Effect::None, false);
+        assert_eq!(after(vec![conflict], true), ("CONTENDED".to_owned(), false));
+        assert_eq!(
+            after(vec![timeout()], false),
+            ("UNAVAILABLE".to_owned(), true)
+        );
+    }
+}

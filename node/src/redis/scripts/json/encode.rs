@@ -1,0 +1,138 @@
+//! `cjson.encode`. A table whose keys are all positive integers is an array; an empty table is an object.
+
+#![expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "values and errors of Lua are not ours: all others are alike"
+)]
+
+use mlua::{Lua, LuaString, Table, Value};
+
+use super::DEPTH_MAX;
+use crate::redis::scripts::progress::{Buffer, Run};
+use crate::redis::scripts::values::{self, general};
+
+/// Significant digits of a number, as in Redis.
+const DIGITS: usize = 14;
+
+/// An array may have gaps up to this index, and beyond it if at least half of its elements are present.
+const SPARSE_SAFE: usize = 10;
+
+/// Bytes of a string that are escaped between two checks of the time limit.
+const CHUNK_BYTES: usize = 16 << 10;
+
+pub(super) fn encode(lua: &Lua, run: &Run, value: &Value) -> mlua::Result<LuaString> {
+    let mut writer = Writer(Buffer::new(lua, run));
+    writer.value(value, DEPTH_MAX)?;
+    writer.0.finish()
+}
+
+fn refused(why: &str) -> mlua::Error {
+    mlua::Error::runtime(why)
+}
+
+/// The JSON text so far.
+struct Writer<'a>(Buffer<'a>);
+
+impl Writer<'_> {
+    fn value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
+        self.0.run.step()?;
+        match value {
+            Value::Nil => self.plain("null"),
+            _ if value.is_null() => self.plain("null"),
+            Value::Boolean(flag) => self.plain(&flag.to_string()),
+            Value::Integer(_) | Value::Number(_) => self.plain(&number(value)?),
+            Value::String(text) => self.text(&text.as_bytes()),
+            Value::Table(_) if depth == 0 => Err(refused("Cannot serialise, excessive depth")),
+            Value::Table(table) => match array_length(self.0.run, table)? {
+                Some(length) => self.array(table, length, depth - 1),
+                None => self.object(table, depth - 1),
+            },
+            other => {
+                let kind = other.type_name();
+                Err(refused(&format!(
+                    "Cannot serialise {kind}: type not supported"
+                )))
+            }
+        }
+    }
+
+    fn plain(&mut self, text: &str) -> mlua::Result<()> {
+        self.0.push(text.as_bytes())
+    }
+
+    fn array(&mut self, table: &Table, length: usize, depth: usize) -> mlua::Result<()> {
+        for index in 1..=length {
+            self.plain(if index == 1 { "[" } else { "," })?;
+            self.value(&table.raw_get(index)?, depth)?;
+        }
+        self.plain("]")
+    }
+
+    fn object(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
+        let mut before = "{";
+        for pair in table.pairs::<Value, Value>() {
+            let (key, value) = pair?;
+            self.plain(std::mem::replace(&mut before, ","))?;
+            match &key {
+                Value::String(text) => self.text(&text.as_bytes())?,
+                Value::Integer(_) | Value::Number(_) => self.text(number(&key)?.as_bytes())?,
+                _ => {
+                    let why = "Cannot serialise table: table key must be a number or string";
+                    return Err(refused(why));
+                }
+            }
+            self.plain(":")?;
+            self.value(&value, depth)?;
+        }
+        self.plain(if before == "{" { "{}" } else { "}" })
+    }
+
+    fn text(&mut self, text: &[u8]) -> mlua::Result<()> {
+        self.plain("\"")?;
+        for chunk in text.chunks(CHUNK_BYTES) {
+            self.0.run.step()?;
+            let mut escaped = Vec::with_capacity(chunk.len());
+            for byte in chunk {
+                match byte {
+                    b'"' | b'\\' | b'/' => escaped.extend_from_slice(&[b'\\', *byte]),
+                    0x08 => escaped.extend_from_slice(b"\\b"),
+                    0x0c => escaped.extend_from_slice(b"\\f"),
+                    b'\n' => escaped.extend_from_slice(b"\\n"),
+                    b'\r' => escaped.extend_from_slice(b"\\r"),
+                    b'\t' => escaped.extend_from_slice(b"\\t"),
+                    0..0x20 | 0x7f => {
+                        escaped.extend_from_slice(format!("\\u{byte:04x}").as_bytes());
+                    }
+                    _ => escaped.push(*byte),
+                }
+            }
+            self.0.push(&escaped)?;
+        }
+        self.plain("\"")
+    }
+}
+
+fn number(value: &Value) -> mlua::Result<String> {
+    let number = values::number(value).filter(|number| number.is_finite());
+    let number =
+        number.ok_or_else(|| refused("Cannot serialise number: must not be NaN or Inf"))?;
+    Ok(general(number, DIGITS))
+}
+
+/// The length of the array, if the table is one.
+fn array_length(run: &Run, table: &Table) -> mlua::Result<Option<usize>> {
+    let (mut count, mut last) = (0, 0);
+    for pair in table.pairs::<Value, Value>() {
+        run.step()?;
+        let (key, _) = pair?;
+        let index = key.as_i64().and_then(|index| usize::try_from(index).ok());
+        let Some(index) = index.filter(|index| *index > 0) else {
+            return Ok(None);
+        };
+        (count, last) = (count + 1, last.max(index));
+    }
+    if last > SPARSE_SAFE && last > count * 2 {
+        return Err(refused("Cannot serialise table: excessively sparse array"));
+    }
+    Ok(Some(last).filter(|last| *last > 0))
+}

@@ -1,0 +1,27 @@
+//! `cjson`: JSON as the library in Redis reads and writes it.
+//!
+//! Strings are bytes, not necessarily UTF-8, and numbers such as `0x10` and `nan` are accepted. A strict JSON parser rejects both.
+
+mod decode;
+mod encode;
+
+use std::rc::Rc;
+
+use mlua::{Lua, LuaString, Table, Value};
+
+use super::progress::Run;
+
+/// The deepest nesting of tables, as in Redis.
+const DEPTH_MAX: usize = 1000;
+
+pub(super) fn library(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
+    let cjson = lua.create_table()?;
+    let own = Rc::clone(run);
+    let encode = move |lua: &Lua, value: Value| encode::encode(lua, &own, &value);
+    cjson.raw_set("encode", lua.create_function(encode)?)?;
+    let own = Rc::clone(run);
+    let decode = move |lua: &Lua, text: LuaString| decode::decode(lua, &own, &text.as_bytes());
+    cjson.raw_set("decode", lua.create_function(decode)?)?;
+    cjson.raw_set("null", Value::NULL)?;
+    Ok(cjson)
+}

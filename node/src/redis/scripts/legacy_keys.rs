@@ -1,0 +1,139 @@
+//! Scripts as keys of a database, which is how nodes below feature level 11 share them.
+//!
+//! They are still written until the cluster reaches that level, and read for as long as any exist: a restored backup may contain some.
+//! From that level on, a background task moves them into the script files.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_core::api::script_keys::{PREFIX, is_script_key};
+use meridian_proto::kv::v1 as kv;
+
+use crate::access::Rights;
+use crate::redis::Redis;
+use crate::redis::asking::Asker;
+use crate::redis::refusals;
+use crate::redis::reply::Reply;
+use crate::script_files::name_of;
+use crate::service::{Single, Worded};
+
+/// The TTL of a script's key.
+const TTL: Duration = Duration::from_hours(30 * 24);
+
+/// The pause after a migration that is complete, and after one that could not start or finish.
+const MIGRATION_INTERVAL: Duration = Duration::from_hours(1);
+const MIGRATION_RETRY: Duration = Duration::from_secs(5);
+
+fn key_of(name: &str) -> Bytes {
+    [PREFIX, name.as_bytes()].concat().into()
+}
+
+impl Redis {
+    /// The databases that this zone may write, with the node's own permissions. Scripts are written to the first.
+    fn writable_databases(&self) -> impl Iterator<Item = Asker<'_>> {
+        let service = &self.service;
+        let names = self.databases.iter();
+        let writable = names.filter(|name| service.zones_of(name) > 0 && !service.mirrors(name));
+        writable.map(|name| {
+            Asker::new(
+                service,
+                name,
+                (Arc::new(Rights::all().clone()), self.patience),
+            )
+        })
+    }
+
+    pub(super) async fn put_script_key(&self, text: &Bytes) -> Result<(), Reply> {
+        let Some(database) = self.writable_databases().next() else {
+            return Ok(());
+        };
+        let put = kv::Put {
+            key: key_of(&name_of(text)),
+            value: text.clone(),
+            intent: kv::Intent::Overwrite.into(),
+            ttl_ms: u64::try_from(TTL.as_millis()).unwrap_or(u64::MAX),
+            ..kv::Put::default()
+        };
+        let answer = database.ask_one(Single::Put(put)).await;
+        answer.map(drop).map_err(|error| refusals::of(&error))
+    }
+
+    pub(super) async fn get_script_key(&self, name: &str) -> Option<Bytes> {
+        let get = kv::Get {
+            key: key_of(name),
+            ..kv::Get::default()
+        };
+        let database = self.writable_databases().next()?;
+        let answer = database.ask_one(Single::Get(get)).await;
+        let answer = answer
+            .inspect_err(|error| tracing::debug!(error.message, "cannot read a script's key"));
+        let Ok(Worded::Get(get)) = answer else {
+            return None;
+        };
+        let mut texts = get.siblings.into_iter().map(|sibling| sibling.value);
+        texts.find(|text| name_of(text) == name)
+    }
+
+    pub(super) async fn delete_script_keys(&self) -> Result<(), Reply> {
+        let database = self.writable_databases().next();
+        match database {
+            Some(database) => database.delete_all(PREFIX, is_script_key).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Moves scripts from keys into files, for as long as the node runs.
+    pub(in crate::redis) async fn migrate_script_keys(self: Arc<Self>) {
+        loop {
+            let mut is_complete = self.has_script_files();
+            let databases: Vec<_> = self.writable_databases().filter(|_| is_complete).collect();
+            for database in &databases {
+                if let Err(error) = self.migrate_database(database).await {
+                    tracing::debug!(?error, database.keyspace, "cannot migrate scripts yet");
+                    is_complete = false;
+                }
+            }
+            tokio::time::sleep(if is_complete {
+                MIGRATION_INTERVAL
+            } else {
+                MIGRATION_RETRY
+            })
+            .await;
+        }
+    }
+
+    async fn migrate_database(&self, database: &Asker<'_>) -> Result<(), Reply> {
+        let mut scan = kv::Scan {
+            prefix: Bytes::from_static(PREFIX),
+            ..kv::Scan::default()
+        };
+        loop {
+            let page = database.whole_page(&scan).await?;
+            for entry in page
+                .entries
+                .into_iter()
+                .filter(|entry| is_script_key(&entry.key))
+            {
+                let mut texts = entry.siblings.iter().map(|sibling| &sibling.value);
+                let Some(text) = texts.find(|text| key_of(&name_of(text)) == entry.key) else {
+                    continue;
+                };
+                if !self.share_script(text).await {
+                    return Err(Reply::error("ERR cannot store a script in a file"));
+                }
+                let delete = kv::Delete {
+                    key: entry.key,
+                    intent: kv::Intent::Overwrite.into(),
+                    ..kv::Delete::default()
+                };
+                let deleted = database.anew().ask_one(Single::Delete(delete)).await;
+                deleted.map_err(|error| refusals::of(&error))?;
+            }
+            scan.page_token = page.next_page_token;
+            if scan.page_token.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+}

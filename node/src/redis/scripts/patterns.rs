@@ -1,0 +1,90 @@
+//! The bound on one uninterruptible step of `string.find`, `match`, `gmatch` and `gsub`.
+//!
+//! Luau checks for an interrupt between attempts to match. Within one attempt, a repeated character class is compared with each byte
+//! of the text, and a plain search compares the pattern at each position.
+
+use mlua::{Lua, LuaString};
+
+use crate::limits::REDIS_SCRIPT_MATCH_WORK_MAX;
+
+/// How much faster a plain search compares bytes than a character class does.
+const PLAIN_SPEEDUP: usize = 16;
+
+/// The bytes that make `string.find` treat its argument as a pattern.
+const SPECIALS: &[u8] = b"^$*+?.([%-";
+
+/// Rejects a search whose single step could take too long.
+pub(super) fn check(
+    _: &Lua,
+    (text, pattern, is_find, is_plain): (LuaString, LuaString, bool, bool),
+) -> mlua::Result<()> {
+    let pattern = pattern.as_bytes();
+    let is_plain = is_plain || (is_find && !pattern.iter().any(|byte| SPECIALS.contains(byte)));
+    let work_per_byte = if is_plain {
+        pattern.len() / PLAIN_SPEEDUP
+    } else {
+        longest_class(&pattern)
+    };
+    if text.as_bytes().len().saturating_mul(work_per_byte) > REDIS_SCRIPT_MATCH_WORK_MAX {
+        return Err(mlua::Error::runtime(
+            "the texts are too long to search one in the other",
+        ));
+    }
+    Ok(())
+}
+
+/// The length of the longest `[…]` in a pattern. The two delimiters of `%b` and escaped bytes do not open or close one.
+fn longest_class(pattern: &[u8]) -> usize {
+    let (mut longest, mut at) = (0, 0);
+    while let Some(byte) = pattern.get(at) {
+        let rest = pattern.get(at + 1..).unwrap_or_default();
+        at += match (byte, rest.first()) {
+            (b'%', Some(b'b')) => 4,
+            (b'%', _) => 2,
+            (b'[', _) => {
+                let length = class_length(rest);
+                longest = longest.max(length);
+                length + 1
+            }
+            _ => 1,
+        };
+    }
+    longest
+}
+
+/// The length of a class after its `[`, with its `]`. Its first member may itself be a `]`.
+fn class_length(class: &[u8]) -> usize {
+    let mut at = usize::from(class.first() == Some(&b'^'));
+    while let Some(byte) = class.get(at) {
+        at += 1 + usize::from(*byte == b'%');
+        if class.get(at) == Some(&b']') {
+            break;
+        }
+    }
+    at + 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_class_is_found_as_lua_parses_it() {
+        for (pattern, length) in [
+            ("abc%[.*", 0),
+            ("[a][abcd]+", 5),
+            ("[]abc]", 5),
+            ("[^]abc]", 6),
+            ("[a%]bc]", 6),
+            ("%b[][ab]", 3),
+            ("%b%%[ab]", 3),
+        ] {
+            assert_eq!(longest_class(pattern.as_bytes()), length, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn an_unclosed_class_extends_to_the_end() {
+        assert!(longest_class(b"[abc%") >= 4);
+    }
+}

@@ -1,0 +1,108 @@
+//! Makes a script that one node has received available at all nodes, also after restarts.
+//!
+//! A node stores the script in its own files and sends it to the peers that it reaches. A node that misses a script fetches it from its
+//! peers. None of this needs a quorum or a keyspace, and no failure in it fails a command.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_core::catalog::level::Level;
+use meridian_proto::peer::v1::ScriptsRequest;
+use meridian_proto::peer::v1::scripts_request::Action;
+use tokio::time::timeout;
+
+use crate::redis::Redis;
+use crate::redis::reply::Reply;
+use crate::script_files::name_of;
+
+/// How long a command waits until peers have stored a new script. A peer that is slower fetches it when it needs it.
+const STORE_WAIT: Duration = Duration::from_millis(300);
+
+/// How long a command waits for peers to return or to delete scripts.
+const FETCH_WAIT: Duration = Duration::from_secs(1);
+
+impl Redis {
+    /// Whether all nodes keep scripts in files.
+    pub(super) fn has_script_files(&self) -> bool {
+        self.service.calls.shared.catalog().level >= Level::SCRIPT_FILES
+    }
+
+    /// Stores a script here and at the reachable peers. Returns whether this node has stored it.
+    pub(super) async fn share_script(&self, text: &Bytes) -> bool {
+        let action = Action::Store(text.clone());
+        let to_peers = async {
+            if self.has_script_files() {
+                self.send_to_peers(&action, STORE_WAIT).await;
+            } else if let Ok(Err(error)) = timeout(STORE_WAIT, self.put_script_key(text)).await {
+                tracing::debug!(
+                    ?error,
+                    "cannot store a script for nodes of earlier releases"
+                );
+            }
+        };
+        let files = &self.service.calls.shared.script_files;
+        let (stored, ()) = tokio::join!(files.execute(action.clone()), to_peers);
+        stored
+            .inspect_err(|error| self.log_script_file_error(error))
+            .is_ok()
+    }
+
+    /// Returns the script with this name, if this node or a reachable peer has it.
+    pub(super) async fn find_script(&self, name: &str) -> Option<Bytes> {
+        let action = Action::Fetch(name.to_owned());
+        let files = &self.service.calls.shared.script_files;
+        match files.execute(action.clone()).await {
+            Ok(Some(text)) => return Some(text),
+            Ok(None) => {}
+            Err(error) => self.log_script_file_error(&error),
+        }
+        let of_peers = self.send_to_peers(&action, FETCH_WAIT).await.into_iter();
+        let mut text = of_peers.rev().find(|text| name_of(text) == name);
+        if text.is_none() {
+            // While the keyspace is unavailable, `NOSCRIPT` makes the client send the script again.
+            text = timeout(FETCH_WAIT, self.get_script_key(name)).await.ok()?;
+        }
+        if let Err(error) = files.execute(Action::Store(text.clone()?)).await {
+            self.log_script_file_error(&error);
+        }
+        text
+    }
+
+    /// Deletes all scripts, here and at the reachable peers.
+    pub(super) async fn flush_scripts(&self) -> Result<(), Reply> {
+        self.delete_script_keys().await?;
+        self.send_to_peers(&Action::Flush(true), FETCH_WAIT).await;
+        let flushed = self
+            .service
+            .calls
+            .shared
+            .script_files
+            .execute(Action::Flush(true));
+        let failed =
+            |error| Reply::error(format!("UNKNOWN cannot delete the script files: {error}"));
+        flushed.await.map(drop).map_err(failed)
+    }
+
+    /// Returns the scripts that the peers have fetched.
+    async fn send_to_peers(&self, action: &Action, within: Duration) -> Vec<Bytes> {
+        if !self.has_script_files() {
+            return Vec::new();
+        }
+        let responses = self
+            .service
+            .calls
+            .links
+            .ask_all(within, |mut peer| async move {
+                let action = Some(action.clone());
+                peer.scripts(ScriptsRequest { action }).await
+            });
+        let responses = responses.await.into_values();
+        responses.filter_map(|response| response.text).collect()
+    }
+
+    fn log_script_file_error(&self, error: &std::io::Error) {
+        if let Some(suppressed) = self.scripts.file_errors.allow() {
+            tracing::warn!(%error, suppressed, "cannot access the script files; scripts are kept in memory only");
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Increments of numbers that the same transaction has put.
+//!
+//! They are committed as a put of the initial number and an add. A put of the sum would lose the increments of other zones.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_causal::number_of;
+
+use super::change::{Change, FieldChange, Lasts};
+
+/// A number within a key: a field of a hash, or `None` for the key's own value.
+type Slot = Option<Bytes>;
+
+/// The number that was put before the first increment, for each key and slot.
+#[derive(Debug, Default)]
+pub(super) struct Increments(BTreeMap<Bytes, BTreeMap<Slot, i64>>);
+
+impl Increments {
+    /// Records an increment of a number that the transaction has put, and that was `before` until now.
+    pub(super) fn record(&mut self, key: &Bytes, slot: Slot, before: i64) {
+        let slots = self.0.entry(key.clone()).or_default();
+        slots.entry(slot).or_insert(before);
+    }
+
+    /// Forgets the increments of a key that is replaced or deleted.
+    pub(super) fn forget_key(&mut self, key: &Bytes) {
+        self.0.remove(key);
+    }
+
+    /// Forgets the increments of a field that is replaced or deleted.
+    pub(super) fn forget_field(&mut self, key: &Bytes, name: &Bytes) {
+        if let Some(slots) = self.0.get_mut(key) {
+            slots.remove(&Some(name.clone()));
+        }
+    }
+
+    /// Turns the sums in `change` back into the initial numbers, and returns the add that must follow it.
+    pub(super) fn split(&self, key: &Bytes, change: &mut Change) -> Option<Change> {
+        let (mut changes, lasts) = (BTreeMap::new(), Lasts::AsBefore);
+        for (slot, initial) in self.0.get(key)? {
+            let Some(sum) = put_value(change, slot.as_ref()) else {
+                continue;
+            };
+            let Some(by) = number_of(sum).and_then(|sum| sum.checked_sub(*initial)) else {
+                continue;
+            };
+            *sum = initial.to_string().into();
+            let Some(name) = slot else {
+                return Some(Change::Add { by, lasts });
+            };
+            changes.insert(name.clone(), FieldChange::Add(by));
+        }
+        (!changes.is_empty()).then_some(Change::Fields { changes, lasts })
+    }
+}
+
+/// The value that `change` puts into a field, or into the key itself.
+fn put_value<'a>(change: &'a mut Change, field: Option<&Bytes>) -> Option<&'a mut Bytes> {
+    match (change, field) {
+        (Change::Put(value), None) => Some(&mut value.bytes),
+        (Change::Put(value), Some(name)) => Arc::make_mut(value.fields.as_mut()?).get_mut(name),
+        (Change::Fields { changes, .. }, Some(name)) => match changes.get_mut(name)? {
+            FieldChange::Put(value) => Some(value),
+            FieldChange::PutIfAbsent(_) | FieldChange::Delete(_) | FieldChange::Add(_) => None,
+        },
+        _ => None,
+    }
+}
