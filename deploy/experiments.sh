@@ -31,6 +31,8 @@ for name in $names; do try "$name" --seeds "$seeds"; done
 for name in $real; do try "$name" --on local; done
 # A cache keeps its bound through a cut and a restart.
 "$bin/kv-chaos" cache --keys 100 --seconds 4 || failed+=(cache)
+# Redis commands take effect at most once through leader kills and partitions.
+"$bin/kv-chaos" redis --kills 4 --partitions 2 || failed+=(redis)
 if ((${#failed[@]})); then
     echo "failed: ${failed[*]}"
     exit 1

@@ -84,6 +84,9 @@ enum Command {
     /// Kill a mirror while it receives, and read whether it ever shows a mixed cut.
     #[cfg(feature = "local")]
     Mirrors(meridian_chaos::processes::mirrors::MirrorsArgs),
+    /// Send Redis commands while leaders are killed and partitioned, and check that each takes effect at most once.
+    #[cfg(feature = "local")]
+    Redis(meridian_chaos::processes::redis::RedisArgs),
     /// Show changes to a watcher while leaders are killed.
     #[cfg(feature = "local")]
     Watch(meridian_chaos::processes::watch::WatchArgs),
@@ -222,6 +225,8 @@ fn main() -> ExitCode {
         Command::Cache(args) => return meridian_chaos::processes::cache::main(&args),
         #[cfg(feature = "local")]
         Command::Leader(args) => return meridian_chaos::processes::leader::main(&args),
+        #[cfg(feature = "local")]
+        Command::Redis(args) => return meridian_chaos::processes::redis::main(&args),
         #[cfg(feature = "local")]
         Command::Mirrors(args) => return meridian_chaos::processes::mirrors::main(&args),
         #[cfg(feature = "local")]

@@ -43,6 +43,8 @@ pub struct Cluster {
     core_threads: u32,
     faults: bool,
     certified: Option<Certified>,
+    /// The configuration file for Redis clients.
+    redis_config: Option<PathBuf>,
     processes: BTreeMap<String, Process>,
 }
 
@@ -58,6 +60,7 @@ impl Cluster {
             core_threads: setting.core_threads,
             faults: false,
             certified: None,
+            redis_config: None,
             processes: BTreeMap::new(),
         };
         std::fs::write(cluster.cluster_file(), plan.cluster_file())
@@ -81,6 +84,17 @@ impl Cluster {
         Ok(Self { certified, ..self })
     }
 
+    /// Starts nodes that serve `keyspace` to Redis clients as database 0, without TLS.
+    pub fn with_redis(self, keyspace: &str) -> Result<Self, String> {
+        let path = self.folder.join("redis.toml");
+        let config = format!("redis_databases = [{keyspace:?}]\n");
+        std::fs::write(&path, config).map_err(|error| error.to_string())?;
+        Ok(Self {
+            redis_config: Some(path),
+            ..self
+        })
+    }
+
     fn cluster_file(&self) -> PathBuf {
         self.folder.join("cluster.toml")
     }
@@ -91,6 +105,7 @@ impl Cluster {
     }
 
     fn places(&self, name: &str) -> Places {
+        let tls_config = self.certified.as_ref().map(|made| made.config.clone());
         Places {
             program: self.program.clone(),
             cluster_file: self.cluster_file(),
@@ -99,7 +114,8 @@ impl Cluster {
             log: self.log(name),
             core_threads: self.core_threads,
             faults: self.faults,
-            config: self.certified.as_ref().map(|made| made.config.clone()),
+            redis: self.redis_config.is_some(),
+            config: tls_config.or_else(|| self.redis_config.clone()),
         }
     }
 

@@ -10,6 +10,8 @@
 //! `bank` and `watch` are other experiments on the same processes: transactions that move money while nodes are killed, and the
 //! exact sequence shown to a watcher.
 //!
+//! `redis` checks that commands of the Redis protocol take effect at most once under kills and partitions.
+//!
 //! `modes` measures what each mode of a keyspace promises, with slow links and a zone cut off and lost.
 //!
 //! `cache`, `lag`, `drain`, `leader` and `mirrors` measure single promises on three zones that are far apart.
@@ -39,6 +41,7 @@ pub mod plan;
 pub mod process;
 mod puts;
 mod rate;
+pub mod redis;
 mod run;
 mod steal;
 mod table;

@@ -11,6 +11,7 @@ pub(super) const CLUSTER: &str = "experiment";
 
 const CLIENT_PORT: u16 = 7400;
 const PEER_PORT: u16 = 7401;
+const REDIS_PORT: u16 = 7403;
 const METRICS_PORT: u16 = 7402;
 /// Zones and nodes per zone at most; a host number is ten times the zone and the node.
 const SIDE_MAX: u8 = 9;
@@ -64,6 +65,11 @@ impl Node {
     /// Where clients reach it.
     pub fn addr(&self) -> String {
         format!("{}:{CLIENT_PORT}", self.host)
+    }
+
+    /// Where Redis clients reach it, if the cluster was started for them.
+    pub fn redis_addr(&self) -> String {
+        format!("{}:{REDIS_PORT}", self.host)
     }
 
     fn addrs(&self) -> [String; 3] {

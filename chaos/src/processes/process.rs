@@ -33,6 +33,8 @@ pub struct Places {
     pub core_threads: u32,
     /// Links may be disturbed.
     pub faults: bool,
+    /// It listens for Redis clients.
+    pub redis: bool,
     /// Its configuration file, if it has one.
     pub config: Option<PathBuf>,
 }
@@ -58,6 +60,11 @@ impl Process {
             .arg(&places.data)
             .args(["--core-threads", &places.core_threads.to_string()])
             .args(places.faults.then_some("--allow-fault-injection"))
+            .args(
+                places
+                    .redis
+                    .then(|| format!("--redis-addr={}", node.redis_addr())),
+            )
             .args(
                 places
                     .config

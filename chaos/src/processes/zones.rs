@@ -59,6 +59,14 @@ pub(super) struct Start<'a> {
 impl Zones {
     /// Starts the nodes, waits until each zone serves, and moves the zones apart.
     pub(super) async fn start(start: Start<'_>) -> Result<Self, String> {
+        Self::start_configured(start, Ok).await
+    }
+
+    /// Like [`Zones::start`]; `configure` changes the cluster before its nodes start.
+    pub(super) async fn start_configured(
+        start: Start<'_>,
+        configure: impl FnOnce(Cluster) -> Result<Cluster, String>,
+    ) -> Result<Self, String> {
         let shape = Shape {
             zones: 3,
             nodes_per_zone: 1,
@@ -70,7 +78,7 @@ impl Zones {
             core_threads: start.core_threads,
             first_subnet: std::process::id().to_le_bytes()[0],
         })?;
-        let mut cluster = cluster.allow_faults();
+        let mut cluster = configure(cluster.allow_faults())?;
         cluster.start_all().await?;
         let names = cluster.plan.zones();
         let mut askers = Vec::new();

@@ -1,0 +1,84 @@
+//! Compares the reply of each operation with the final values of its keys.
+
+use std::collections::BTreeMap;
+
+use super::workload::{Kind, Operation, Outcome, SHARED_KEY};
+
+/// Returns the violations. `values` has the final number of each key that exists.
+pub(super) fn check(operations: &[Operation], values: &BTreeMap<String, i64>) -> Vec<String> {
+    let value = |key: &str| values.get(key).copied().unwrap_or(0);
+    let (mut violations, mut shared) = (Vec::new(), 0);
+    for operation in operations {
+        let Operation { id, kind, reply } = operation;
+        let times = value(&operation.target());
+        let is_allowed = match operation.outcome() {
+            Outcome::Acknowledged => times == 1,
+            Outcome::NoEffect => times == 0,
+            Outcome::Unknown => matches!(times, 0 | 1),
+            Outcome::Unexpected => false,
+        };
+        if !is_allowed {
+            violations.push(format!(
+                "{kind:?} {id} took effect {times} times, and its reply was {reply:?}"
+            ));
+        }
+        let taken = operation.source().map_or(times, |source| -value(&source));
+        if taken != times {
+            violations.push(format!(
+                "{kind:?} {id} took {taken} from one key, and added {times} to the other"
+            ));
+        }
+        shared += if *kind == Kind::SharedScript {
+            times
+        } else {
+            0
+        };
+    }
+    let counted = value(SHARED_KEY);
+    if counted != shared {
+        violations.push(format!(
+            "{shared} scripts incremented the shared key, which is {counted}"
+        ));
+    }
+    violations
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn violations(kind: Kind, reply: Option<&str>, values: &[(&str, i64)]) -> usize {
+        let (id, reply) = ("1".to_owned(), reply.map(str::to_owned));
+        let values = values
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), *value));
+        check(&[Operation { id, kind, reply }], &values.collect()).len()
+    }
+
+    #[test]
+    fn replies_that_match_their_effects_pass() {
+        let moved = [("from/1", -1), ("to/1", 1)];
+        assert_eq!(violations(Kind::ScriptTransfer, Some(":1"), &moved), 0);
+        assert_eq!(violations(Kind::MultiTransfer, None, &moved), 0);
+        assert_eq!(violations(Kind::Increment, Some("-UNKNOWN x"), &[]), 0);
+        assert_eq!(violations(Kind::SharedScript, Some("-CONTENDED x"), &[]), 0);
+    }
+
+    #[test]
+    fn each_kind_of_wrong_effect_is_found() {
+        for (kind, reply, values) in [
+            (Kind::Increment, Some(":1"), &[][..]),
+            (Kind::Increment, Some("-UNAVAILABLE x"), &[("to/1", 1)]),
+            (Kind::Increment, None, &[("to/1", 2)]),
+            (Kind::Increment, Some("-ERR x"), &[]),
+            (Kind::MultiTransfer, None, &[("from/1", -1)]),
+            (
+                Kind::SharedScript,
+                Some(":1"),
+                &[("to/1", 1), ("shared", 2)],
+            ),
+        ] {
+            assert_eq!(violations(kind, reply, values), 1, "{reply:?} {values:?}");
+        }
+    }
+}

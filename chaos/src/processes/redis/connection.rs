@@ -1,0 +1,65 @@
+//! A minimal Redis client. It never resends a command, which is what the checker relies on and what client libraries do not offer.
+
+use std::fmt::Write as _;
+use std::io;
+use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// Longer than a node retries a command.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// One connection.
+pub(super) struct Connection(BufReader<TcpStream>);
+
+impl Connection {
+    pub(super) async fn open(addr: &str) -> io::Result<Self> {
+        let stream = timeout(REPLY_TIMEOUT, TcpStream::connect(addr)).await??;
+        Ok(Self(BufReader::new(stream)))
+    }
+
+    /// Sends commands as one pipeline, and returns the elements of all replies. A string is returned as it is, and any other element
+    /// with its type prefix. Strings must not contain line breaks.
+    pub(super) async fn call(&mut self, commands: &[Vec<String>]) -> io::Result<Vec<String>> {
+        let mut request = String::new();
+        for command in commands {
+            write!(request, "*{}\r\n", command.len()).map_err(io::Error::other)?;
+            for word in command {
+                write!(request, "${}\r\n{word}\r\n", word.len()).map_err(io::Error::other)?;
+            }
+        }
+        let exchange = async {
+            self.0.write_all(request.as_bytes()).await?;
+            self.read_elements(commands.len()).await
+        };
+        timeout(REPLY_TIMEOUT, exchange).await?
+    }
+
+    async fn read_elements(&mut self, mut pending: usize) -> io::Result<Vec<String>> {
+        let mut elements = Vec::new();
+        while pending > 0 {
+            pending -= 1;
+            let line = self.read_line().await?;
+            let length = |prefix| line.strip_prefix(prefix)?.parse::<usize>().ok();
+            if let Some(length) = length('*') {
+                pending += length;
+            } else if length('$').is_some() {
+                elements.push(self.read_line().await?);
+            } else {
+                elements.push(line);
+            }
+        }
+        Ok(elements)
+    }
+
+    async fn read_line(&mut self) -> io::Result<String> {
+        let mut line = String::new();
+        self.0.read_line(&mut line).await?;
+        let line = line
+            .strip_suffix("\r\n")
+            .ok_or(io::ErrorKind::UnexpectedEof)?;
+        Ok(line.to_owned())
+    }
+}

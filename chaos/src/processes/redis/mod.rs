@@ -1,0 +1,272 @@
+//! `kv-chaos redis`: Redis commands on a `sync` keyspace in three zones, while its leaders are killed and partitioned.
+//!
+//! The simulator does not run the Redis front end, so this workload does. Clients in every zone send increments, `MULTI` transfers and
+//! script transfers. An acknowledged command must take effect once, `UNAVAILABLE` and `CONTENDED` never, and any other at most once.
+#![expect(
+    clippy::print_stdout,
+    reason = "a command line tool reports on standard output"
+)]
+
+mod checker;
+mod connection;
+mod workload;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use meridian_client::proto::admin::v1 as admin;
+use meridian_client::proto::kv::v1::read_level::Kind;
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom as _;
+use rand::{Rng, SeedableRng};
+use serde::Serialize;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::ask::level;
+use super::experiment::{Experiment, Findings, Wrong};
+use super::plan::Node;
+use super::zones::{Start, Zones, text};
+use connection::Connection;
+use workload::{Operation, Outcome, SHARED_KEY};
+
+const KEYSPACE: &str = "redis";
+const SHARDS: u32 = 4;
+
+/// How long a killed node stays down: long enough for an election.
+const DOWNTIME: Duration = Duration::from_millis(1500);
+
+/// How long a partition lasts: longer than a node retries a command.
+const PARTITION_TIME: Duration = Duration::from_secs(3);
+
+/// The time without faults before each fault, in milliseconds.
+const REST_MS: std::ops::Range<u64> = 1000..2000;
+
+/// How long a step of the experiment itself is retried.
+const STEP_TIME_MAX: Duration = Duration::from_mins(1);
+
+/// Keys that one `MGET` reads at the end.
+const READ_KEYS_MAX: usize = 500;
+
+/// The arguments of `kv-chaos redis`.
+#[derive(Clone, Debug, Args)]
+pub struct RedisArgs {
+    /// How often a node that leads a shard is killed.
+    #[arg(long, default_value_t = 50)]
+    pub kills: u32,
+    /// How often the zone of such a node is partitioned from the others.
+    #[arg(long, default_value_t = 20)]
+    pub partitions: u32,
+    /// Connections, spread over the three zones.
+    #[arg(long, default_value_t = 48)]
+    pub clients: u32,
+    /// The one-way delay between zones, in milliseconds.
+    #[arg(long, default_value_t = 40)]
+    pub delay_ms: u64,
+    /// Selects the operations, and the order and times of the faults.
+    #[arg(long, default_value_t = 1)]
+    pub seed: u64,
+    /// Print one JSON object.
+    #[arg(long)]
+    pub json: bool,
+    /// The program `kv-node`; KV_NODE_BIN, or the one beside this program, when absent.
+    #[arg(long)]
+    pub node_bin: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Kill,
+    Partition,
+}
+
+/// The result of a run.
+#[derive(Debug, Serialize)]
+struct Report {
+    kills: u32,
+    partitions: u32,
+    operations: BTreeMap<Outcome, usize>,
+    wrong: Wrong,
+}
+
+impl Findings for Report {
+    fn wrong(&self) -> &Wrong {
+        &self.wrong
+    }
+
+    fn show(&self) {
+        let count = |outcome| self.operations.get(&outcome).copied().unwrap_or(0);
+        println!(
+            "{} leader kills, {} partitions: {} operations acknowledged, {} rejected, {} unknown; {} violations",
+            self.kills,
+            self.partitions,
+            count(Outcome::Acknowledged),
+            count(Outcome::NoEffect),
+            count(Outcome::Unknown),
+            self.wrong.broken.len()
+        );
+    }
+}
+
+/// Runs the workload. The exit code is 0 without violations, 1 with violations, and 2 if the run could not be completed.
+pub fn main(args: &RedisArgs) -> ExitCode {
+    let experiment = Experiment {
+        name: "redis",
+        command: format!(
+            "kv-chaos redis --seed {} --kills {} --partitions {} --clients {} --delay-ms {}",
+            args.seed, args.kills, args.partitions, args.clients, args.delay_ms
+        ),
+        time_max: STEP_TIME_MAX
+            .saturating_mul(args.kills.saturating_add(args.partitions).saturating_add(3)),
+        json: args.json,
+    };
+    experiment.run(async |folder| Box::pin(run(args, folder)).await)
+}
+
+async fn run(args: &RedisArgs, folder: &Path) -> Result<Report, String> {
+    let mut zones = Box::pin(start(args, folder)).await?;
+    let nodes = zones.cluster.plan.nodes();
+    let (mut rng, mut clients) = (SmallRng::seed_from_u64(args.seed), JoinSet::new());
+    let stop = Arc::new(AtomicBool::new(false));
+    for (client, node) in (0..u64::from(args.clients)).zip(nodes.iter().cycle()) {
+        clients.spawn(workload::run_client(
+            node.redis_addr(),
+            (client, rng.random()),
+            Arc::clone(&stop),
+        ));
+    }
+    let kills = (0..args.kills).map(|_| Fault::Kill);
+    let mut faults: Vec<Fault> = kills
+        .chain((0..args.partitions).map(|_| Fault::Partition))
+        .collect();
+    faults.shuffle(&mut rng);
+    for fault in faults {
+        sleep(Duration::from_millis(rng.random_range(REST_MS))).await;
+        Box::pin(inject(
+            &mut zones,
+            fault,
+            &format!("probe-{}", rng.random::<u8>()),
+        ))
+        .await?;
+    }
+    sleep(Duration::from_millis(REST_MS.end)).await;
+    stop.store(true, Ordering::Relaxed);
+    let operations: Vec<Operation> = clients.join_all().await.into_iter().flatten().collect();
+    // An attempt that timed out may still be in flight.
+    sleep(PARTITION_TIME).await;
+    let values = read_values(
+        nodes.first().ok_or("the cluster has no nodes")?,
+        &operations,
+    )
+    .await?;
+    let mut report = Report {
+        kills: args.kills,
+        partitions: args.partitions,
+        operations: BTreeMap::new(),
+        wrong: Wrong::default(),
+    };
+    report.wrong.broken = checker::check(&operations, &values);
+    let ended = zones.cluster.ended().into_iter();
+    report
+        .wrong
+        .broken
+        .extend(ended.map(|node| format!("node {node} exited by itself")));
+    for operation in &operations {
+        *report.operations.entry(operation.outcome()).or_default() += 1;
+    }
+    let has_progress = report.operations.contains_key(&Outcome::Acknowledged);
+    report
+        .wrong
+        .expect(has_progress, || "no operation was acknowledged".to_owned());
+    Ok(report)
+}
+
+async fn start(args: &RedisArgs, folder: &Path) -> Result<Zones, String> {
+    let start = Start {
+        folder,
+        program: args.node_bin.clone(),
+        core_threads: 1,
+        delays_ms: [args.delay_ms; 3],
+    };
+    let zones = Zones::start_configured(start, |cluster| cluster.with_redis(KEYSPACE)).await?;
+    let policy = admin::Policy {
+        mode: "sync".to_owned(),
+        ..admin::Policy::default()
+    };
+    Box::pin(zones.create(KEYSPACE, SHARDS, policy)).await?;
+    Ok(zones)
+}
+
+/// Injects a fault at the leader of the shard of `key`, and ends it again.
+async fn inject(zones: &mut Zones, fault: Fault, key: &str) -> Result<(), String> {
+    let (zone, node) = retried(async || leader_of(zones, key).await).await?;
+    match fault {
+        Fault::Kill => {
+            zones.cluster.kill(&node.name)?;
+            sleep(DOWNTIME).await;
+            zones.cluster.start(&node).await?;
+            retried(async || zones.move_apart().await).await
+        }
+        Fault::Partition => {
+            zones.block(zone).await?;
+            sleep(PARTITION_TIME).await;
+            zones.heal(zone).await?;
+            zones.move_apart().await
+        }
+    }
+}
+
+/// The index of the zone that leads the shard of `key`, and its node.
+async fn leader_of(zones: &Zones, key: &str) -> Result<(usize, Node), String> {
+    let (_, response) = zones
+        .asker(0)?
+        .get(KEYSPACE, key, level(Kind::Linearizable))
+        .await;
+    let leader = response.map_err(text)?.served_by.unwrap_or_default().node;
+    let mut nodes = zones.cluster.plan.nodes().into_iter().enumerate();
+    nodes
+        .find(|(_, node)| node.name == leader)
+        .ok_or_else(|| format!("the leader {leader:?} is not a node"))
+}
+
+/// Reads the keys of all operations, and returns those that exist.
+async fn read_values(
+    node: &Node,
+    operations: &[Operation],
+) -> Result<BTreeMap<String, i64>, String> {
+    let own = operations
+        .iter()
+        .flat_map(|operation| operation.source().into_iter().chain([operation.target()]));
+    let keys: Vec<String> = own.chain([SHARED_KEY.to_owned()]).collect();
+    let mut values = BTreeMap::new();
+    for keys in keys.chunks(READ_KEYS_MAX) {
+        let command = [[&["MGET".to_owned()], keys].concat()];
+        let elements = retried(async || {
+            let mut connection = Connection::open(&node.redis_addr()).await.map_err(text)?;
+            let elements = connection.call(&command).await.map_err(text)?;
+            let is_valid = |element: &String| element == "$-1" || element.parse::<i64>().is_ok();
+            if elements.len() != keys.len() || !elements.iter().all(is_valid) {
+                return Err(format!("MGET returned {elements:?}"));
+            }
+            Ok(elements)
+        });
+        let found = keys.iter().cloned().zip(elements.await?);
+        values.extend(found.filter_map(|(key, element)| Some((key, element.parse().ok()?))));
+    }
+    Ok(values)
+}
+
+async fn retried<T>(step: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+    let deadline = Instant::now() + STEP_TIME_MAX;
+    loop {
+        match step().await {
+            Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(100)).await,
+            result => return result,
+        }
+    }
+}

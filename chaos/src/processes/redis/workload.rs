@@ -1,0 +1,135 @@
+//! The operations of the Redis workload, and the clients that send them.
+//!
+//! Each operation increments a key of its own, so the final value of that key is the number of times that it took effect.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use serde::Serialize;
+
+use super::connection::Connection;
+
+/// The key that all operations of [`Kind::SharedScript`] increment.
+pub(super) const SHARED_KEY: &str = "shared";
+
+const TRANSFER: &str = "redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])";
+const COUNT: &str = "redis.call('INCR', 'shared') return redis.call('INCR', KEYS[1])";
+
+/// The pause of a client between two operations.
+const PAUSE_MS: Range<u64> = 0..300;
+
+/// The type of an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Increment,
+    /// `MULTI` that moves 1 between two keys, which are usually in different shards.
+    MultiTransfer,
+    /// The same as a script.
+    ScriptTransfer,
+    /// A script that also increments [`SHARED_KEY`], and so conflicts with others.
+    SharedScript,
+}
+
+/// What the reply guarantees.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Outcome {
+    Acknowledged,
+    /// `UNAVAILABLE` or `CONTENDED`.
+    NoEffect,
+    /// `UNKNOWN`, or the connection was lost.
+    Unknown,
+    /// An error that this workload must never cause.
+    Unexpected,
+}
+
+/// One operation that was sent.
+#[derive(Clone, Debug)]
+pub(super) struct Operation {
+    pub(super) id: String,
+    pub(super) kind: Kind,
+    /// The last element of its reply, or `None` if the connection was lost.
+    pub(super) reply: Option<String>,
+}
+
+impl Operation {
+    /// The key that it increments.
+    pub(super) fn target(&self) -> String {
+        format!("to/{}", self.id)
+    }
+
+    /// The key that it decrements, if it is a transfer.
+    pub(super) fn source(&self) -> Option<String> {
+        let is_transfer = matches!(self.kind, Kind::MultiTransfer | Kind::ScriptTransfer);
+        is_transfer.then(|| format!("from/{}", self.id))
+    }
+
+    pub(super) fn outcome(&self) -> Outcome {
+        match self
+            .reply
+            .as_deref()
+            .and_then(|reply| reply.split(' ').next())
+        {
+            Some(":1") => Outcome::Acknowledged,
+            Some("-UNAVAILABLE" | "-CONTENDED") => Outcome::NoEffect,
+            Some("-UNKNOWN") | None => Outcome::Unknown,
+            Some(_) => Outcome::Unexpected,
+        }
+    }
+
+    fn commands(&self) -> Vec<Vec<String>> {
+        let (source, target) = (self.source().unwrap_or_default(), self.target());
+        let command = |words: &[&str]| words.iter().map(ToString::to_string).collect();
+        match self.kind {
+            Kind::Increment => vec![command(&["INCR", &target])],
+            Kind::MultiTransfer => vec![
+                command(&["MULTI"]),
+                command(&["DECR", &source]),
+                command(&["INCR", &target]),
+                command(&["EXEC"]),
+            ],
+            Kind::ScriptTransfer => vec![command(&["EVAL", TRANSFER, "2", &source, &target])],
+            Kind::SharedScript => vec![command(&["EVAL", COUNT, "1", &target])],
+        }
+    }
+}
+
+/// Sends operations to one node until `stop` is set, each only once.
+pub(super) async fn run_client(
+    addr: String,
+    (client, seed): (u64, u64),
+    stop: Arc<AtomicBool>,
+) -> Vec<Operation> {
+    let mut rng = SmallRng::seed_from_u64(seed);
+    let (mut operations, mut connection) = (Vec::new(), None);
+    while !stop.load(Ordering::Relaxed) {
+        tokio::time::sleep(Duration::from_millis(rng.random_range(PAUSE_MS))).await;
+        if connection.is_none() {
+            // The node may be down; then nothing is sent.
+            connection = Connection::open(&addr).await.ok();
+        }
+        let Some(open) = &mut connection else {
+            continue;
+        };
+        let mut operation = Operation {
+            id: format!("{client}.{}", operations.len()),
+            kind: match rng.random_range(0..16) {
+                0 => Kind::SharedScript,
+                1..5 => Kind::Increment,
+                5..9 => Kind::MultiTransfer,
+                _ => Kind::ScriptTransfer,
+            },
+            reply: None,
+        };
+        match open.call(&operation.commands()).await {
+            Ok(mut elements) => operation.reply = elements.pop(),
+            Err(_lost) => connection = None,
+        }
+        operations.push(operation);
+    }
+    operations
+}
