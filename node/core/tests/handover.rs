@@ -446,3 +446,33 @@ fn a_new_leader_serves_no_read_past_a_seal_that_it_applies_after_the_read_arrive
     let id = world.begin(elected, Request::Read(read));
     assert_eq!(world.answer_to(id), Some(Err(Error::KeyspaceMoving)));
 }
+
+#[test]
+fn a_successor_grants_no_lease_until_its_own_catalog_has_opened_it() {
+    let mut world = cluster(Mode::Snapshot);
+    world.acquire(0, "lock", 1).unwrap();
+    world.start_alter(AlterAsk::Promote {
+        zone: ZoneId(2),
+        force: true,
+    });
+    world.run_until(|world| world.alter_state().is_some());
+    let successor = world.alter_state().unwrap().successor;
+    let mut rejections = Vec::new();
+    while world.keyspace(1) != successor {
+        // A node whose catalog is newer than that of the successor's leader forwards such a request.
+        let acquire = LeaseAcquire {
+            keyspace: successor,
+            name: text("lock"),
+            ttl_ms: TTL_MS,
+            op_id: world.op_id(2),
+            wait: false,
+        };
+        let result = world.ask_for(1, Request::LeaseAcquire(acquire), TICK_MS);
+        rejections.push(result.unwrap_err());
+        world.run(TICK_MS);
+    }
+    assert!(
+        rejections.contains(&Error::KeyspaceMoving),
+        "{rejections:?}"
+    );
+}

@@ -18,6 +18,7 @@ use bytes::Bytes;
 
 use crate::api::lease::{AcquireOp, Holding, LeaseAcquire, LeaseOutcome, LeaseRef};
 use crate::api::request::{Response, Write};
+use crate::catalog::Keyspace;
 use crate::consensus::Group;
 use crate::consensus::gate::Asked;
 use crate::core::Core;
@@ -131,6 +132,12 @@ impl Group {
                 acquire.ttl_ms
             );
             return Err(Error::InvalidArgument { message });
+        }
+        let keyspace = node.catalog.keyspaces.get(&self.id.keyspace);
+        if !keyspace.is_some_and(Keyspace::is_open) {
+            // A node with a newer catalog has forwarded the request. The change that opens a successor also says whether earlier
+            // holders may exist that this group does not know.
+            return Err(Error::KeyspaceMoving);
         }
         self.gate(node, Asked::Lease)?;
         if self.lead.leases.len() >= LEASES_MAX {
