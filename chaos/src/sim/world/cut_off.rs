@@ -4,6 +4,7 @@
 //!
 //! Now and then a node of another zone is cut off too: then neither end of a pair can say to whom the other listens.
 
+use meridian_core::catalog::level::Level;
 use rand::rngs::SmallRng;
 
 use super::World;
@@ -22,7 +23,7 @@ type Links = Vec<(usize, usize)>;
 impl World {
     /// To be called once everything else is healed.
     pub(super) fn cut_off_one(&mut self) {
-        if !self.scenario.ends_cut_off {
+        if !self.scenario.ends_cut_off || !self.can_keep_control_quorum() {
             return;
         }
         let mut rng = Streams::new(self.scenario.seed).stream("cut-off", 0);
@@ -46,6 +47,17 @@ impl World {
             self.trace
                 .line(now, format_args!("stays cut: {:?}", self.settle.cut));
         }
+    }
+
+    /// Whether the control group is guaranteed a quorum in spite of the cuts. Relays begin at feature level 10
+    /// (`docs/design/members.md`). Below it a partitioned voter is missing, and so is one that has lost its disk and awaits admission.
+    fn can_keep_control_quorum(&self) -> bool {
+        let is_admitted = |node| {
+            self.catalog_of(node)
+                .is_some_and(|catalog| catalog.revision > 0)
+        };
+        let mut present = (0..self.nodes.len()).filter(|node| self.is_there(*node));
+        self.newest.level >= Level::AGREED_TIME || present.all(is_admitted)
     }
 
     /// Whether it is a member, or joins, beside a member that it knows. Of others nothing is promised (`docs/design/members.md`).
