@@ -289,7 +289,7 @@ pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
     let mut all_serve = copies.are_there();
     for (node, answer) in &answers {
         let (health, reason) = judged(answer.as_ref().ok());
-        all_serve &= health == SERVING && reason != DAMAGED;
+        all_serve &= health == SERVING;
         if app.out.json {
             let status = answer.as_ref().ok().and_then(|(_, status)| status.as_ref());
             app.out.object(&json!({
@@ -338,7 +338,7 @@ pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
 
 const SERVING: &str = "serving";
 
-/// The reason shown for a node that serves although its store is damaged. Like a missing replica, this makes `kv health` fail.
+/// The reason shown for a node that serves although its store is damaged. The exit code stays 0: it gates restarts, and a repair may need one.
 const DAMAGED: &str = "its store holds damaged values; its log names the keys";
 
 /// How a node is, and why it does not serve if it does not. One that refuses some of its clients is not well, whatever its health service
