@@ -3,7 +3,7 @@
 //! Under load the lag is rarely zero in all shards at one moment. So a stream is also complete once its oldest unreplicated write is
 //! younger than the wait.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use meridian_client::proto::admin::v1 as wire;
@@ -15,9 +15,14 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 /// The sending zone, the receiving zone and the keyspace.
 type Stream = (String, String, String);
 
-/// The replication streams that have delivered all earlier writes.
+/// The progress of each replication stream.
 #[derive(Debug, Default)]
-pub(super) struct Backlog(BTreeSet<Stream>);
+pub(super) struct Backlog {
+    /// The streams that have delivered all earlier writes.
+    complete: BTreeSet<Stream>,
+    /// The number of unreplicated entries in the previous row.
+    entries: BTreeMap<Stream, u64>,
+}
 
 impl Backlog {
     /// Records a row that was requested `waited` after the wait started.
@@ -25,14 +30,17 @@ impl Backlog {
         // Entries that have left the outbox have neither bytes nor an age.
         let has_age = row.untold_shards == 0 && row.bytes > 0;
         let age = Duration::from_millis(row.lag_ms).saturating_add(CLOCK_MARGIN);
-        if row.entries == 0 || (has_age && age < waited) {
-            self.0.insert(stream(row));
+        // A full outbox drops its oldest entries, so the age also stays low while a partition lasts. The count then never falls.
+        let previous = self.entries.insert(stream(row), row.entries);
+        let is_delivering = previous.is_some_and(|previous| row.entries < previous);
+        if row.entries == 0 || (has_age && is_delivering && age < waited) {
+            self.complete.insert(stream(row));
         }
     }
 
     /// Returns whether the receiving zone of this row has all writes that were acknowledged before the wait started.
     pub(super) fn is_complete(&self, row: &wire::LagRow) -> bool {
-        self.0.contains(&stream(row))
+        self.complete.contains(&stream(row))
     }
 }
 
@@ -75,6 +83,8 @@ mod tests {
     fn a_write_from_before_the_wait_keeps_it_open() {
         let stalled = [row(1, 0), row(9, 1_000), row(9, 2_000)];
         assert_eq!(completion(stalled), [false; 3]);
+        let overflowing = [row(500, 40), row(900, 40), row(900, 40)];
+        assert_eq!(completion(overflowing), [false; 3]);
     }
 
     #[test]
