@@ -61,6 +61,7 @@ impl World {
         for machine in &mut self.nodes {
             machine.clock.skip(HOUR_MS);
         }
-        self.locking.an_hour_passes(self.queue.now());
+        self.locking
+            .an_hour_passes(self.queue.now(), self.observer.lineage());
     }
 }

@@ -15,6 +15,7 @@ use super::World;
 use super::askers::LOCKING;
 use super::queued::Event;
 use crate::checkers::{Holder, Lock};
+use crate::sim::lineage::Lineage;
 use crate::sim::rng::{Draw, MS, SEC, Streams};
 
 /// Share of seeds in which there are any.
@@ -64,6 +65,8 @@ struct Locker {
 pub(super) struct Locking {
     rng: SmallRng,
     lockers: Vec<Locker>,
+    /// The number of promotions that are at least an hour old.
+    old_promotions: usize,
 }
 
 impl Locking {
@@ -83,6 +86,7 @@ impl Locking {
         Self {
             rng,
             lockers: (0..count).map(locker).collect(),
+            old_promotions: 0,
         }
     }
 
@@ -93,7 +97,8 @@ impl Locking {
     }
 
     /// All that was held is lost, and whoever was asked answers too late.
-    pub(super) fn an_hour_passes(&mut self, now: u64) {
+    pub(super) fn an_hour_passes(&mut self, now: u64, lineage: &Lineage) {
+        self.old_promotions = lineage.era(lineage.serving());
         for locker in &mut self.lockers {
             if let At::Has { good_until, .. } = &mut locker.at {
                 *good_until = now;
@@ -243,8 +248,16 @@ impl World {
                 At::Has { lease, .. } => lease.name.clone(),
                 At::Rest => Bytes::new(),
             };
+            // A forced promotion excludes the old home's holders for an hour. If that zone stays unaware of it for longer, its
+            // leases exclude only each other (`docs/design/leases.md`).
+            let lineage = self.observer.lineage();
+            let is_split = lineage.era(keyspace.id) < self.locking.old_promotions;
             *lock = Some(Lock {
-                keyspace: self.observer.lineage().handover_origin(keyspace.id),
+                keyspace: if is_split {
+                    KeyspaceId(u32::MAX - keyspace.id.0)
+                } else {
+                    lineage.handover_origin(keyspace.id)
+                },
                 zone: (keyspace.policy.mode == Mode::Async).then_some(zone),
                 name,
             });
