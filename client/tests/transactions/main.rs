@@ -406,16 +406,41 @@ async fn a_commit_whose_outcome_stays_unknown_is_not_begun_anew() {
     assert_eq!(bench.transacts().len(), 1);
 }
 
+/// Checks that every attempt of the commit had the same op id, so that at most one took effect.
+#[track_caller]
+fn assert_resent_under_one_op_id(bench: &Bench) {
+    let attempts = bench.transacts();
+    assert!(attempts.len() > 2, "{attempts:?}");
+    assert!(attempts[0].op_id.is_some());
+    assert!(attempts.iter().all(|sent| sent.op_id == attempts[0].op_id));
+}
+
 #[tokio::test]
-async fn a_conflict_after_an_unanswered_commit_is_an_unknown_outcome() {
+async fn a_conflict_after_an_unanswered_commit_is_resolved_under_the_same_op_id() {
     let bench = Bench::new().await;
     let conflict = || Act::Fail(error("CONFLICT", kv::Effect::None, false));
     bench.nodes[0].play([Act::Hang, conflict()]);
     bench.nodes[1].play([conflict()]);
     let body = |txn: meridian_client::Txn| async move { txn.put("a", "9") };
+    let committed = bench.client.txn(&options(), body).await.unwrap();
+    assert_eq!(committed.attempts, 1);
+    assert_eq!(bench.value("a").as_deref(), Some("9"));
+    assert_resent_under_one_op_id(&bench);
+}
+
+#[tokio::test]
+async fn a_lasting_conflict_after_an_unanswered_commit_is_an_unknown_outcome() {
+    let bench = Bench::new().await;
+    bench.nodes[0].play([Act::Hang]);
+    for node in &bench.nodes {
+        let conflict = Act::Fail(error("CONFLICT", kv::Effect::None, false));
+        node.play(std::iter::repeat_n(conflict, 4096));
+    }
+    let body = |txn: meridian_client::Txn| async move { txn.put("a", "9") };
     let unknown = bench.client.txn(&options(), body).await.unwrap_err();
     assert_eq!(unknown.reason(), "OUTCOME_UNKNOWN");
-    assert_eq!(bench.transacts().len(), 2);
+    assert_eq!(unknown.effect(), Effect::Unknown);
+    assert_resent_under_one_op_id(&bench);
 }
 
 #[tokio::test]
