@@ -7,7 +7,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export PATH="${1:?usage: redis-check.sh BIN_DIR}:$PATH"
 deploy/prerequisites.sh redis-server php-cli php-redis php-illuminate-cache php-illuminate-redis ruby ruby-redis ruby-activesupport
 tools=$(python/venv.sh redis 'redis>=8,<9' 'django>=5.2,<7' 'django-redis>=6,<8' 'celery>=5.5,<6' 'limits>=5,<6' 'throttled-py>=3,<4' \
-    'dogpile.cache>=1.3,<2' 'flask-session>=0.8,<1' 'flask-caching>=2,<3' 'channels-redis>=4,<5' 'python-socketio>=5,<6')
+    'dogpile.cache>=1.3,<2' 'flask-session>=0.8,<1' 'flask-caching>=2,<3' 'channels-redis>=4,<5' 'python-socketio>=5,<6' 'ruff>=0.6,<1')
+"$tools/bin/ruff" check --no-cache --config python/pyproject.toml deploy/redis/lua.py
 
 source deploy/own-demo.sh
 end_others() {

@@ -8,10 +8,9 @@ use meridian_core::catalog::level::Level;
 use meridian_proto::kv::v1 as kv;
 
 use super::asking::Asker;
-use super::read_set::ReadSet;
+use super::read_set::{ReadSet, Watched};
 use super::refusals;
 use super::reply::Reply;
-use super::transaction::Watched;
 use super::view::{Held, View};
 use crate::convert::Failure;
 use crate::service::{Single, Worded};

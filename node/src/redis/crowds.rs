@@ -14,9 +14,10 @@ use tokio::time::timeout;
 
 use super::Redis;
 use super::asking::Asker;
+use super::read_set::Watched;
 use super::reply::Reply;
 use super::steps::Step;
-use super::transaction::{Done, Watched, contended};
+use super::transaction::{Done, contended};
 use crate::access::Rights;
 use crate::limits::REDIS_CROWD_MAX;
 

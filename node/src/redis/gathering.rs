@@ -3,11 +3,10 @@
 use bytes::Bytes;
 
 use super::commands::Gathers;
-use super::read_set::ReadSet;
+use super::read_set::{ReadSet, Watched};
 use super::reply::Reply;
 use super::session::Session;
 use super::steps::{Gathered, Step};
-use super::transaction::Watched;
 use super::waiting::Written;
 
 impl Session {

@@ -27,6 +27,9 @@ pub(super) struct KeyVersion {
     exists: bool,
 }
 
+/// The keys that a client watches, each with its version at the time of `WATCH`.
+pub(super) type Watched = BTreeMap<Bytes, KeyVersion>;
+
 /// The keys that were read.
 #[derive(Debug, Default)]
 pub(super) struct ReadSet(BTreeMap<Bytes, (Held, Bytes)>);

@@ -4,7 +4,7 @@
 //! They are carried out before anything is read, too: that shows which keys decide. A script may ask for more of them each time. What only
 //! adds to numbers, and gives them times to live, compares nothing and never fails by others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ use super::asking::Asker;
 use super::commands::Words;
 use super::commit::Ended;
 use super::messages::Publisher;
-use super::read_set::{KeyVersion, ReadSet};
+use super::read_set::{ReadSet, Watched};
 use super::reply::Reply;
 use super::steps::{self, CarriedOut, Step};
 use super::turns::Turn;
@@ -27,9 +27,6 @@ use crate::limits::{REDIS_READ_BATCH_BYTES_MAX, REDIS_SCRIPT_SCAN_KEYS_MIN};
 
 /// The longest pause between two attempts.
 const PAUSE_MS_MAX: u64 = 64;
-
-/// The keys that a client watches, each with its version at the time of `WATCH`.
-pub(super) type Watched = BTreeMap<Bytes, KeyVersion>;
 
 /// The replies of all steps, nothing where a watched key has changed; and whether anything was written.
 pub(super) type Done = (Option<Vec<Reply>>, bool);

@@ -65,7 +65,7 @@ const ROWS: &[(&str, &str, &str)] = &[
     ),
     (
         "peer.v1.Peer",
-        "Link Join Users Look Subscribed History",
+        "Link Join Users Look Subscribed History Scripts",
         NODES,
     ),
     ("grpc.health.v1.Health", "Check List Watch", ALL),

@@ -14,7 +14,7 @@ use crate::redis::reply::Reply;
 const GRACE: Duration = Duration::from_millis(500);
 
 /// Lua bounds how deeply calls nest, not how much of a stack they take.
-const STACK_BYTES: usize = 16 << 20;
+pub(super) const STACK_BYTES: usize = 16 << 20;
 
 /// See the module.
 #[derive(Debug)]

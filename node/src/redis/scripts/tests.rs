@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
 
+use super::pool::STACK_BYTES;
 use super::text::Script;
 use super::{Call, machine};
 use crate::redis::reply::Reply;
@@ -39,11 +40,16 @@ fn play(call: &Call) -> (View, Reply) {
     play_for(call, Duration::from_millis(300))
 }
 
+/// Runs a script on a thread with the stack size of the pool's threads.
 fn play_for(call: &Call, time: Duration) -> (View, Reply) {
     let mut held = held(&[("a", "1"), ("t", "text")]);
     held.insert(Bytes::from_static(b"n"), Held::Nothing);
     let until = Instant::now() + time;
-    machine::run(call, View::new(NOW_MS, held), until)
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+        let run = || machine::run(call, View::new(NOW_MS, held), until);
+        thread.spawn_scoped(scope, run).unwrap().join().unwrap()
+    })
 }
 
 fn run(text: &str) -> Reply {

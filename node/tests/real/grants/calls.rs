@@ -316,7 +316,7 @@ const UNTOLD: [(&str, &str, Needs); 11] = [
     ),
     (
         "peer.v1.Peer",
-        "Link Join Users Look Subscribed History",
+        "Link Join Users Look Subscribed History Scripts",
         Needs::Node,
     ),
     ("grpc.health.v1.Health", "Check", Needs::Nothing),
