@@ -411,8 +411,9 @@ async fn a_commit_whose_outcome_stays_unknown_is_not_begun_anew() {
 fn assert_resent_under_one_op_id(bench: &Bench) {
     let attempts = bench.transacts();
     assert!(attempts.len() > 2, "{attempts:?}");
-    assert!(attempts[0].op_id.is_some());
-    assert!(attempts.iter().all(|sent| sent.op_id == attempts[0].op_id));
+    let first = &attempts.first().unwrap().op_id;
+    assert!(first.is_some());
+    assert!(attempts.iter().all(|sent| sent.op_id == *first));
 }
 
 #[tokio::test]
