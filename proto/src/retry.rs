@@ -51,7 +51,7 @@ impl Attempts {
 mod tests {
     use super::*;
 
-    /// What happens to one attempt.
+    /// The outcome of one attempt.
     #[derive(Clone, Copy, Debug)]
     enum Event {
         Succeeds,

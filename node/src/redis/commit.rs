@@ -17,7 +17,7 @@ use crate::service::{Single, Worded};
 
 /// How an attempt ended.
 pub(super) enum Ended {
-    /// With what numbers held before they were added to.
+    /// Committed. Holds the value of each incremented counter before the increment.
     Done(BTreeMap<Bytes, i64>),
     /// Something else has changed a key.
     Overtaken,
@@ -105,7 +105,7 @@ impl Asker<'_> {
     }
 }
 
-/// What a key holds before the transaction.
+/// Returns an action that reads the value of a key before the transaction changes it.
 fn looked_up(key: &Bytes) -> kv::Action {
     let get = kv::Get {
         key: key.clone(),

@@ -34,7 +34,7 @@ pub(super) enum Kind {
     SharedScript,
 }
 
-/// What the reply guarantees.
+/// The effect that a reply guarantees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Outcome {
