@@ -69,7 +69,7 @@ containers-check: binaries ## Starts a cluster of its own on containers, tours i
 	@$(BUILD) --bin kv-chaos
 	@deploy/containers-check.sh "$(BIN_DIR)"
 
-grpc-check: binaries ## The examples of docs/grpc.md, in Python, against a cluster of their own
+grpc-check: binaries ## The examples of docs/guides/grpc.md, in Python, against a cluster of their own
 	@deploy/grpc-check.sh "$(BIN_DIR)"
 
 redis-check: binaries ## Clients of Redis, and Redis itself beside it, against a cluster of their own

@@ -22,7 +22,7 @@ if [[ ${ENGINES:-} == all ]]; then
     export PYSPARK_PYTHON="$work/venv/bin/python" SPARK_LOCAL_IP=127.0.0.1
 fi
 "$work/venv/bin/pip" --quiet --disable-pip-version-check install --no-compile "${engines[@]}"
-awk '/^```python$/ { inside = 1; next } /^```$/ { inside = 0 } inside' docs/python.md >"$work/manual.py"
+awk '/^```python$/ { inside = 1; next } /^```$/ { inside = 0 } inside' docs/guides/python.md >"$work/manual.py"
 hints=("$tools/bin/mypy" --config-file python/pyproject.toml --cache-dir "$work/mypy" --python-executable "$work/venv/bin/python")
 "${hints[@]}" --strict -p meridian
 "${hints[@]}" --strict python/tests
@@ -30,4 +30,4 @@ hints=("$tools/bin/mypy" --config-file python/pyproject.toml --cache-dir "$work/
 
 start_demo
 "$work/venv/bin/python" -W "${warnings:-error}" -m unittest discover --start-directory python/tests
-echo "python: the package does what its tests, docs/python.md and docs/analytics.md say"
+echo "python: the package does what its tests, docs/guides/python.md and docs/guides/analytics.md say"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Holds the door for clients of Redis against Redis itself, and tries it with the programs that docs/redis.md names; on
+# Holds the door for clients of Redis against Redis itself, and tries it with the programs that docs/guides/redis.md names; on
 # three zones of its own, one of which is cut off meanwhile. Expects kv and kv-node in BIN_DIR.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."

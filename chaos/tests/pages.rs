@@ -145,7 +145,7 @@ fn links_of_pages_lead_to_files_and_headings() {
 
 #[test]
 fn paths_that_pages_on_the_design_name_exist() {
-    check(&["ARCHITECTURE.md", "docs/design/"], "md", dead_paths);
+    check(&["ARCHITECTURE.md", "docs/internals/"], "md", dead_paths);
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn ends_within(ca: SystemTime, made: &MadeArgs, out: &mut Out) -> Result<SystemT
     let ended = ended.split('T').next().unwrap_or_default();
     if left < VALID_MIN {
         return Err(Failure::other(format!(
-            "the CA has ended on {ended}: docs/operating.md tells how to change it"
+            "the CA has ended on {ended}: docs/operations/tls.md tells how to change it"
         )));
     }
     let ends = ends(made.valid.unwrap_or(YEAR))?;
@@ -70,7 +70,7 @@ fn ends_within(ca: SystemTime, made: &MadeArgs, out: &mut Out) -> Result<SystemT
         return Ok(ends);
     }
     out.hint(&format!(
-        "the CA ends on {ended}, and this with it: docs/operating.md tells how to change it"
+        "the CA ends on {ended}, and this with it: docs/operations/tls.md tells how to change it"
     ));
     Ok(ca)
 }

@@ -29,7 +29,7 @@
 //! | see one's own writes from another zone | [`Session`] |
 //! | decide what to do after an error | [`Error`], [`reason`] |
 //!
-//! `docs/client.md` in the repository has longer examples, which its tests run.
+//! `docs/guides/rust.md` in the repository has longer examples, which its tests run.
 //!
 //! # What it does
 //!

@@ -1,4 +1,4 @@
-//! Why things fail, by name: what [`Error::reason`](crate::Error::reason) says. `docs/errors.md` has the facts of each.
+//! Why things fail, by name: what [`Error::reason`](crate::Error::reason) says. `docs/reference/errors.md` has the facts of each.
 //!
 //! Later nodes may have more.
 

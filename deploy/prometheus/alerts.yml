@@ -8,7 +8,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "no node of {{ $labels.zone }} answers"
-          todo: "Look at the zone's network and machines. Other zones go on. If it is lost for good: kv zone retire, which names what comes before it (docs/site-gone.md)."
+          todo: "Look at the zone's network and machines. Other zones go on. If it is lost for good: kv zone retire, which names what comes before it (docs/operations/disaster-recovery.md)."
 
       - alert: MeridianNodeDown
         expr: up{job="meridian"} == 0

@@ -1,4 +1,4 @@
-"""The programs that docs/redis.md says run, each as its users call it. usage: programs.py HOST PORT
+"""The programs that docs/guides/redis.md says run, each as its users call it. usage: programs.py HOST PORT
 
 Each is judged by what it has brought about: some take a refusal for a success.
 """
@@ -197,11 +197,11 @@ PROGRAMS: dict[str, Callable[[], object]] = {
 
 def promised() -> set[str]:
     """The names in the first table of the page."""
-    table = (HERE / "../../docs/redis.md").read_text().split("|---|---|\n")[1].split("\n\n")[0]
+    table = (HERE / "../../docs/guides/redis.md").read_text().split("|---|---|\n")[1].split("\n\n")[0]
     return {name.strip() for row in table.splitlines() for name in row.split("|")[2].split(",")}
 
 
-assert promised() == set(PROGRAMS), f"docs/redis.md and this list differ in {promised() ^ set(PROGRAMS)}"
+assert promised() == set(PROGRAMS), f"docs/guides/redis.md and this list differ in {promised() ^ set(PROGRAMS)}"
 for name, program in PROGRAMS.items():
     CLIENT.flushdb()
     program()

@@ -49,7 +49,7 @@ install() {
     cat <<'END'
 
 `sha256sum --check --ignore-missing SHA256SUMS` tells whether files came whole. The list is not signed: take it from a place you trust.
-The packages hold the manual (`share/doc/meridian`); `operating.md` there tells how a cluster is set up and upgraded.
+The packages hold the manual (`share/doc/meridian`); `operations/deploy.md` and `operations/upgrading.md` there describe deployment and upgrades.
 END
 }
 

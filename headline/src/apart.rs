@@ -40,7 +40,7 @@ fn isolated(survey: &Survey<'_>, zone: &str, ms: u64) -> Finding {
     if survey.answers(zone) {
         return Finding::bad(format!("{zone} is cut off {since}"), MEND);
     }
-    let advice = "If it will be back, wait: what it alone has is safe. If it is lost for good (docs/site-gone.md):";
+    let advice = "If it will be back, wait: what it alone has is safe. If it is lost for good (docs/operations/disaster-recovery.md):";
     Finding::bad(format!("{zone} is cut off or down {since}"), advice)
         .by(format!("kv zone retire {zone}"))
 }

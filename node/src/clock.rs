@@ -1,7 +1,7 @@
 //! The clocks of this node: the monotonic one, the wall clock that the nodes agree on, and the stamps of new op ids.
 //!
 //! What is agreed is worked out in `meridian_core::time::clocks` and `stamps`; this lends them the machine's clocks, and lets many threads
-//! read what they say without waiting. Read `docs/design/leases.md`.
+//! read what they say without waiting. Read `docs/internals/leases.md`.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -6,7 +6,7 @@
         kv.put("greeting", "hello")
         print(kv.get("greeting").text)
 
-`meridian.aio` has the same for asyncio. The manual is docs/python.md of Meridian's repository.
+`meridian.aio` has the same for asyncio. The manual is docs/guides/python.md of Meridian's repository.
 """
 
 from . import _native

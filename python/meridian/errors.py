@@ -1,6 +1,6 @@
 """What can go wrong, as exceptions.
 
-Each class is a sort of failure. `reason` names the failure itself, by the words of docs/errors.md; `effect` says
+Each class is a sort of failure. `reason` names the failure itself, by the words of docs/reference/errors.md; `effect` says
 whether the operation was done: "none", "applied", or "unknown".
 """
 

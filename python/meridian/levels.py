@@ -1,4 +1,4 @@
-"""How fresh a read is, and how safe a write. docs/design/levels.md says what each level promises."""
+"""How fresh a read is, and how safe a write. docs/internals/read-levels.md says what each level promises."""
 
 from __future__ import annotations
 

@@ -48,7 +48,7 @@ def options_of(parts: Parts) -> Dict[str, str]:
 
 
 class Meridian(datasource.DataSource):
-    """A keyspace as a table. docs/analytics.md has the options."""
+    """A keyspace as a table. docs/guides/analytics.md has the options."""
 
     @classmethod
     def name(cls) -> str:

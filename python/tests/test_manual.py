@@ -1,4 +1,4 @@
-"""docs/python.md and docs/analytics.md, as they stand there."""
+"""docs/guides/python.md and docs/guides/analytics.md, as they stand there."""
 
 import re
 import unittest
@@ -40,12 +40,12 @@ class Manual(unittest.TestCase):
             forget(kv["carts"])
 
     def test_every_example_does_what_it_says(self) -> None:
-        count, names = run(DOCS / "python.md")
+        count, names = run(DOCS / "guides/python.md")
         self.assertGreater(count, 10)
         for name in ("elsewhere", "kv"):
             client = names[name]
             client._native.close()  # type: ignore[attr-defined]
 
     def test_every_engine_counts_the_same(self) -> None:
-        count, _ = run(DOCS / "analytics.md")
+        count, _ = run(DOCS / "guides/analytics.md")
         self.assertEqual(count, 6 if HAS_ENGINES else 4)

@@ -1,4 +1,4 @@
-//! Which certificates other nodes take, of whatever CA: the rules of docs/operating.md.
+//! Which certificates other nodes take, of whatever CA: the rules of docs/operations/tls.md.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::time::{Duration, SystemTime};

@@ -64,7 +64,7 @@ impl Counts {
         if act.by.is_some() {
             return;
         }
-        // A write that the old home ran after the promoted cut runs again when it is retried (`docs/design/snapshot.md`).
+        // A write that the old home ran after the promoted cut runs again when it is retried (`docs/internals/snapshot-mirroring.md`).
         let dots = self.resets.entry(id).or_default();
         if !dots.contains_key(&seen.dot) {
             if dots.values().any(|first| *first != era) {

@@ -1,7 +1,7 @@
 //! Locks: no two hold one lease at once, and each holder's token is greater than those before it.
 //!
 //! By the world's own time, and by what holders are told to go by: one counts as a holder until nine tenths of the lease's time after it
-//! last asked. So this holds what `docs/design/leases.md` promises to whoever looks at its clock.
+//! last asked. So this holds what `docs/internals/leases.md` promises to whoever looks at its clock.
 
 use std::collections::BTreeMap;
 

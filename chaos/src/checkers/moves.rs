@@ -1,6 +1,6 @@
 //! When a keyspace becomes another one, everything written to it is there, for whoever asks the other one.
 //!
-//! What `docs/design/alter.md` promises, from one keyspace of a lineage to a later one:
+//! What `docs/internals/mode-changes.md` promises, from one keyspace of a lineage to a later one:
 //!
 //! * before the name has moved, the later one makes no write of its own;
 //! * a linearizable read of the later one, in whatever zone, shows every write that took effect in the earlier one, in whatever

@@ -1,4 +1,4 @@
-//! What holds where a mirror was promoted (protocol rules 25 and 27, `docs/design/snapshot.md`).
+//! What holds where a mirror was promoted (protocol rules 25 and 27, `docs/internals/snapshot-mirroring.md`).
 //!
 //! * *One cut.* At the moment in which the name moves, the new keyspace holds what the old one held at the cut that the mirror
 //!   showed, key by key, and nothing else.

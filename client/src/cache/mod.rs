@@ -5,7 +5,7 @@
 //!
 //! **What this is not.** One point in time over keys, nor fresher than a linearizable read in the zone.
 //!
-//! **What to read.** `docs/design/readers.md`; `held` (what is in memory, pure), `follow` (how it learns), `own` (this client's writes).
+//! **What to read.** `docs/internals/parallel-reads-and-caches.md`; `held` (what is in memory, pure), `follow` (how it learns), `own` (this client's writes).
 
 mod follow;
 mod held;

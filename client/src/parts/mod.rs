@@ -5,7 +5,7 @@
 //!
 //! **What this is not.** A scan: there is no order over parts, and no context to write with.
 //!
-//! **What to read.** `docs/design/readers.md`; `part` (what travels), `rows` (reading one), `split` (several for each shard).
+//! **What to read.** `docs/internals/parallel-reads-and-caches.md`; `part` (what travels), `rows` (reading one), `split` (several for each shard).
 
 mod part;
 mod rows;

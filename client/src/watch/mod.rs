@@ -8,7 +8,7 @@
 //!
 //! **Invariant.** Between two batches nothing is left out and nothing is repeated, whatever happens to nodes.
 //!
-//! **What to read.** `docs/design/watch.md`; `outage` (how long it tries on), `follow` (read all, then watch).
+//! **What to read.** `docs/internals/watch.md`; `outage` (how long it tries on), `follow` (read all, then watch).
 
 mod event;
 mod follow;

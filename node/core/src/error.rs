@@ -1,4 +1,4 @@
-//! Why a request was not done, and whether it may have had an effect (`docs/errors.md`).
+//! Why a request was not done, and whether it may have had an effect (`docs/reference/errors.md`).
 
 use meridian_causal::{CausalContext, Dot, NotCounted, OpId, ZoneId};
 use meridian_storage::StorageError;

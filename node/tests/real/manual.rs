@@ -1,4 +1,4 @@
-//! The examples of `docs/client.md` and `README.md`, as they stand there, against a real cluster.
+//! The examples of `docs/guides/rust.md` and `README.md`, as they stand there, against a real cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::cluster::{Cluster, eventually};
 
-const PAGE: &str = include_str!("../../../docs/client.md");
+const PAGE: &str = include_str!("../../../docs/guides/rust.md");
 const README: &str = include_str!("../../../README.md");
 
 fn without_spaces(text: &str) -> String {

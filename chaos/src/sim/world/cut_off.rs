@@ -50,7 +50,7 @@ impl World {
     }
 
     /// Whether the control group is guaranteed a quorum in spite of the cuts. Relays begin at feature level 10
-    /// (`docs/design/members.md`). Below it a partitioned voter is missing, and so is one that has lost its disk and awaits admission.
+    /// (`docs/internals/membership.md`). Below it a partitioned voter is missing, and so is one that has lost its disk and awaits admission.
     fn can_keep_control_quorum(&self) -> bool {
         let is_admitted = |node| {
             self.catalog_of(node)
@@ -60,7 +60,7 @@ impl World {
         self.newest.level >= Level::AGREED_TIME || present.all(is_admitted)
     }
 
-    /// Whether it is a member, or joins, beside a member that it knows. Of others nothing is promised (`docs/design/members.md`).
+    /// Whether it is a member, or joins, beside a member that it knows. Of others nothing is promised (`docs/internals/membership.md`).
     fn has_a_way_round(&self, node: usize) -> bool {
         let catalog = |node| self.catalog_of(node).filter(|one| one.revision > 0);
         let knows = |other: usize| match catalog(node) {

@@ -249,7 +249,7 @@ impl World {
                 At::Rest => Bytes::new(),
             };
             // A forced promotion excludes the old home's holders for an hour. If that zone stays unaware of it for longer, its
-            // leases exclude only each other (`docs/design/leases.md`).
+            // leases exclude only each other (`docs/internals/leases.md`).
             let lineage = self.observer.lineage();
             let is_split = lineage.era(keyspace.id) < self.locking.old_promotions;
             *lock = Some(Lock {

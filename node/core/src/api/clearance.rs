@@ -1,4 +1,4 @@
-//! Whether a node may serve from its store: `docs/design/members.md`, "An old disk that is put back".
+//! Whether a node may serve from its store: `docs/internals/membership.md`, "An old disk that is put back".
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,5 @@
 //! Messages of the handover: the transfer of transaction op ids and leases from the old groups of an altered keyspace to their
-//! successors. See "Handover" in `docs/design/alter.md`.
+//! successors. See "Handover" in `docs/internals/mode-changes.md`.
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, OpId};

@@ -5,7 +5,7 @@
 //! is not renewed within its time ends, by the clock of the group's leader.
 //!
 //! Not here: what an entry does (`shard::leases`), deadlines and who waits (`lead::leases`), where requests go
-//! (`calls::route`). Read `docs/design/leases.md`.
+//! (`calls::route`). Read `docs/internals/leases.md`.
 
 use bytes::Bytes;
 use meridian_causal::{Hlc, OpId};

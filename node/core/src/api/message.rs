@@ -67,7 +67,7 @@ pub enum PeerMessage {
     Detour(Detour),
 }
 
-/// Replication between zones, driven by the receiver: see `docs/design/replication.md`.
+/// Replication between zones, driven by the receiver: see `docs/internals/async-replication.md`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Replication {
     /// From the receiver: what it holds and wants. Opens, acknowledges and rewinds.

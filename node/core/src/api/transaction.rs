@@ -5,7 +5,7 @@
 //! comparisons and an empty second list.
 //!
 //! What it is not: it reads nothing and decides nothing. `shard::transact` does, in apply; `coordinator` brings shards
-//! together. Read `docs/design/transactions.md`.
+//! together. Read `docs/internals/transactions.md`.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet, ZoneId};

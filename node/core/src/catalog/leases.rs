@@ -4,7 +4,7 @@
 //! When that is, its leader counts (`lead::forgotten`); here stands which groups these are, and where there is nothing to wait
 //! for, since nobody has ever taken a lease.
 //!
-//! Read `docs/design/leases.md`, "Leases that nobody remembers".
+//! Read `docs/internals/leases.md`, "Leases that nobody remembers".
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Feature levels: what nodes write and say while their releases differ (`docs/design/storage-format.md`).
+//! Feature levels: what nodes write and say while their releases differ (`docs/internals/storage-format.md`).
 //!
 //! A release knows every level up to its newest. What is new in logs, records, results of `apply` and messages belongs to a level,
 //! and waits until the cluster has risen to it.

@@ -2,7 +2,7 @@
 //! taken.
 //!
 //! A view is one point in time although its parts are taken one after the other, because nothing that happened in a group
-//! after its part was taken is said to anybody before the last part is (`docs/design/transactions.md`). Held back is what is
+//! after its part was taken is said to anybody before the last part is (`docs/internals/transactions.md`). Held back is what is
 //! *said*; logging, replicating and applying go on.
 //!
 //! A second view may be taken meanwhile, and may show what is held back for the first. It is not said to be taken before

@@ -2,7 +2,7 @@
 //!
 //! Volatile, and a leader's only. A lease gets its full time when it is granted, when a renewal is confirmed, and when a
 //! leader takes over; its end is an entry of the log. Why a holder that counts from before it asked gives up in time:
-//! `docs/design/leases.md`.
+//! `docs/internals/leases.md`.
 //!
 //! Invariants:
 //! * no renewal is confirmed after the end was proposed: the holder is told that the lease is lost, though it may stand

@@ -1,7 +1,7 @@
 //! Leases that nobody remembers: while some may still be held, their group grants none. And the first lease of a keyspace, which the
 //! catalog notes before it is granted: where there never was one, a disk that is lost has taken none with it.
 //!
-//! Read `catalog::leases` and `lead::forgotten`; `docs/design/leases.md`, "Leases that nobody remembers".
+//! Read `catalog::leases` and `lead::forgotten`; `docs/internals/leases.md`, "Leases that nobody remembers".
 
 use crate::catalog::{AlterReport, LeaseReport};
 use crate::consensus::Group;

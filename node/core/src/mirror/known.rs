@@ -1,6 +1,6 @@
 //! What a zone has already of a keyspace that it begins to mirror, so that only what differs is shipped.
 //!
-//! A keyspace that took over from another one (`docs/design/alter.md`, `docs/design/snapshot.md`) is a new one to its mirrors, though most of
+//! A keyspace that took over from another one (`docs/internals/mode-changes.md`, `docs/internals/snapshot-mirroring.md`) is a new one to its mirrors, though most of
 //! it is what its predecessor had: in a zone that mirrored that one, in its mirror; in the zone that was home, in its groups'
 //! replicas, until they go. The zone sends hashes of ranges of what it has with the question for a page; of ranges that are the
 //! same in the cut, the answer says only that, and the zone copies its own records.

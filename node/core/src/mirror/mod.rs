@@ -26,7 +26,7 @@
 //! of cuts is in memory: it is lost with a leader, and the next cut is another. That a mirror becomes the home zone is decided
 //! in `control::promote`; here it stands still (`stop`) and gives its generation away (`seed`).
 //!
-//! Read `docs/design/snapshot.md`, then `cuts` (home, the cut), `nodes` (who shows it), `source` (home, a shard), `zone` (the holder), `part` (a shard in a
+//! Read `docs/internals/snapshot-mirroring.md`, then `cuts` (home, the cut), `nodes` (who shows it), `source` (home, a shard), `zone` (the holder), `part` (a shard in a
 //! mirror zone), `moving`, `known`, `reading`, `stop`, `seed`.
 
 mod cuts;

@@ -13,7 +13,7 @@
 //! * a receiver proposes each effect at most once per term, in order;
 //! * `known` holds only what a group itself said it has stored, directly or through another zone.
 //!
-//! Read `docs/design/replication.md`, then `sender`, `receiver`, `rhythm`, `anti_entropy`, `ended`, `seeding`, `refill`, `garbage`, `quarantine`.
+//! Read `docs/internals/async-replication.md`, then `sender`, `receiver`, `rhythm`, `anti_entropy`, `ended`, `seeding`, `refill`, `garbage`, `quarantine`.
 
 mod anti_entropy;
 mod compared;

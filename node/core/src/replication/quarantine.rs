@@ -8,7 +8,7 @@
 //! Its own writes are held back after each start until every other zone has sent something, or for a few seconds: once another
 //! zone has taken one under a dot that a third knows for another write, no renaming helps.
 //!
-//! See `docs/design/replication.md`, "Quarantine".
+//! See `docs/internals/async-replication.md`, "Quarantine".
 
 use meridian_causal::{CausalContext, Incarnation, VersionVector};
 

@@ -6,7 +6,7 @@
 //! Invariant: of the numbers in `(changes_floor, changes]`, each stands in exactly one record: in the outbox, or under
 //! [`ChangeKey`](crate::store::keys::ChangeKey).
 //!
-//! Read `docs/design/watch.md`, then `reads::changes`, which shows them.
+//! Read `docs/internals/watch.md`, then `reads::changes`, which shows them.
 
 use std::ops::ControlFlow;
 

@@ -11,7 +11,7 @@
 //!
 //! What it is not: safe from most clocks being wrong the same way. Nothing but times to live and times shown depends on it.
 //!
-//! Bound: one reading for each node of the cluster. Read `reading`, `docs/design/leases.md`.
+//! Bound: one reading for each node of the cluster. Read `reading`, `docs/internals/leases.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

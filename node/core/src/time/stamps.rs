@@ -5,7 +5,7 @@
 //! the time since. What a node's own shards have applied counts as seen, and so does what other nodes have seen: it is told
 //! with their clocks (`clocks`). A floor rises to what was applied [`SETTLED_MS`] ago at the earliest, and by then everybody knows.
 //!
-//! What it is not: a time. Read `docs/design/leases.md`.
+//! What it is not: a time. Read `docs/internals/leases.md`.
 
 use crate::consensus::Group;
 use crate::core::Core;

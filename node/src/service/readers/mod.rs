@@ -2,7 +2,7 @@
 //!
 //! What it is not: it remembers no reader. All that one has, it brings along with each call, to whichever node of its zone.
 //!
-//! Read `docs/design/readers.md`; then `moment` (what all parts are read of), `page`, `pace` (what readers may take), `touched`.
+//! Read `docs/internals/parallel-reads-and-caches.md`; then `moment` (what all parts are read of), `page`, `pace` (what readers may take), `touched`.
 
 mod caller;
 mod moment;

@@ -6,7 +6,7 @@
 //! What it is not: no part of a write waits for it. Core threads say which shards changed and go on.
 //!
 //! Positions are the same on every replica, so a watcher goes on at another node where it left this one. Read
-//! `docs/design/watch.md`, then `meridian_core::reads::changes`.
+//! `docs/internals/watch.md`, then `meridian_core::reads::changes`.
 
 mod outlet;
 

@@ -13,7 +13,7 @@
 //! * whatever waits here has a ticket of [`Waiting`](crate::desk::waiting::Waiting), hence a deadline and a bound;
 //! * an age is a difference of two readings of one monotonic clock, never of two machines' clocks.
 //!
-//! Read `docs/design/levels.md`.
+//! Read `docs/internals/read-levels.md`.
 
 mod ages;
 mod backpressure;

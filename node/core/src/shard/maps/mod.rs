@@ -1,4 +1,4 @@
-//! Maps in apply (`docs/design/maps.md`): whether a write of a key with parts may be done (`plan`), its effects (`write`), and what the key's
+//! Maps in apply (`docs/internals/maps.md`): whether a write of a key with parts may be done (`plan`), its effects (`write`), and what the key's
 //! own record knows of its parts (`summary`).
 //!
 //! Invariants:
