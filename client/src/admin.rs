@@ -295,7 +295,7 @@ impl NodeAdmin {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(link::explain(&self.addr, &status)),
             Err(_elapsed) => Err(Error::unanswered(format!(
-                "no answer from {} in time",
+                "request to {} timed out",
                 self.addr
             ))),
         }
@@ -309,7 +309,9 @@ pub(crate) async fn first_lives(
     timeout: Duration,
 ) -> Result<bool, Error> {
     let first = endpoints.places().first();
-    let place = first.ok_or_else(|| Error::invalid("no endpoint given"))?;
+    let place = first.ok_or_else(|| {
+        Error::invalid("no endpoint given: specify the HOST:PORT of at least one node")
+    })?;
     NodeAdmin::of_nobody_known(place, links, timeout)?
         .lives()
         .await
@@ -428,6 +430,6 @@ where
     Err(last.unwrap_or_else(|| Failed {
         zone: String::new(),
         node: String::new(),
-        error: Error::unreachable("the zone has no nodes"),
+        error: Error::unreachable("the cluster topology lists no node to send the request to"),
     }))
 }

@@ -146,7 +146,7 @@ impl ClientBuilder {
     pub async fn connect(self) -> Result<Client, Error> {
         if self.endpoints.is_empty() || self.endpoints.len() > ENDPOINTS_MAX {
             return Err(Error::invalid(format!(
-                "{} endpoints given, need 1 to {ENDPOINTS_MAX}",
+                "{} endpoints given: specify between 1 and {ENDPOINTS_MAX} node addresses as HOST:PORT",
                 self.endpoints.len()
             )));
         }

@@ -249,7 +249,7 @@ fn not_sent(cause: impl std::error::Error + Send + Sync + 'static) -> Status {
 }
 
 fn timed_out() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "no connection in time")
+    io::Error::new(io::ErrorKind::TimedOut, "connection attempt timed out")
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -143,7 +143,7 @@ impl Inner {
         let inner = Arc::clone(self);
         runtime.spawn(async move {
             if let Err(error) = inner.refresh().await {
-                tracing::debug!(%error, "topology not refreshed");
+                tracing::debug!(%error, "failed to refresh the cluster topology");
             }
         });
     }
@@ -313,8 +313,7 @@ impl Client {
         let until = Instant::now() + self.inner.timeout;
         let routes = self.inner.routes();
         let nodes = routes.order(&self.keyspace, None, &Reach::Home, self.inner.next_turn());
-        let mut last =
-            Error::unreachable(format!("no node within reach of zone {:?}", routes.home));
+        let mut last = Error::no_node_in(&routes.home);
         for node in nodes {
             let left = until.saturating_duration_since(Instant::now());
             match node
@@ -341,5 +340,7 @@ impl Client {
 }
 
 pub(crate) fn wrong_kind() -> Error {
-    Error::bad_answer("an answer to another kind of operation")
+    Error::bad_answer(
+        "invalid response from the node: the result type does not match the operation that was sent",
+    )
 }

@@ -54,7 +54,11 @@ impl Client {
                 return Err(wrong_kind());
             };
             let sum = write.number;
-            let sum = sum.ok_or_else(|| Error::bad_answer("a sum was asked for and is missing"))?;
+            let sum = sum.ok_or_else(|| {
+                Error::bad_answer(
+                    "invalid response from the node: the result of the add has no counter value",
+                )
+            })?;
             let written = Written::from_wire(key, write);
             self.brought(&borne, &written.session);
             Ok(Added { sum, written })
@@ -133,7 +137,7 @@ fn check_plain(options: &WriteOptions) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::invalid(
-        "an add, or another time to live, has no intent and is attached to no lease",
+        "add and expire do not support write conditions or leases: leave the options `intent` and `lease` at their defaults",
     ))
 }
 

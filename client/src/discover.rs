@@ -108,7 +108,7 @@ async fn topology_of_data_zone(
     match asking.run(&places, false).await {
         Ok(topology) => Some(endpoints.seen_from_here(topology)),
         Err(error) => {
-            tracing::debug!(%error, "only a witness responds");
+            tracing::debug!(%error, "no node that stores data responded; using the topology from a witness node");
             None
         }
     }
@@ -169,7 +169,8 @@ impl Asking<'_> {
     ) -> Result<wire::TopologyResponse, Error> {
         let mut waiting = places.iter();
         let mut asked = FuturesUnordered::new();
-        let mut told = Error::invalid("no endpoint given");
+        let mut told =
+            Error::invalid("no endpoint given: specify the HOST:PORT of at least one node");
         loop {
             asked.extend(
                 waiting

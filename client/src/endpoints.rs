@@ -62,7 +62,7 @@ fn check(addr: &str) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "{addr:?} is no address: write HOST:PORT, as localhost:7400 or [::1]:7400"
+        "invalid endpoint {addr:?}: expected HOST:PORT, for example localhost:7400 or [::1]:7400"
     )))
 }
 

@@ -132,7 +132,7 @@ impl Entry {
             _ => Err(Error::new(
                 ErrorKind::Refused,
                 reason::WRONG_TYPE,
-                "the key holds a value, which has no fields",
+                "cannot read map fields: the key holds a plain value, either alone or in conflict with a map; read it with get",
             )),
         }
     }
@@ -178,7 +178,7 @@ pub(crate) fn number_of(text: &Bytes) -> Option<i64> {
 }
 
 pub(crate) fn not_a_number() -> Error {
-    let message = "what the key holds is no number";
+    let message = "the key cannot be used as a counter: its value is not a 64-bit decimal integer, or it has conflicting versions";
     Error::new(ErrorKind::Refused, reason::NOT_A_NUMBER, message)
 }
 

@@ -138,6 +138,13 @@ impl Error {
         error
     }
 
+    /// Creates the `UNREACHABLE` error for a zone that has no nodes in the last known topology.
+    pub(crate) fn no_node_in(zone: &str) -> Self {
+        Self::unreachable(format!(
+            "zone {zone:?} has no nodes to send the request to: check the cluster with `kv status`, or use another zone"
+        ))
+    }
+
     /// A node is not a member of its cluster yet, and says what it waits for.
     pub(crate) fn not_admitted(message: impl Into<String>) -> Self {
         let mut error = Self::new(ErrorKind::Unavailable, reason::NOT_ADMITTED, message);
@@ -226,7 +233,8 @@ impl Error {
     fn from_bare_status(status: &Status) -> Self {
         let kind = ErrorKind::from_code(status.code());
         if status.code() == Code::Unimplemented {
-            let message = "the node is of a release that does not know this request";
+            let message =
+                "the node runs a release that does not support this request: upgrade the node";
             return Self::new(kind, reason::UNIMPLEMENTED, message);
         }
         match kind {

@@ -137,8 +137,7 @@ impl<'a> Execution<'a> {
         routes: &'r Routes,
         shard: Option<u32>,
     ) -> Result<&'r RouteNode, Error> {
-        let nobody =
-            || Error::unreachable(format!("no node within reach of zone {:?}", routes.home));
+        let nobody = || Error::no_node_in(&routes.home);
         if self.attempts == 0 {
             let first = routes.first(self.keyspace, shard, &self.reach, self.spread);
             return first.ok_or_else(nobody);
@@ -295,7 +294,9 @@ fn check_size(operation: &Operation) -> Result<(), Error> {
         | Operation::Expire(_)
         | Operation::Scan(_) => reason::KEY_TOO_LARGE,
     };
-    let message = format!("an operation of {bytes} bytes exceeds {OPERATION_BYTES_MAX}");
+    let message = format!(
+        "request of {bytes} bytes exceeds the client's limit of {OPERATION_BYTES_MAX} bytes and was not sent"
+    );
     Err(Error::new(ErrorKind::InvalidArgument, reason, message))
 }
 

@@ -56,7 +56,7 @@ impl Identity {
             return Ok(());
         }
         Err(Mismatch(format!(
-            "the server there is {found}, but the client expects {self}"
+            "the server at this address is {found}, but the client expects {self}"
         )))
     }
 }

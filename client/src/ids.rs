@@ -19,10 +19,12 @@ use thiserror::Error;
 #[derive(Clone, PartialEq, Eq, Error)]
 pub enum TokenError {
     /// Not base64. The text is not repeated in messages: tokens come from files, and the file may have been a key's.
-    #[error("{} characters that are not URL-safe base64", .0.chars().count())]
+    #[error("invalid token of {} characters: expected URL-safe base64", .0.chars().count())]
     NotBase64(String),
     /// Not an op id.
-    #[error("{0:?} is not an op id of the form STAMP-ID, a number and 32 hexadecimal digits")]
+    #[error(
+        "invalid op id {0:?}: expected STAMP-ID, where STAMP is a decimal number and ID is 32 hexadecimal digits"
+    )]
     NotOpId(String),
 }
 

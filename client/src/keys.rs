@@ -143,7 +143,7 @@ impl Client {
     ) -> Result<Written, Error> {
         if options.ttl.is_none() {
             return Err(Error::invalid(
-                "a put until a moment has a time to live, too",
+                "put_until also requires a TTL, because nodes of earlier releases ignore the expiry time: set the option `ttl`",
             ));
         }
         let borne = self.bear(&options.session);

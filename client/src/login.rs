@@ -20,7 +20,9 @@ pub(crate) struct Login(Option<MetadataValue<Ascii>>);
 impl Login {
     pub(crate) fn new(name: &str, password: &str) -> Result<Self, Error> {
         if name.is_empty() || name.contains(':') {
-            return Err(Error::invalid(format!("{name:?} is no name")));
+            return Err(Error::invalid(format!(
+                "invalid user name {name:?}: it must not be empty or contain a colon"
+            )));
         }
         let coded = STANDARD.encode(format!("{name}:{password}"));
         let value = format!("Basic {coded}").parse::<MetadataValue<Ascii>>();

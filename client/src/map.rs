@@ -102,7 +102,9 @@ impl Client {
         let (key, options) = (bytes_of(key), options.clone());
         async move {
             if options.lease.is_some() {
-                return Err(Error::invalid("fields are attached to no lease"));
+                return Err(Error::invalid(
+                    "map fields cannot be attached to a lease: leave the option `lease` unset",
+                ));
             }
             let borne = self.bear(&options.session);
             let WireIntent {
@@ -128,7 +130,7 @@ impl Client {
             };
             let number = write.number.ok_or_else(|| {
                 Error::bad_answer(
-                    "it was done before, and nobody knows any more how many fields changed",
+                    "an earlier attempt already applied this map update, and the number of changed fields is no longer available",
                 )
             })?;
             let written = Written::from_wire(key, write);

@@ -97,7 +97,9 @@ impl Wire {
     pub(crate) fn dialer(&self, place: &Place) -> Result<Arc<Dialer>, Error> {
         let addr = &place.addr;
         let endpoint = Endpoint::from_shared(format!("http://{addr}")).map_err(|reason| {
-            Error::invalid(format!("{addr:?} is not an address HOST:PORT: {reason}"))
+            Error::invalid(format!(
+                "invalid node address {addr:?} ({reason}): expected HOST:PORT"
+            ))
         })?;
         let endpoint = endpoint
             .initial_stream_window_size(STREAM_WINDOW_BYTES)

@@ -232,7 +232,7 @@ fn unknown_zone(zone: &str, topology: &TopologyResponse) -> Error {
         ErrorKind::NotFound,
         reason::ZONE_NOT_FOUND,
         format!(
-            "no zone {zone:?} in this cluster; zones are {}",
+            "zone {zone:?} does not exist in this cluster: use one of {}",
             known.join(", ")
         ),
     )

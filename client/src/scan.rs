@@ -88,7 +88,9 @@ impl Scan {
         let (entries, token) = entries_of(response);
         if !token.is_empty() && token == self.token {
             self.done = true;
-            return Err(Error::bad_answer("a scan that does not advance"));
+            return Err(Error::bad_answer(
+                "invalid response from the node: the scan returned the same page token twice",
+            ));
         }
         self.done = token.is_empty();
         self.token = token;

@@ -47,7 +47,7 @@ where
     let routes = inner.routes();
     let mut order = routes.order("", None, &Reach::Home, whom.turn);
     order.sort_by_key(|node| (node.link.is_shunned(), node.name != whom.name));
-    let nobody = || Error::unreachable(format!("no node within reach of zone {:?}", routes.home));
+    let nobody = || Error::no_node_in(&routes.home);
     let node = order.first().ok_or_else(nobody)?;
     let attempt = Attempt {
         node: node.name.clone(),

@@ -145,7 +145,7 @@ impl Writing {
             "if_absent" => Intent::IfAbsent,
             "if_context" => Intent::IfContext(context()?),
             "if_value" => Intent::IfValue(self.expected.clone().into()),
-            other => return Err(unknown("way to write", other)),
+            other => return Err(unknown("write intent", other)),
         })
     }
 }
@@ -181,5 +181,5 @@ pub(crate) fn refused(error: impl ToString) -> PyErr {
 }
 
 fn unknown(what: &str, kind: &str) -> PyErr {
-    PyValueError::new_err(format!("no {what} {kind:?}"))
+    PyValueError::new_err(format!("unknown {what} {kind:?}"))
 }

@@ -40,7 +40,11 @@ pub(crate) fn open_parts(
             "required" => Moment::Required,
             "preferred" => Moment::Preferred,
             "any" => Moment::Any,
-            other => return Err(PyValueError::new_err(format!("no moment {other:?}"))),
+            other => {
+                return Err(PyValueError::new_err(format!(
+                    "invalid moment {other:?}: expected \"required\", \"preferred\" or \"any\""
+                )));
+            }
         },
     };
     Ok(Pending::new(async move {

@@ -53,7 +53,11 @@ impl Pending {
 
     fn take(&self) -> PyResult<Work> {
         let work = locked(&self.0).take();
-        let over = || PyRuntimeError::new_err("the call is over, or somebody else waits for it");
+        let over = || {
+            PyRuntimeError::new_err(
+                "this call has already finished, or another thread or task is waiting for it",
+            )
+        };
         work.ok_or_else(over)?.into_inner()
     }
 }

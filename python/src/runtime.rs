@@ -60,7 +60,7 @@ impl<T> Drop for Own<T> {
 
 fn forked() -> PyErr {
     PyRuntimeError::new_err(
-        "a lock, session, transaction, view, scan or watch stays with the process that began it, and this one was forked from that: begin another",
+        "a forked process cannot use a lock, session, transaction, view, scan or watch of its parent: create a new one in this process",
     )
 }
 

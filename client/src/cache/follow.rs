@@ -56,7 +56,7 @@ pub(super) async fn follow(
             }
             Err(error) => {
                 memory.held().doubt();
-                tracing::debug!(%error, "the cache asks the store until it learns of changes again");
+                tracing::debug!(%error, "cache invalidation request failed; reads bypass the cache until one succeeds");
                 tell.send_replace(Some(Err(error)));
                 (turn, failures) = (turn.wrapping_add(1), failures.saturating_add(1));
                 inner.refresh_soon();

@@ -163,13 +163,15 @@ fn check(keyspace: &Keyspace, options: &CacheOptions) -> Result<(), Error> {
         ReadLevel::Session | ReadLevel::Bounded(_) | ReadLevel::Zones(_)
     );
     if spans_zones || !keyspace.client().bear(&read.session).token.is_empty() {
-        let message = "a cache follows one zone, and cannot keep what a session or this level promises: take the keyspace without";
+        let message = "a cache tracks changes in one zone only, so it does not support sessions or the read levels session, \
+                       bounded and zones: create the cache from a keyspace handle that uses none of these";
         return Err(Error::invalid(message));
     }
     if options.bytes == 0 || options.max_age < Duration::from_millis(1) {
-        return Err(Error::invalid(
-            "a cache needs some bytes, and an age of a millisecond at least",
-        ));
+        return Err(Error::invalid(format!(
+            "invalid cache options ({} bytes, max_age {:?}): the size must be greater than 0 and max_age at least 1 ms",
+            options.bytes, options.max_age
+        )));
     }
     Ok(())
 }

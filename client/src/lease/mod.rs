@@ -251,7 +251,7 @@ impl Client {
                 Err(error) => return Err(failures.finish(error)),
             }
         }
-        Err(Error::unanswered("no answer in time"))
+        Err(Error::unanswered("lease renewal timed out"))
     }
 
     async fn lease_renew_once(
@@ -353,7 +353,7 @@ impl Client {
         let among = if fit.is_empty() { &order } else { &fit };
         let place = turn.checked_rem(among.len()).unwrap_or(0);
         let Some(node) = among.get(place) else {
-            return Err(Error::unreachable("the zone has no nodes"));
+            return Err(Error::no_node_in(&routes.home));
         };
         let mut request = tonic::Request::new(request);
         request.set_timeout(patience);
@@ -362,7 +362,7 @@ impl Client {
         let error = match answer {
             Ok(Ok(answer)) => return Ok((answer.into_inner(), Instant::now())),
             Ok(Err(status)) => explain(&node.addr, &status),
-            Err(_elapsed) => Error::unanswered(format!("no answer from {} in time", node.addr)),
+            Err(_elapsed) => Error::unanswered(format!("request to {} timed out", node.addr)),
         };
         if error.is_unanswered() {
             node.link.shun();
@@ -389,9 +389,9 @@ impl Client {
 }
 
 fn from_wire(held: wire::LeaseResponse, asked_at: Instant) -> Result<LeaseHeld, Error> {
-    let lease = held
-        .lease
-        .ok_or_else(|| Error::bad_answer("a lease without a name"))?;
+    let lease = held.lease.ok_or_else(|| {
+        Error::bad_answer("invalid response from the node: the lease name and token are missing")
+    })?;
     Ok(LeaseHeld {
         lease: LeaseRef {
             name: lease.name,

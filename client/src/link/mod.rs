@@ -138,11 +138,11 @@ impl Link {
             }),
             Ok(Ok(Err(broken))) => Err(broken),
             Ok(Err(_dropped)) => Err(Error::unanswered(format!(
-                "the stream to {} ended",
+                "the gRPC stream to {} closed before the response arrived",
                 self.place.addr
             ))),
             Err(_elapsed) => Err(Error::unanswered(format!(
-                "no answer from {} in time",
+                "request to {} timed out",
                 self.place.addr
             ))),
         }
@@ -155,7 +155,7 @@ impl Link {
         let limit = until.min(Instant::now() + OPEN_TIME_MAX);
         match timeout_at(limit.into(), self.open()).await {
             Ok(opened) => opened,
-            Err(_elapsed) => Err(self.unreachable("no connection in time")),
+            Err(_elapsed) => Err(self.unreachable("connection attempt timed out")),
         }
     }
 

@@ -126,7 +126,9 @@ impl Session {
             .await?
             .into_inner();
         let first = inbound.message().await?;
-        let first = first.ok_or_else(|| Status::unavailable("the stream ended at once"))?;
+        let first = first.ok_or_else(|| {
+            Status::unavailable("the node closed the gRPC stream before sending its first message")
+        })?;
         shared.note_stamp(first.stamp_ms);
         tokio::spawn(read(inbound, Arc::clone(&shared)));
         Ok(Arc::new(Self {
@@ -171,7 +173,9 @@ impl Session {
         };
         match self.queue.send(queued) {
             Ok(()) => Ok(answer),
-            Err(_closed) => Err(Error::unreachable("the stream has ended")),
+            Err(_closed) => Err(Error::unreachable(
+                "the gRPC stream to the node is closed; the request was not sent",
+            )),
         }
     }
 
@@ -185,11 +189,16 @@ impl Session {
         let acquiring = Arc::clone(&self.slots).acquire_many_owned(wanted);
         match timeout_at(until.into(), acquiring).await {
             Ok(Ok(slots)) => Ok(slots),
-            Ok(Err(_closed)) => Err(Error::unreachable("the stream has ended")),
+            Ok(Err(_closed)) => Err(Error::unreachable(
+                "the gRPC stream to the node is closed; the request was not sent",
+            )),
             Err(_elapsed) => {
                 // Whatever fills the stream is not answered: leave it for another one.
-                self.shared.close("the stream is stuck");
-                Err(Error::unreachable("too many operations in flight"))
+                self.shared
+                    .close("the client closed the gRPC stream because the node stopped responding");
+                Err(Error::unreachable(
+                    "too many requests to the node are waiting for a response; this request was not sent",
+                ))
             }
         }
     }
@@ -199,14 +208,14 @@ async fn read(mut inbound: Streaming<wire::OperateResponse>, shared: Arc<Shared>
     let why = loop {
         match inbound.message().await {
             Ok(Some(message)) => deliver(message, &shared),
-            Ok(None) => break "the node ended the stream".to_owned(),
+            Ok(None) => break "the node closed the gRPC stream before responding".to_owned(),
             Err(status) => break super::describe(&status),
         }
         if shared.closed.load(Ordering::Acquire) {
-            break "the stream was given up".to_owned();
+            break "the client closed the gRPC stream before the response arrived".to_owned();
         }
     };
-    tracing::debug!(%why, "stream closed");
+    tracing::debug!(%why, "gRPC stream to node closed");
     shared.close(&why);
 }
 
@@ -222,7 +231,11 @@ fn deliver(message: wire::OperateResponse, shared: &Shared) {
         }
     }
     for (waiter, outcome) in answered {
-        let outcome = outcome.ok_or_else(|| Error::bad_answer("an outcome without content"));
+        let outcome = outcome.ok_or_else(|| {
+            Error::bad_answer(
+                "invalid response from the node: the result of the operation is empty",
+            )
+        });
         answer(waiter, outcome);
     }
 }
@@ -318,7 +331,8 @@ impl Outbound {
         let operations = self.register(batch);
         if self.shared.closed.load(Ordering::Acquire) {
             // The reader stopped before these were in flight, so it could not tell their callers.
-            self.shared.close("the stream ended");
+            self.shared
+                .close("the gRPC stream to the node closed before the response arrived");
         }
         wire::OperateRequest {
             keyspace: keyspace.as_ref().to_owned(),
@@ -352,7 +366,9 @@ impl Drop for Outbound {
         let held = self.held.take();
         let rest = std::iter::from_fn(|| self.queued.try_recv().ok());
         for queued in held.into_iter().chain(rest) {
-            let error = Error::unreachable("the stream ended before the operation was sent");
+            let error = Error::unreachable(
+                "the gRPC stream to the node closed before the request was sent",
+            );
             answer(queued.waiter, Err(error));
         }
     }

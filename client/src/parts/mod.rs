@@ -51,7 +51,7 @@ impl Keyspace {
     pub async fn parts(&self, query: &PartsQuery) -> Result<Parts, Error> {
         if query.per_shard > PER_SHARD_MAX {
             let message = format!(
-                "{} parts for each shard exceed {PER_SHARD_MAX}",
+                "per_shard is {}, but a parallel read can split each shard into at most {PER_SHARD_MAX} parts",
                 query.per_shard
             );
             return Err(Error::invalid(message));
@@ -63,9 +63,11 @@ impl Keyspace {
             }
             opened => opened,
         }?;
-        let moment = opened
-            .moment
-            .ok_or_else(|| Error::bad_answer("parts of no moment"))?;
+        let moment = opened.moment.ok_or_else(|| {
+            Error::bad_answer(
+                "invalid response from the node: the parallel read has no snapshot description",
+            )
+        })?;
         let request = wire::PartReadRequest {
             keyspace: client.keyspace_name().to_owned(),
             moment: Some(moment.clone()),

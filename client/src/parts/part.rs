@@ -72,6 +72,6 @@ impl Part {
         let described = described.filter(|described| described.request.moment.is_some());
         described
             .map(Self)
-            .ok_or_else(|| Error::invalid("these bytes are no part of a keyspace"))
+            .ok_or_else(|| Error::invalid("cannot decode the part of a parallel read: the bytes were not produced by Part::to_bytes"))
     }
 }

@@ -78,7 +78,7 @@ impl PartRows {
         let page = self.pages.recv().await;
         let page = page.unwrap_or_else(|| {
             Err(Error::unreachable(
-                "the runtime that read the part has ended",
+                "the parallel read stopped because its Tokio runtime was shut down",
             ))
         });
         if !matches!(page, Ok(Some(_))) {
@@ -112,7 +112,9 @@ impl Reading {
         }
         if !page.next.is_empty() {
             if page.next <= part.request.from {
-                return Err(Error::bad_answer("a part that does not advance"));
+                return Err(Error::bad_answer(
+                    "invalid response from the node: the next page of the parallel read does not start after the current page",
+                ));
             }
             part.request.from = page.next;
             self.left = Some(part);
@@ -183,7 +185,7 @@ pub(super) async fn keep(client: Client, of: wire::PartReadRequest) {
         let next = tokio::time::sleep(KEEP_EVERY);
         let kept = unary::until_answered(client.inner(), "", call);
         if let Ok(Err(error)) = tokio::time::timeout(KEEP_EVERY, kept).await {
-            tracing::debug!(%error, "the view of parts is not kept");
+            tracing::debug!(%error, "failed to renew the snapshot of a parallel read");
         }
         next.await;
     }

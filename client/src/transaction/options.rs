@@ -45,8 +45,9 @@ impl TxnOptions {
     pub(super) fn check(&self, operations: usize, bytes: usize) -> Result<(), Error> {
         let operations_max = self.operations_max.min(OPERATIONS_MAX);
         if operations > operations_max {
-            let message =
-                format!("transaction of {operations} reads and writes exceeds {operations_max}");
+            let message = format!(
+                "transaction of {operations} reads and writes exceeds the limit of {operations_max}: split it into smaller transactions"
+            );
             return Err(too_large(
                 reason::TXN_TOO_MANY_OPERATIONS,
                 message,
@@ -55,7 +56,9 @@ impl TxnOptions {
         }
         let bytes_max = self.bytes_max.min(BYTES_MAX);
         if bytes > bytes_max {
-            let message = format!("transaction of {bytes} bytes exceeds {bytes_max}");
+            let message = format!(
+                "transaction of {bytes} bytes exceeds the limit of {bytes_max} bytes: split it into smaller transactions"
+            );
             return Err(too_large(
                 reason::TRANSACTION_TOO_LARGE,
                 message,

@@ -90,7 +90,9 @@ impl ActionOutcome {
                 key: wire.key,
                 receipt: receipt.into(),
             }),
-            None => Err(Error::bad_answer("a result without content")),
+            None => Err(Error::bad_answer(
+                "invalid response from the node: the result of a transaction action is empty",
+            )),
         }
     }
 }

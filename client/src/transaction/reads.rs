@@ -114,5 +114,7 @@ pub(super) fn bytes_of_range(range: &wire::RangeStamp) -> usize {
 
 /// The error of a transaction whose reads do not hold any more.
 pub(super) fn changed() -> Error {
-    Error::conflict("what the transaction had read has changed")
+    Error::conflict(
+        "a key or range that the transaction read has since changed; nothing was written, so retry the transaction",
+    )
 }

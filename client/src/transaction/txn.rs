@@ -78,7 +78,7 @@ impl Txn {
         }
         if Instant::now() >= self.shared.until {
             let message = format!(
-                "the transaction has been open for more than {:?}",
+                "the transaction exceeded its time limit of {:?} and was not committed",
                 self.shared.options.duration_max
             );
             return Err(Error::new(
@@ -151,7 +151,9 @@ impl Txn {
         };
         let stamp = std::mem::take(&mut get.stamp);
         if stamp.is_empty() {
-            return Err(Error::bad_answer("a stamp was asked for and is missing"));
+            return Err(Error::bad_answer(
+                "invalid response from the node: the transactional read has no version stamp",
+            ));
         }
         get.served_by.get_or_insert_with(|| via.as_ref().clone());
         let span = get.span.take();
@@ -210,7 +212,9 @@ impl Txn {
                 return Ok((entries, ranges));
             }
             if next == scan.page_token {
-                return Err(Error::bad_answer("a scan that does not advance"));
+                return Err(Error::bad_answer(
+                    "invalid response from the node: the scan returned the same page token twice",
+                ));
             }
             // A scan too large for the transaction ends here, not after its last page.
             self.open()?
@@ -241,7 +245,7 @@ impl Txn {
         own: impl FnOnce(&WriteSet) -> Result<Own, Error>,
     ) -> Result<(), Error> {
         if key.is_empty() {
-            return Err(Error::invalid("a key has at least one byte"));
+            return Err(Error::invalid("the key must not be empty"));
         }
         let mut state = self.open()?;
         let own = own(&state.writes)?;
@@ -324,7 +328,9 @@ impl State {
 }
 
 fn ended() -> Error {
-    Error::invalid("the transaction has ended")
+    Error::invalid(
+        "the transaction has ended (commit or abort was already called): start a new transaction",
+    )
 }
 
 const fn committed(outcome: Option<TransactionOutcome>) -> Committed<()> {

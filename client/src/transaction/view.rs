@@ -102,7 +102,7 @@ impl Drop for View {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             drop(runtime.spawn(async move {
                 if let Err(error) = close(&inner, token).await {
-                    tracing::debug!(%error, "view not closed");
+                    tracing::debug!(%error, "failed to close a read-only snapshot; the nodes release it when it expires");
                 }
             }));
         }

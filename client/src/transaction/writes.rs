@@ -158,7 +158,7 @@ fn action(key: Bytes, own: Own, intent: wire::Intent) -> wire::Action {
 }
 
 fn out_of_range() -> Error {
-    let message = "the sum would be past 64 bits";
+    let message = "the add would overflow the counter, which is a signed 64-bit integer";
     Error::new(ErrorKind::InvalidArgument, reason::OUT_OF_RANGE, message)
 }
 

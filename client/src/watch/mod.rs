@@ -157,13 +157,15 @@ impl Watch {
             self.open = Some(self.begin().await?);
         }
         let Some(stream) = &mut self.open else {
-            return Err(Error::unanswered("the watch ended"));
+            return Err(Error::unanswered("the watch stream is not open"));
         };
         match timeout(SILENCE_MAX, stream.message()).await {
             Ok(Ok(Some(message))) => Ok(message),
-            Ok(Ok(None)) => Err(Error::unanswered("the watch ended")),
+            Ok(Ok(None)) => Err(Error::unanswered("the node closed the watch stream")),
             Ok(Err(status)) => Err(Error::from_status(&status)),
-            Err(_) => Err(Error::unanswered("the node fell silent")),
+            Err(_) => Err(Error::unanswered(format!(
+                "the watch received no message from the node for {SILENCE_MAX:?}"
+            ))),
         }
     }
 
@@ -173,7 +175,7 @@ impl Watch {
         let order = routes.order(&self.keyspace, None, &Reach::Home, self.turn);
         let fit = order.iter().find(|node| !node.link.is_shunned());
         let Some(node) = fit.or(order.first()) else {
-            return Err(Error::unreachable("the zone has no nodes"));
+            return Err(Error::no_node_in(&routes.home));
         };
         let opened = self.open(node).await;
         // Who refuses a watch serves everything else.
@@ -196,7 +198,10 @@ impl Watch {
         match timeout(OPEN_TIME_MAX, client.watch(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(explain(&node.addr, &status)),
-            Err(_) => Err(Error::unanswered(format!("{} does not answer", node.addr))),
+            Err(_) => Err(Error::unanswered(format!(
+                "watch request to {} timed out",
+                node.addr
+            ))),
         }
     }
 
@@ -209,7 +214,7 @@ impl Watch {
             return Err(error.without_effect());
         }
         let attempt = self.outage.failures();
-        tracing::debug!(%error, attempt, "the watch goes on elsewhere");
+        tracing::debug!(%error, attempt, "watch failed; resuming on the next node");
         self.inner.refresh_soon();
         sleep(backoff(attempt, rand::random())).await;
         Ok(())
