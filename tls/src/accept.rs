@@ -71,7 +71,7 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     application: Application,
 ) -> io::Result<Accepted<S>> {
     let own = credentials.own.as_ref();
-    let own = own.ok_or_else(|| io::Error::other("a server without a certificate"))?;
+    let own = own.ok_or_else(|| io::Error::other("no TLS server certificate is configured"))?;
     let config = config(credentials, own, application);
     let config = config.map_err(io::Error::other)?;
     let accepted = TlsAcceptor::from(Arc::new(config)).accept(stream).await;

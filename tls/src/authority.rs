@@ -79,13 +79,17 @@ impl Authority {
         let key = signing(&key_path, &key)?;
         let cert = certificates(&cert_path, &pem)?.swap_remove(0);
         let found = Description::of(&cert).filter(|found| found.identity.is_none());
-        let found = found.ok_or_else(|| TlsError::damaged(&cert_path, "is no CA"))?;
+        let found =
+            found.ok_or_else(|| TlsError::damaged(&cert_path, "is not a CA certificate"))?;
         if found.cluster.is_empty() {
-            let what = "names no cluster: that is the organization (O) in a CA's name";
+            let what = "has no cluster name: the organization (O) in the CA's subject must be the name of the cluster";
             return Err(TlsError::damaged(&cert_path, what));
         }
         if identity::public_key(&cert).as_deref() != Some(key.der_bytes()) {
-            return Err(TlsError::damaged(&key_path, "is not the key of ca.crt"));
+            return Err(TlsError::damaged(
+                &key_path,
+                "does not match ca.crt: use the private key that was created with that CA certificate",
+            ));
         }
         Ok(Self {
             cluster: found.cluster,
@@ -128,7 +132,9 @@ impl Authority {
         }
         for host in hosts {
             let known = alternative(host);
-            let known = known.ok_or_else(|| TlsError::Refused(format!("{host:?} is no host")))?;
+            let invalid =
+                || TlsError::Refused(format!("{host:?} is not a valid DNS name or IP address"));
+            let known = known.ok_or_else(invalid)?;
             params.subject_alt_names.push(known);
         }
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -156,7 +162,7 @@ fn signing(path: &Path, text: &[u8]) -> Result<KeyPair, TlsError> {
 
 fn params(name: &str, ends: SystemTime) -> Result<CertificateParams, TlsError> {
     if ends > SystemTime::UNIX_EPOCH + LAST_END {
-        let what = "none lasts longer than the year 9999";
+        let what = "the expiry time must not be later than the year 9999";
         return Err(TlsError::Refused(what.to_owned()));
     }
     let mut params = CertificateParams::default();

@@ -13,6 +13,9 @@ use crate::identity::{self, Identity};
 use crate::pem::{certificates, keys};
 use crate::provider;
 
+const DAMAGED: &str =
+    "is damaged and cannot be parsed as an X.509 certificate: replace it with an intact copy";
+
 /// One's own certificate.
 #[derive(Clone, Debug)]
 pub struct Own {
@@ -53,7 +56,7 @@ fn roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path, pem)? {
         let added = roots.add(certificate);
-        added.map_err(|_unlike_a_certificate| TlsError::damaged(path, "is damaged"))?;
+        added.map_err(|_unlike_a_certificate| TlsError::damaged(path, DAMAGED))?;
     }
     Ok(roots)
 }
@@ -61,11 +64,12 @@ fn roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
 fn own(path: &Path, cert: &[u8], key: &[u8]) -> Result<Own, TlsError> {
     let chain = certificates(path, cert)?;
     let read = chain.first().and_then(identity::read);
-    let (identity, ends) = read.ok_or_else(|| TlsError::damaged(path, "is damaged"))?;
+    let (identity, ends) = read.ok_or_else(|| TlsError::damaged(path, DAMAGED))?;
     let identity = identity.ok_or_else(|| {
         TlsError::damaged(
             path,
-            "is no certificate of a Meridian cluster: `kv certs` makes them",
+            "is not a Meridian node or user certificate (it needs exactly one meridian:// URI as a subject alternative name): \
+             create one with `kv certs node NAME` or `kv certs user NAME`",
         )
     })?;
     let key_path = path.with_extension("key");
@@ -92,10 +96,14 @@ fn fitting(
     }
     let what = match (count, is_taken) {
         (_, false) => {
-            "holds a key of a kind that is not taken: Ed25519, ECDSA and RSA from 2048 bits on are"
+            "contains an unsupported type of private key: use Ed25519, ECDSA, or RSA with at least 2048 bits"
         }
-        (1, true) => "is not the certificate's: put the one beside it that was made with it",
-        (_, true) => "holds several keys, and none is the certificate's",
+        (1, true) => {
+            "does not match the certificate: install the private key that was created with the certificate"
+        }
+        (_, true) => {
+            "contains several keys, but none matches the certificate: install the key that was created with the certificate"
+        }
     };
     Err(TlsError::damaged(path, what))
 }

@@ -35,9 +35,9 @@ impl Description {
     pub fn read_all(path: &Path) -> Result<Vec<Self>, TlsError> {
         let certificates = certificates(path, &files::read(path, |_| true)?)?;
         let described = certificates.iter().map(Self::of);
-        let mut described: Vec<Self> = described
-            .collect::<Option<_>>()
-            .ok_or_else(|| TlsError::damaged(path, "is no certificate of a Meridian cluster"))?;
+        let mut described: Vec<Self> = described.collect::<Option<_>>().ok_or_else(|| {
+            TlsError::damaged(path, "is not a Meridian node, user or CA certificate")
+        })?;
         if described
             .first()
             .is_some_and(|first| first.identity.is_some())

@@ -40,18 +40,23 @@ pub enum TlsError {
         what: String,
     },
     /// Others can read the key.
-    #[error("{} can be read by others: make it 0600, or 0640 and root's", path.display())]
+    #[error(
+        "private key {} is accessible to other users: run `chmod 0600 {}` (mode 0640 is allowed if root owns the file)",
+        path.display(),
+        path.display()
+    )]
     Exposed {
         /// The key.
         path: PathBuf,
     },
     /// A key or certificate itself was given.
     #[error(
-        "a certificate is given by the name of its file, and this is what stands in one: write it to a file, with its key beside it, and give that name"
+        "expected the path of a certificate file, but got the contents of a certificate or key: save the certificate as NAME.crt and its \
+         key as NAME.key in the same directory, and pass the path of NAME.crt"
     )]
     NoPath,
     /// TLS does not take what the files hold.
-    #[error("certificates do not serve: {0}")]
+    #[error("invalid TLS certificate: {0}")]
     Refused(String),
 }
 

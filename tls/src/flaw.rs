@@ -90,19 +90,19 @@ impl Flaw {
         } else if holds("PRIVATE KEY-----") {
             Self::Holds("a private key")
         } else if holds("CERTIFICATE REQUEST-----") {
-            Self::Holds("a request for a certificate")
+            Self::Holds("a certificate signing request")
         } else if holds("CERTIFICATE-----") {
             Self::Holds("a certificate")
         } else if holds("PUBLIC KEY-----") {
             Self::Holds("a public key")
         } else {
-            Self::Holds("something else")
+            Self::Holds("unrecognized data")
         }
     }
 
     fn of_words(text: &str) -> Self {
         match text.trim_start() {
-            text if !is_base64(text) => Self::Holds("something else"),
+            text if !is_base64(text) => Self::Holds("unrecognized data"),
             // "-----" in base64.
             text if text.starts_with("LS0tLS") => Self::Base64,
             _ => Self::Frame,
@@ -113,30 +113,34 @@ impl Flaw {
     pub(crate) fn told(self, path: &Path, wanted: Wanted) -> String {
         let what = self.words(wanted);
         match self.mended(&quoted(path), wanted) {
-            Some(command) => format!("{what}; this mends it: `{command}`"),
-            None => format!("{what}: `kv certs` makes another"),
+            Some(command) => format!("{what}; to fix the file, run `{command}`"),
+            None => format!(
+                "{what}: restore the correct file, or create a new certificate and key with `kv certs`"
+            ),
         }
     }
 
     fn words(self, wanted: Wanted) -> String {
         let what = match self {
             Self::Empty => "is empty",
-            Self::ByteOrderMark => "begins with a byte order mark",
-            Self::Utf16 => "is in UTF-16",
-            Self::Der => "is in the binary form (DER), and the text form (PEM) is wanted",
-            Self::Bundle => "is a bundle (PKCS #12), and the text form (PEM) is wanted",
-            Self::Lines => "has lost its line breaks, or its lines are indented",
-            Self::Base64 => "is in base64 as a whole",
-            Self::Frame => "lacks its first and last line, which say what it is",
-            Self::Encrypted => "is encrypted, and nobody is asked for its password",
-            Self::Ssh => "is a key in the form of ssh",
-            Self::Form => "is in a form that signs no certificates (PKCS #8 does)",
-            Self::CutOff => "is cut off",
-            Self::Damaged => "is damaged",
+            Self::ByteOrderMark => "starts with a byte order mark, which PEM does not allow",
+            Self::Utf16 => "is encoded as UTF-16, but PEM files must be ASCII",
+            Self::Der => "is in DER format, but PEM is required",
+            Self::Bundle => "is a PKCS #12 bundle, but PEM is required",
+            Self::Lines => {
+                "is not valid PEM because its line breaks are missing or its lines are indented"
+            }
+            Self::Base64 => "is a PEM file wrapped in an extra layer of base64",
+            Self::Frame => "is missing the PEM BEGIN and END lines",
+            Self::Encrypted => "is encrypted, and password-protected keys are not supported",
+            Self::Ssh => "is in OpenSSH format, but a PEM key (PKCS #8) is required",
+            Self::Form => "must be in PKCS #8 format to sign certificates",
+            Self::CutOff => "is truncated",
+            Self::Damaged => "is damaged and cannot be parsed as PEM",
             Self::Holds(other) => {
                 return match wanted {
-                    Wanted::Key => format!("holds no private key, but {other}"),
-                    Wanted::Certificates => format!("holds no certificate, but {other}"),
+                    Wanted::Key => format!("contains {other} instead of a private key"),
+                    Wanted::Certificates => format!("contains {other} instead of a certificate"),
                 };
             }
         };

@@ -33,10 +33,10 @@ pub fn host(text: &str) -> Result<String, String> {
         (None, Some((name, _port))) => name,
         (None, None) => rest.trim_end_matches('.'),
     };
-    let what = "is no name or address of a machine";
+    let what = "is not a valid DNS name or IP address";
     Err(match alternative(meant) {
-        Some(_) => format!("{text:?} {what}: write {meant}"),
-        None => format!("{text:?} {what}, as n1.example.com or 10.0.0.1 are"),
+        Some(_) => format!("{text:?} {what}: use {meant}"),
+        None => format!("{text:?} {what}: use a value such as n1.example.com or 10.0.0.1"),
     })
 }
 
@@ -57,11 +57,11 @@ mod tests {
             assert_eq!(host(good).as_deref(), Ok(good));
         }
         for (bad, meant) in [
-            ("https://n1:7400", "write n1"),
-            ("n1:7400", "write n1"),
-            ("http://10.0.0.1/metrics", "write 10.0.0.1"),
-            ("[::1]:7400", "write ::1"),
-            ("n1.example.com.", "write n1.example.com"),
+            ("https://n1:7400", "use n1"),
+            ("n1:7400", "use n1"),
+            ("http://10.0.0.1/metrics", "use 10.0.0.1"),
+            ("[::1]:7400", "use ::1"),
+            ("n1.example.com.", "use n1.example.com"),
             ("", "as n1.example.com"),
             ("n 1", "as n1.example.com"),
             ("10.0.0", "as n1.example.com"),

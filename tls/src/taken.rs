@@ -19,7 +19,7 @@ impl Credentials {
     /// It does not: why.
     pub fn are_taken_by(&self, other: &Self) -> Result<(), TlsError> {
         let Some(own) = &self.own else {
-            return Err(TlsError::Refused("there is none".to_owned()));
+            return Err(TlsError::Refused("no certificate is configured".to_owned()));
         };
         judged(own, other).map_err(|error| TlsError::Refused(unfit(&error).to_owned()))
     }

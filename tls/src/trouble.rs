@@ -54,15 +54,23 @@ impl Trouble {
 
     const fn words(self) -> &'static str {
         match self {
-            Self::OtherCa => "its certificate was made by another CA",
-            Self::Expired => "its certificate has ended, or a clock is wrong",
-            Self::OtherName => "its certificate is not the one of the node that was meant",
-            Self::PlainText => "it speaks plain text, and TLS was expected",
-            Self::Tls => "it speaks TLS, and plain text was expected",
-            Self::OtherCaHere => "it does not know the CA that made the certificate shown to it",
-            Self::ExpiredHere => "the certificate shown to it has ended, or a clock is wrong",
-            Self::RefusedHere => "it refuses the certificate shown to it",
-            Self::Late => "no TLS handshake in time",
+            Self::OtherCa => {
+                "the peer's certificate was issued by an untrusted CA: check that both sides use the same ca.crt"
+            }
+            Self::Expired => {
+                "the peer's certificate has expired or is not valid yet: renew it, or check the system clocks"
+            }
+            Self::OtherName => {
+                "the peer's certificate does not belong to the expected node and cluster"
+            }
+            Self::PlainText => "the peer is not using TLS, but this side expects TLS",
+            Self::Tls => "the peer is using TLS, but this side expects a plaintext connection",
+            Self::OtherCaHere => "the peer does not trust the CA that issued our certificate",
+            Self::ExpiredHere => {
+                "the peer rejected our certificate as expired: renew it, or check the system clocks"
+            }
+            Self::RefusedHere => "the peer rejected our certificate",
+            Self::Late => "the TLS handshake timed out",
             Self::Other => "the TLS handshake failed",
         }
     }
@@ -123,20 +131,22 @@ impl Trouble {
 /// Why other nodes would not take one's own certificate.
 pub(crate) fn unfit(error: &Error) -> &'static str {
     let Error::InvalidCertificate(error) = error else {
-        return "other nodes cannot read it";
+        return "other nodes cannot verify the certificate";
     };
     match error {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "another CA made it than those that are trusted"
+            "the certificate was issued by a CA that is not in ca.crt"
         }
-        CertificateError::Expired | CertificateError::ExpiredContext { .. } => "it has ended",
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+            "the certificate has expired"
+        }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "it is not valid yet, or the clock is wrong"
+            "the certificate is not valid yet: check the system clock"
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "it is for one end of a connection, and a node is either (extended key usage: serverAuth and clientAuth)"
+            "a node certificate needs both serverAuth and clientAuth in its extended key usage"
         }
-        _ => "other nodes would refuse it",
+        _ => "other nodes would reject the certificate",
     }
 }
 

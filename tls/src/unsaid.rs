@@ -31,7 +31,7 @@ pub fn without_content(message: &str) -> String {
     }
     match message.rsplit_once(", expected ") {
         Some((_found, expected)) => format!("expected {expected}"),
-        None => "something that is not expected".to_owned(),
+        None => "unexpected value".to_owned(),
     }
 }
 

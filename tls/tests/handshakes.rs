@@ -206,7 +206,10 @@ fn renewed_files_are_taken_when_they_are_whole_and_others_change_nothing() {
     std::fs::write(&cert, "nothing").unwrap();
     assert!(matches!(keeper.look(fits), Ok(Look::Same)));
     let error = keeper.look(fits).unwrap_err().to_string();
-    assert!(error.contains("n1.crt holds no certificate"), "{error}");
+    assert!(
+        error.contains("n1.crt contains unrecognized data instead of a certificate"),
+        "{error}"
+    );
     assert!(
         matches!(keeper.look(fits), Ok(Look::Same)),
         "it is said once"
@@ -223,12 +226,16 @@ fn a_key_that_others_can_read_or_that_is_another_ones_is_refused() {
     let refused = || Credentials::load(&files).unwrap_err().to_string();
     std::fs::copy(other.cert.unwrap().with_extension("key"), &key).unwrap();
     assert!(
-        refused().contains("n1.key is not the certificate's"),
+        refused().contains("n1.key does not match the certificate"),
         "{}",
         refused()
     );
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o644)).unwrap();
-    assert!(refused().contains("can be read by others"), "{}", refused());
+    assert!(
+        refused().contains("is accessible to other users"),
+        "{}",
+        refused()
+    );
 }
 
 #[test]

@@ -128,7 +128,7 @@ fn the_command_that_is_told_mends_the_file() {
         std::fs::write(certs.path("n1.key"), &broken.bytes).unwrap();
         let told = certs.load().unwrap_err().to_string();
         // What needs a password, or a program that is not on every machine, is left out.
-        let command = told.split_once("; this mends it: `");
+        let command = told.split_once("; to fix the file, run `");
         let command = command.and_then(|(_, rest)| rest.strip_suffix('`'));
         let Some(command) = command.filter(|command| !needs_more(command)) else {
             continue;

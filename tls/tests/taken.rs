@@ -72,7 +72,7 @@ fn a_certificate_of_any_ca_is_taken_that_names_its_node() {
 fn what_other_nodes_would_refuse_is_told() {
     let (ca, other) = (Ca::new(), Ca::new());
     let stranger = ca.credentials(node(), &[&other]);
-    assert!(refused(&stranger).contains("another CA"));
+    assert!(refused(&stranger).contains("a CA that is not in ca.crt"));
 
     let mut early = node();
     early.not_before = (SystemTime::now() + Duration::from_hours(1)).into();
@@ -81,7 +81,7 @@ fn what_other_nodes_would_refuse_is_told() {
     for usage in node().extended_key_usages {
         let mut half = node();
         half.extended_key_usages = vec![usage];
-        assert!(refused(&ca.credentials(half, &[&ca])).contains("one end of a connection"));
+        assert!(refused(&ca.credentials(half, &[&ca])).contains("both serverAuth and clientAuth"));
     }
 }
 

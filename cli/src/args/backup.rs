@@ -9,18 +9,19 @@ use crate::parse;
 /// What to do with backups.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Back up all keyspaces, or those of -k, each at one point in time. After the first time only what has changed is copied
+    /// Back up all keyspaces, or those selected with -k. After the first backup, only changes are copied
     #[command(after_help = examples::BACKUP)]
     Create(BackupCreateArgs),
-    /// List the backups of a place
+    /// List the backups in a destination
     List(DestArgs),
-    /// Show what a backup holds
+    /// Show the keyspaces that a backup contains
     Show(BackupShowArgs),
-    /// Read all that a backup needs, and compare it with what was written
+    /// Read every file of a backup and verify that it is intact. Does not need a cluster
     Verify(BackupShowArgs),
-    /// Delete old backups, and what none of the others needs
+    /// Delete old backups, and the files that no remaining backup needs
     Prune(BackupPruneArgs),
-    /// Restore a backup into a keyspace of its own, compare it, delete it, and say how old the data was and how long it took
+    /// Test a restore: restore into a temporary keyspace, compare it with the backup and delete it. Reports the age of the data and the
+    /// restore time
     Rehearse(BackupRehearseArgs),
 }
 
@@ -36,22 +37,23 @@ pub(crate) struct BackupShowArgs {
 pub(crate) struct BackupPruneArgs {
     #[command(flatten)]
     pub(crate) dest: DestArgs,
-    /// So many of each keyspace stay, the newest
+    /// Keep the newest N backups of each keyspace, and the newest N complete backups
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) keep: u32,
 }
 
 #[derive(Clone, Debug, Args)]
+#[command(after_help = examples::REHEARSE)]
 pub(crate) struct BackupRehearseArgs {
     #[command(flatten)]
     pub(crate) dest: DestArgs,
-    /// The keyspace; all of the backup without it
+    /// Keyspace to test [default: every keyspace in the backup]
     #[arg(
         id = "keyspace",
         long = "keyspace",
         short = 'k',
         value_name = "NAME",
-        value_parser = parse::given("without --keyspace all are rehearsed")
+        value_parser = parse::given("omit --keyspace to test all keyspaces")
     )]
     pub(crate) keyspace: Option<String>,
     #[command(flatten)]
@@ -64,22 +66,22 @@ pub(crate) struct BackupRehearseArgs {
 pub(crate) struct BackupCreateArgs {
     #[command(flatten)]
     pub(crate) dest: DestArgs,
-    /// The keyspace, more than once for several; all without it, whatever KV_KEYSPACE and the profile say
+    /// Keyspace to back up; repeat for several. KV_KEYSPACE and profiles are ignored [default: all keyspaces]
     #[arg(
         id = "keyspace",
         long = "keyspace",
         short = 'k',
         value_name = "NAME",
-        value_parser = parse::given("without --keyspace all are backed up")
+        value_parser = parse::given("omit --keyspace to back up all keyspaces")
     )]
     pub(crate) keyspaces: Vec<String>,
-    /// Copy everything, whatever earlier backups have
+    /// Make a full backup instead of an incremental one
     #[arg(long)]
     pub(crate) full: bool,
-    /// Read back what was stored, and compare it with what the nodes hold
+    /// Read the backup back and compare it with the data on the nodes
     #[arg(long)]
     pub(crate) check: bool,
-    /// Begin anew in a place whose earlier backups are gone: without this it is taken for one that is not mounted
+    /// Start over in a destination whose earlier backups are missing. By default kv assumes that its volume is not mounted, and fails
     #[arg(long)]
     pub(crate) anew: bool,
 }
@@ -87,7 +89,7 @@ pub(crate) struct BackupCreateArgs {
 /// A place of backups.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DestArgs {
-    /// Where backups are: a folder, or s3://BUCKET/PREFIX
+    /// Backup destination: a directory, or s3://BUCKET/PREFIX
     #[arg(value_name = "DEST", value_parser = parse::name)]
     pub(crate) place: String,
 }
@@ -95,7 +97,7 @@ pub(crate) struct DestArgs {
 /// One backup of a place.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct AtArgs {
-    /// The backup, as `kv backup list` names it; the newest without this
+    /// Backup ID, as printed by `kv backup list` [default: the newest backup]
     #[arg(long, value_name = "ID")]
     pub(crate) at: Option<Id>,
 }
@@ -108,24 +110,24 @@ pub(crate) struct AtArgs {
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     pub(crate) dest: DestArgs,
-    /// Restore one keyspace, under this name
+    /// Restore one keyspace under this name, which must not be in use
     #[arg(long = "as", value_name = "NAME", value_parser = parse::name)]
     pub(crate) name: Option<String>,
-    /// Restore every keyspace under its own name: into a cluster where none of them holds a key
+    /// Restore every keyspace under its original name. Existing keyspaces with these names must be empty
     #[arg(long, conflicts_with = "keyspace")]
     pub(crate) all: bool,
-    /// The keyspace that is restored, where the backup has several
+    /// Keyspace to restore with --as. Required if the backup contains several
     #[arg(
         id = "keyspace",
         long = "keyspace",
         short = 'k',
         value_name = "NAME",
-        value_parser = parse::given("without --keyspace it is the only one of the backup")
+        value_parser = parse::given("omit --keyspace if the backup contains only one keyspace")
     )]
     pub(crate) keyspace: Option<String>,
     #[command(flatten)]
     pub(crate) at: AtArgs,
-    /// Restore what has expired since, without an end
+    /// Also restore keys that have expired since the backup. They are restored without a TTL
     #[arg(long)]
     pub(crate) keep_expired: bool,
     #[command(flatten)]

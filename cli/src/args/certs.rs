@@ -11,37 +11,39 @@ use crate::parse;
 /// What to make.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum CertsCommand {
-    /// Make the CA of a cluster: ca.crt, which everybody gets, and ca.key, which stays where it is
+    /// Create the cluster's CA. Distribute ca.crt to all nodes and clients, and keep ca.key private
     Init {
-        /// The cluster's name, as its cluster file has it
+        /// Cluster name, as set in the cluster file
         cluster: String,
         #[command(flatten)]
         made: MadeArgs,
     },
-    /// Make or renew the certificate of a node
+    /// Create or renew a node certificate
     Node {
-        /// Its name, as the cluster file has it
+        /// Node name, as set in the cluster file
         name: String,
-        /// Names and addresses by which other programs than kv reach it; renewing keeps those that there are
-        #[arg(long, value_delimiter = ',', value_name = "HOST,..", value_parser = host)]
+        /// DNS names and IP addresses to include, for clients that verify the host name, such as Prometheus
+        /// [default: those of the certificate being renewed]
+        #[arg(long, value_delimiter = ',', value_name = "HOST,...", value_parser = host)]
         host: Vec<String>,
         #[command(flatten)]
         made: MadeArgs,
     },
-    /// Make or renew the certificate of a user, who may read and write
+    /// Create or renew a user's client certificate. It allows reading and writing all keys, unless roles restrict the user
     User {
-        /// Their name
+        /// User name
         name: String,
-        /// An operator's, who may change the cluster too
+        /// Create an operator certificate, which also allows administering the cluster
         #[arg(long)]
         admin: bool,
-        /// After `kv user revoke`, or once a deleted name is created again: the number that `kv user list` tells
+        /// Certificate generation number, as shown by `kv user list`. Required after `kv user revoke`, or after a deleted user is
+        /// created again
         #[arg(long, value_name = "NUMBER")]
         life: Option<u32>,
         #[command(flatten)]
         made: MadeArgs,
     },
-    /// Show whose certificates there are, and when they end
+    /// List the certificates in a directory with their owners and expiry times
     Show {
         #[command(flatten)]
         folder: FolderArgs,
@@ -50,8 +52,8 @@ pub(crate) enum CertsCommand {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct FolderArgs {
-    /// The folder of the certificates
-    #[arg(long, value_name = "FOLDER", default_value = "certs")]
+    /// Directory that holds the CA and the certificates
+    #[arg(long, value_name = "DIR", default_value = "certs")]
     pub(crate) dir: PathBuf,
 }
 
@@ -59,7 +61,7 @@ pub(crate) struct FolderArgs {
 pub(crate) struct MadeArgs {
     #[command(flatten)]
     pub(crate) folder: FolderArgs,
-    /// How long it is valid; a year without it, and ten for a CA, which all that it makes end with
+    /// Validity period, such as 90d. A certificate never outlives its CA [default: 1 year; 10 years for a CA]
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout)]
     pub(crate) valid: Option<Duration>,
 }

@@ -10,28 +10,30 @@ use crate::parse;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum CounterCommand {
-    /// Add to a number, and print the sum: what all zones add sums up
+    /// Add to a counter and print its new value, as known in this zone
     Add {
         #[command(flatten)]
         key: KeyArgs,
-        /// How much; less than 0 takes away
+        /// Amount to add; a negative amount subtracts
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
-        /// A number that begins with this add expires after this long
+        /// Expire the counter after this time, such as 60s. Applies only if this command creates the counter
         #[arg(long, value_parser = parse::timeout)]
         ttl: Option<Duration>,
-        /// Where it must be durable: zone, zones:N, all
+        /// Zones that must store the write before it is acknowledged: zone (the minimum for the keyspace's mode), zones:N or all
+        /// [default: zone]
         #[arg(long, value_name = "LEVEL", value_parser = parse::write_level)]
         write_level: Option<WriteLevel>,
-        /// Go on with an add begun earlier, in the zone that it was sent to: elsewhere it counts again
+        /// Retry an earlier increment by its op id (idempotency key). Use the same zone: another zone would count it again
         #[arg(long, value_name = "ID")]
         op_id: Option<OpId>,
     },
-    /// Print a number; 0 where there is none
+    /// Print the value of a counter, or 0 if the key does not exist
     Get {
         #[command(flatten)]
         key: KeyArgs,
-        /// How fresh it must be: linearizable, session, bounded:500ms, eventual, zones:N
+        /// Read consistency: linearizable, session, bounded:AGE (such as bounded:500ms), eventual or zones:N
+        /// [default: the keyspace's read level]
         #[arg(long, value_parser = parse::read_level)]
         level: Option<ReadLevel>,
     },

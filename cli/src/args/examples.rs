@@ -1,60 +1,130 @@
 //! Examples that `--help` ends with, for whoever writes a script.
 
 pub(super) const KV: &str = "\
-In a script:
-  value=$(kv get KEY)                     the value alone; --raw for its exact bytes
+Examples:
+  export KV_ENDPOINTS=HOST:PORT           # select the cluster; also set this in cron jobs and services
+  value=$(kv get KEY)                     # read a value; add --raw for its exact bytes
   kv scan --keys-only --null | xargs -0 -n 1 ./each.sh
-  export KV_ENDPOINTS=HOST:PORT           where the cluster is, for cron and services too
-kv COMMAND --help has more examples; exit codes are told by kv get --help.";
+
+Exit codes: 0 success, 1 other error, 2 invalid usage, 3 key not found, 4 conflict or failed condition,
+5 unavailable, 6 the write may have been applied, 7 request denied.
+
+Run `kv COMMAND --help` for the options of a command and more examples.";
+
+pub(super) const PUT: &str = "\
+Examples:
+  kv put greeting hello
+  kv put code 1234 --ttl 10m              # expires after 10 minutes
+  kv put logo --file logo.png
+  kv put stock 0 --if-value 1             # compare-and-swap; exits with 4 if the value is not 1
+
+A plain put replaces the current value, but does not resolve a conflict between concurrent writes.
+To resolve one, use --context, --overwrite or `kv resolve`.";
 
 pub(super) const GET: &str = "\
 Examples:
-  value=$(kv get greeting)                the value alone: text ends with one line end, other bytes are as they are
-  kv get logo --raw >logo.png             its exact bytes
-  kv get greeting --json | jq .siblings   who wrote it where and when, and what else there is
+  value=$(kv get greeting)                # text is printed with one trailing newline, binary data unchanged
+  kv get logo --raw >logo.png             # the exact bytes
+  kv get greeting --json | jq .siblings   # every version, with the zone and time of its write
 
-Exit codes: 0 a value, 3 the key is absent, 4 it has several siblings, 5 nobody could answer.
-Where standard output is no terminal, it gets a value or nothing; all else is told on standard error.";
+Exit codes: 0 success, 3 key not found, 4 the key has conflicting values, 5 the cluster is unavailable.
+If standard output is not a terminal, it receives only the value. Messages go to standard error.";
 
 pub(super) const DELETE: &str = "\
 Examples:
   kv delete order/17
-  kv delete --prefix order/ --yes         all keys that begin so; without --yes it is asked
-  kv delete --all --yes                   every key of the keyspace";
+  kv delete --prefix order/ --yes         # all keys with this prefix, without a confirmation prompt
+  kv delete --all --yes                   # every key in the keyspace";
 
 pub(super) const SCAN: &str = "\
 Examples:
-  kv scan --prefix order/ | while IFS=$'\\t' read -r key value; do …; done
+  kv scan --prefix order/ | while IFS=$'\\t' read -r key value; do echo \"$key\"; done
   kv scan --keys-only --null | xargs -0 -n 1 kv get
   kv scan --json | jq -r .key
 
-A line is KEY, tab, VALUE; tabs, line breaks and backslashes are written \\t, \\n, \\r and \\\\.
-Of a key in conflict it is KEY, tab, CONFLICT, tab, and all of its siblings.";
+Each line has a key and its value, separated by a tab. Tabs, line breaks and backslashes are escaped
+as \\t, \\n, \\r and \\\\. A key with conflicting values has three columns: the key, the word CONFLICT,
+and all of its values.";
+
+pub(super) const RESOLVE: &str = "\
+Examples:
+  kv resolve greeting --choose DOT        # keep one value; `kv get greeting` lists the dots
+  kv resolve --all --with 'jq -r \"[.siblings[].value | strings] | max\"'
+
+Only the versions that kv has read are replaced. A write that arrives in the meantime is preserved.";
 
 pub(super) const WATCH: &str = "\
 Examples:
-  kv watch greeting --limit 1             waits for the next change
-  kv watch --prefix order/ --json | while read -r change; do …; done
+  kv watch greeting --limit 1             # wait for the next change
+  kv watch --prefix order/ --json | while read -r change; do echo \"$change\"; done
   kv watch --prefix order/ --from REVISION
 
-Whatever ends it, a signal too, it says on standard error from which revision to go on.";
+When the watch exits, including on a signal, it prints the revision to resume from on standard error.";
+
+pub(super) const LOCK: &str = "\
+Examples:
+  kv lock nightly-job -- ./job.sh
+  kv lock nightly-job --wait 0s -E 0 -- ./job.sh    # skip this run if the lock is not available
+
+kv renews the lock while the command runs, and exits with the command's exit code. If the lock is
+lost, kv kills the command and exits with 6.";
+
+pub(super) const CREATE: &str = "\
+Examples:
+  kv keyspace create carts                          # async mode, in all zones
+  kv keyspace create orders --mode sync --home us-east
+  kv keyspace create prices --mode snapshot --home us-east --interval 1s";
+
+pub(super) const ALTER: &str = "\
+Examples:
+  kv keyspace alter carts --mode sync
+  kv keyspace alter carts --zones us-east,eu-west,ap-south
+
+Settings that you omit keep their current values. The exception is --mode, which resets the options
+of the previous mode to their defaults.";
+
+pub(super) const FAILOVER: &str = "\
+Examples:
+  kv failover prices --to eu-west
+
+If the home zone of a snapshot keyspace is unreachable, use `kv promote` instead.";
+
+pub(super) const PROMOTE: &str = "\
+Examples:
+  kv promote prices --zone eu-west --force
+
+Writes that the old home zone accepted after the mirror's last snapshot are missing until that zone
+returns. `kv divergence` reports them. If the home zone is still reachable, use `kv failover` instead,
+which loses no writes.";
 
 pub(super) const BACKUP: &str = "\
 Examples:
-  kv backup create /var/backups/shop              all keyspaces; after the first time only what has changed
-  kv backup create s3://BUCKET/shop -k orders     with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+  kv backup create /var/backups/shop              # all keyspaces, each at a single point in time
+  kv backup create s3://BUCKET/shop -k orders     # uses AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
 
-Exit codes: 0 it is whole, 5 it is whole, but for the latest writes of a zone that did not answer; else keyspaces are missing, each of
-which is named, or there is none.";
+Exit code 0 means that the backup is complete. Exit code 5 means that a zone was unreachable, so its
+latest writes may be missing. After any other failure, either no backup was made or the output lists
+the keyspaces that the backup is missing.";
+
+pub(super) const REHEARSE: &str = "\
+Examples:
+  kv backup rehearse /var/backups/shop -k orders  # restores into the keyspace rehearsal-orders
+
+The cluster needs enough free disk space for a second copy of the data. The temporary keyspace has the
+settings stored in the backup, unless you override them with options such as --zones and --mode.";
 
 pub(super) const RESTORE: &str = "\
 Examples:
-  kv restore /var/backups/shop --as orders_before -k orders     beside the keyspace that lives: look, compare, take keys back
-  kv restore /var/backups/shop --all                            everything, into a new cluster";
+  kv restore /var/backups/shop -k orders --as orders_before     # restore next to the live keyspace
+  kv restore /var/backups/shop --all                            # restore everything into a new cluster
+
+A restored keyspace has the settings stored in the backup, unless you override them with options such
+as --zones and --mode.";
 
 pub(super) const SHELL: &str = "\
 Examples:
   printf 'put a 1\\nput b 2\\n' | kv shell --stop-on-error
-  kv shell --script FILE                  the lines of a file, up to the first that fails
+  kv shell --script FILE                  # run the commands in FILE until one fails
 
-The exit code is that of the first line that failed. An absent key and a key in conflict are answers, not failures.";
+The exit code is that of the first command that failed. Reading a missing key or a key with
+conflicting values does not count as a failure.";

@@ -9,62 +9,62 @@ use crate::parse;
 /// What to do to links between zones.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum FaultCommand {
-    /// Swallow everything between two zones
+    /// Drop all traffic between two zones (a network partition)
     Block {
         #[command(flatten)]
         pair: PairArgs,
         #[command(flatten)]
         how: FaultArgs,
     },
-    /// Remove blocks and losses, of all links or of one
+    /// Remove blocks and message loss between two zones, or between all zones. Delays stay in place
     Heal {
-        /// One zone
+        /// First zone [default: heal all links]
         #[arg(requires = "b", value_parser = parse::name)]
         a: Option<String>,
-        /// The other
+        /// Second zone
         #[arg(value_parser = parse::name)]
         b: Option<String>,
     },
-    /// Delay everything between two zones
+    /// Add latency to all traffic between two zones
     Delay {
         #[command(flatten)]
         pair: PairArgs,
-        /// How long; 0ms removes it
+        /// Delay in each direction, such as 50ms; 0ms removes the delay
         #[arg(value_parser = parse::duration)]
         delay: Duration,
         #[command(flatten)]
         how: FaultArgs,
     },
-    /// Lose some messages between two zones
+    /// Drop a random fraction of the messages between two zones
     Loss {
         #[command(flatten)]
         pair: PairArgs,
-        /// How many, between 0 and 1
+        /// Probability that a message is dropped, from 0 to 1
         #[arg(value_parser = parse::probability)]
         probability: f64,
         #[command(flatten)]
         how: FaultArgs,
     },
-    /// Show all faults
+    /// List the active faults
     List,
 }
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct FaultArgs {
-    /// Only from A to B
+    /// Apply the fault only to traffic from zone A to zone B
     #[arg(long)]
     pub(crate) one_way: bool,
-    /// It ends by itself after this time, and what was set before holds again; without it, it stays
+    /// Undo the fault after this time, such as 30s, and restore the previous setting [default: no time limit]
     #[arg(long = "for", value_name = "DURATION", value_parser = parse::timeout)]
     pub(crate) lasts: Option<Duration>,
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct PairArgs {
-    /// One zone
+    /// First zone
     #[arg(value_parser = parse::name)]
     pub(crate) a: String,
-    /// The other
+    /// Second zone
     #[arg(value_parser = parse::name)]
     pub(crate) b: String,
 }

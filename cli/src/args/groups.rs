@@ -41,7 +41,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         "Security and settings",
         &["user", "role", "whoami", "certs", "profile"],
     ),
-    ("This machine", &["demo", "shell", "completions", "manual"]),
+    ("Local tools", &["demo", "shell", "completions", "manual"]),
 ];
 
 /// A heading and what stands below it.
@@ -153,7 +153,7 @@ mod tests {
     fn the_help_of_a_command_keeps_its_whole_text() {
         let asked = clap::Parser::try_parse_from(["kv", "lock", "--help"]);
         let help = asked.map(|_: Cli| ()).unwrap_err().to_string();
-        assert!(help.contains("take a sync keyspace"), "{help}");
+        assert!(help.contains("use a sync keyspace"), "{help}");
     }
 
     #[test]
@@ -161,7 +161,7 @@ mod tests {
         let list = list::<ClusterCommand>().to_string();
         assert!(list.contains("\n  status "), "{list}");
         assert!(
-            !list.contains("This machine") && !list.contains("demo"),
+            !list.contains("Local tools") && !list.contains("demo"),
             "{list}"
         );
     }

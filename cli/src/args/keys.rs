@@ -13,9 +13,9 @@ use crate::parse;
 /// A key.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct KeyArgs {
-    /// The key
+    /// Key name
     pub(crate) key: OsString,
-    /// KEY is base64
+    /// Decode KEY from base64, for binary keys
     #[arg(long)]
     pub(crate) key_base64: bool,
 }
@@ -23,47 +23,49 @@ pub(crate) struct KeyArgs {
 /// What a write replaces, and how safe it must be.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct WriteArgs {
-    /// Replace exactly what was read with this context
+    /// Replace only the versions returned by an earlier read. TOKEN is the `context` field of `kv get --json`
     #[arg(long, value_name = "TOKEN", group = "intent")]
     pub(crate) context: Option<Context>,
-    /// Replace everything the zone holds of the key
+    /// Replace all versions of the key in this zone, including conflicting ones
     #[arg(long, group = "intent")]
     pub(crate) overwrite: bool,
-    /// Only when the key is absent
+    /// Write only if the key does not exist
     #[arg(long, group = "intent")]
     pub(crate) if_absent: bool,
-    /// Only when nothing but what was read with this context is there
+    /// Write only if the key has not changed since the read that returned this context
     #[arg(long, value_name = "TOKEN", group = "intent")]
     pub(crate) if_context: Option<Context>,
-    /// Only when the key holds exactly one version, with this value
+    /// Write only if the key has this value and no conflicting versions
     #[arg(long, value_name = "VALUE", group = "intent")]
     pub(crate) if_value: Option<OsString>,
-    /// Where it must be durable: zone, zones:N, all
+    /// Zones that must store the write before it is acknowledged: zone (the minimum for the keyspace's mode), zones:N or all
+    /// [default: zone]
     #[arg(long, value_name = "LEVEL", value_parser = parse::write_level)]
     pub(crate) write_level: Option<WriteLevel>,
-    /// Go on with an operation begun earlier
+    /// Retry an earlier write by its op id (idempotency key), so that it is applied only once in the zone
     #[arg(long, value_name = "ID")]
     pub(crate) op_id: Option<OpId>,
 }
 
 #[derive(Clone, Debug, Args)]
+#[command(after_help = examples::PUT)]
 pub(crate) struct PutArgs {
     #[command(flatten)]
     pub(crate) key: KeyArgs,
-    /// The value; `-` for standard input
+    /// Value to write, or `-` to read it from standard input
     #[arg(
         required_unless_present = "file",
         conflicts_with = "file",
         allow_negative_numbers = true
     )]
     pub(crate) value: Option<OsString>,
-    /// A file that holds the value
-    #[arg(long, value_name = "F")]
+    /// Read the value from this file
+    #[arg(long, value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
-    /// The value expires after this long
+    /// Expire the value after this time, such as 30s or 10m [default: no expiry]
     #[arg(long, value_parser = parse::timeout)]
     pub(crate) ttl: Option<Duration>,
-    /// The value vanishes with this lease
+    /// Attach the value to this lease, so that it is deleted when the lease expires or is released
     #[arg(long, value_name = "NAME:TOKEN", value_parser = parse::lease)]
     pub(crate) lease: Option<LeaseRef>,
     #[command(flatten)]
@@ -75,13 +77,15 @@ pub(crate) struct PutArgs {
 pub(crate) struct GetArgs {
     #[command(flatten)]
     pub(crate) key: KeyArgs,
-    /// How fresh: linearizable, session, bounded:500ms, eventual, zones:N
+    /// Read consistency: linearizable, session, bounded:AGE (such as bounded:500ms), eventual or zones:N
+    /// [default: the keyspace's read level]
     #[arg(long, value_parser = parse::read_level)]
     pub(crate) level: Option<ReadLevel>,
-    /// What `--level session` does when the replica at hand is behind the session: wait, redirect, fail
+    /// Action if the replica is behind the session of a `--level session` read: wait, redirect (to a more current node) or fail
+    /// [default: wait]
     #[arg(long, value_parser = parse::on_behind)]
     pub(crate) on_behind: Option<OnBehind>,
-    /// Print the value's exact bytes, without a line end
+    /// Print the exact bytes of the value, without a trailing newline
     #[arg(long, conflicts_with = "json")]
     pub(crate) raw: bool,
 }
@@ -90,22 +94,22 @@ pub(crate) struct GetArgs {
 #[command(group = clap::ArgGroup::new("which_keys").required(true).args(["key", "prefix", "all"]))]
 #[command(after_help = examples::DELETE)]
 pub(crate) struct DeleteArgs {
-    /// The key
+    /// Key to delete
     pub(crate) key: Option<OsString>,
-    /// KEY is base64
+    /// Decode KEY from base64, for binary keys
     #[arg(long)]
     pub(crate) key_base64: bool,
-    /// Every key that begins with it
+    /// Delete every key with this prefix
     #[arg(
         long,
         conflicts_with_all = ["intent", "op_id"],
-        value_parser = parse::given_bytes("--all deletes every key of the keyspace")
+        value_parser = parse::given_bytes("use --all to delete every key in the keyspace")
     )]
     pub(crate) prefix: Option<OsString>,
-    /// Every key of the keyspace
+    /// Delete every key in the keyspace
     #[arg(long, conflicts_with_all = ["intent", "op_id"])]
     pub(crate) all: bool,
-    /// Do not ask
+    /// Skip the confirmation prompt. Required for --prefix and --all in scripts
     #[arg(long, conflicts_with = "key")]
     pub(crate) yes: bool,
     #[command(flatten)]
@@ -115,16 +119,17 @@ pub(crate) struct DeleteArgs {
 /// Which keys.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct RangeArgs {
-    /// Keys that begin with it
+    /// Include only keys with this prefix
     #[arg(long)]
     pub(crate) prefix: Option<OsString>,
-    /// First key, inclusive
+    /// Start at this key (inclusive)
     #[arg(long)]
     pub(crate) from: Option<OsString>,
-    /// End, exclusive
+    /// Stop before this key (exclusive)
     #[arg(long)]
     pub(crate) to: Option<OsString>,
-    /// How fresh: linearizable, session, bounded:500ms, eventual, zones:N
+    /// Read consistency: linearizable, session, bounded:AGE (such as bounded:500ms), eventual or zones:N
+    /// [default: the keyspace's read level]
     #[arg(long, value_parser = parse::read_level)]
     pub(crate) level: Option<ReadLevel>,
 }
@@ -148,16 +153,16 @@ impl RangeArgs {
 pub(crate) struct ScanArgs {
     #[command(flatten)]
     pub(crate) range: RangeArgs,
-    /// At most so many keys
+    /// Print at most this many keys [default: no limit]
     #[arg(long)]
     pub(crate) limit: Option<u64>,
-    /// Without values
+    /// Print keys without their values
     #[arg(long)]
     pub(crate) keys_only: bool,
-    /// Keys after this one, which is left out: to go on where an earlier scan has ended
+    /// Start after this key (exclusive), for example to continue an earlier scan
     #[arg(long, value_name = "KEY", conflicts_with = "from")]
     pub(crate) after: Option<OsString>,
-    /// Keys and values as they are, each followed by a zero byte
+    /// Print keys and values unescaped, each followed by a NUL byte (for `xargs -0`)
     #[arg(long, conflicts_with = "json")]
     pub(crate) null: bool,
 }
@@ -166,7 +171,7 @@ pub(crate) struct ScanArgs {
 pub(crate) struct ConflictsArgs {
     #[command(flatten)]
     pub(crate) range: RangeArgs,
-    /// Only how many
+    /// Print only the number of keys in conflict
     #[arg(long)]
     pub(crate) count: bool,
 }
@@ -174,26 +179,27 @@ pub(crate) struct ConflictsArgs {
 #[derive(Clone, Debug, Args)]
 #[command(group = clap::ArgGroup::new("which").required(true).args(["key", "all"]))]
 #[command(group = clap::ArgGroup::new("how").required(true).args(["with", "choose"]))]
+#[command(after_help = examples::RESOLVE)]
 pub(crate) struct ResolveArgs {
-    /// The key
+    /// Key to resolve
     pub(crate) key: Option<OsString>,
-    /// KEY is base64
+    /// Decode KEY from base64, for binary keys
     #[arg(long, requires = "key")]
     pub(crate) key_base64: bool,
-    /// Every key in conflict
+    /// Resolve every key in conflict in the keyspace
     #[arg(long, conflicts_with = "choose")]
     pub(crate) all: bool,
-    /// A command that gets the siblings as JSON on standard input and prints the merged value; one line break at its
-    /// end is taken off
+    /// Shell command that reads the conflicting versions as JSON on standard input and prints the merged value. One trailing newline is
+    /// removed
     #[arg(long, value_name = "COMMAND", value_parser = parse::name)]
     pub(crate) with: Option<String>,
-    /// The dot of the sibling to keep
+    /// Keep only the version with this dot (the version ID that `kv get` and `kv explain` print)
     #[arg(long, value_name = "DOT", value_parser = parse::name)]
     pub(crate) choose: Option<String>,
-    /// Commands at once, with --all
+    /// Number of merge commands to run concurrently with --all
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) jobs: u16,
-    /// Time a command may take
+    /// Timeout for each run of the merge command
     #[arg(long, default_value = "30s", value_parser = parse::timeout)]
     pub(crate) command_timeout: Duration,
 }

@@ -2,47 +2,49 @@
 
 use clap::Subcommand;
 
-use super::{AlterArgs, AskArgs, PolicyArgs};
+use super::{AlterArgs, AskArgs, PolicyArgs, examples};
 use crate::parse;
 
 /// What to do with keyspaces.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum KeyspaceCommand {
     /// Create a keyspace
+    #[command(after_help = examples::CREATE)]
     Create {
-        /// Its name
+        /// Keyspace name
         #[arg(value_parser = parse::name)]
         name: String,
         #[command(flatten)]
         policy: PolicyArgs,
-        /// Number of shards, fixed for its life
+        /// Number of shards, up to 256. Cannot be changed later [default: 2 per core thread of the node, at least 4]
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         shards: u32,
     },
-    /// Change how a keyspace is replicated, while clients read and write; waits until it is so
+    /// Change the replication mode or settings of a keyspace while it stays online, and wait for the change to finish
     Alter(AlterArgs),
-    /// Show one
+    /// Show the settings of a keyspace
     Show {
-        /// Its name
+        /// Keyspace name
         #[arg(value_parser = parse::name)]
         name: String,
     },
-    /// List all
+    /// List all keyspaces with their settings
     List,
-    /// Say that nobody holds a lock from before a zone lost its disks: it gives locks again, and waits no longer for those to end
+    /// Allow locks again after a zone has lost its disks, without waiting for the lost leases to expire. Use this only if no client
+    /// still holds a lock from before the loss
     Unlock {
-        /// The keyspace
+        /// Keyspace name
         #[arg(value_parser = parse::name)]
         name: String,
-        /// The zone of which you know that; needed where several wait
+        /// Zone to allow locks in. Required if several zones are waiting for lost leases to expire
         #[arg(long, value_name = "ZONE", value_parser = parse::name)]
         zone: Option<String>,
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Delete a keyspace and everything in it
+    /// Delete a keyspace and all of its data
     Delete {
-        /// Its name
+        /// Keyspace name
         #[arg(value_parser = parse::name)]
         name: String,
         #[command(flatten)]

@@ -9,16 +9,17 @@ use crate::parse;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DemoArgs {
-    /// Nodes in each zone
+    /// Number of nodes in each zone, from 1 to 5
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=5))]
     pub(crate) nodes: u8,
-    /// Leave it running; prints a file to source that sets KV_ENDPOINTS and KV_ZONE
+    /// Run the cluster in the background and print the path of a file that sets KV_ENDPOINTS and KV_ZONE. Use it as:
+    /// `source "$(kv demo --detach)"`
     #[arg(long, conflicts_with_all = ["stop", "script"])]
     pub(crate) detach: bool,
-    /// Stop the one left running
+    /// Stop the cluster that was started with --detach
     #[arg(long, conflicts_with = "script")]
     pub(crate) stop: bool,
-    /// Run the lines of FILE; fails at the first that does
+    /// Run the commands in FILE, one per line, and stop at the first failure
     #[arg(long, value_name = "FILE")]
     pub(crate) script: Option<PathBuf>,
 }
@@ -26,33 +27,34 @@ pub(crate) struct DemoArgs {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = examples::SHELL)]
 pub(crate) struct ShellArgs {
-    /// Run the lines of FILE; fails at the first that does
+    /// Run the commands in FILE, one per line, and stop at the first failure
     #[arg(long, value_name = "FILE")]
     pub(crate) script: Option<PathBuf>,
-    /// End at the first line that fails, with its exit code, as `sh -e` does. Without it all lines of a pipe are run
+    /// Stop at the first piped command that fails, with its exit code, like `sh -e`. By default all commands are run
     #[arg(long)]
     pub(crate) stop_on_error: bool,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum ProfileCommand {
-    /// Use a profile from now on
+    /// Make a profile the default for later commands
     Use {
-        /// Its name
+        /// Profile name
         #[arg(value_parser = parse::name)]
         name: String,
     },
-    /// Keep the global options given as a profile
+    /// Save the given --endpoints, --zone, --keyspace, --timeout, --cert and --ca as a profile. Replaces an existing profile with that
+    /// name
     Set {
-        /// Its name
+        /// Profile name
         #[arg(value_parser = parse::name)]
         name: String,
     },
-    /// List all
+    /// List all profiles and mark the one in use
     List,
-    /// Remove one
+    /// Delete a profile
     Delete {
-        /// Its name
+        /// Profile name
         #[arg(value_parser = parse::name)]
         name: String,
     },
@@ -60,6 +62,6 @@ pub(crate) enum ProfileCommand {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CompletionsArgs {
-    /// For which shell
+    /// Shell to generate completions for
     pub(crate) shell: clap_complete::Shell,
 }

@@ -11,56 +11,57 @@ use crate::parse;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum MapCommand {
-    /// Give fields their values; others stay
+    /// Set one or more fields of a map. Other fields are not changed
     Put {
         #[command(flatten)]
         key: KeyArgs,
-        /// Names and values, by turns
+        /// Field name followed by its value; repeat for more fields
         #[arg(
             required = true,
             value_name = "FIELD VALUE",
             allow_negative_numbers = true
         )]
         pairs: Vec<OsString>,
-        /// Only when none of these fields is there
+        /// Write only if none of these fields exists
         #[arg(long)]
         if_absent: bool,
-        /// Replace everything the zone holds of the key
+        /// Replace the entire key in this zone, including its other fields or a plain value
         #[arg(long)]
         overwrite: bool,
         #[command(flatten)]
         write: FieldsArgs,
     },
-    /// Print all fields, or the value of one
+    /// Print all fields of a map, or the value of one field
     Get {
         #[command(flatten)]
         key: KeyArgs,
-        /// Its name
+        /// Field to print [default: all fields]
         field: Option<OsString>,
-        /// Print what other zones wrote at the same time, and is older
+        /// Print the field values that were superseded by a newer, concurrent write from another zone
         #[arg(long, conflicts_with = "field")]
         lost: bool,
-        /// How fresh it must be: linearizable, session, bounded:500ms, eventual, zones:N
+        /// Read consistency: linearizable, session, bounded:AGE (such as bounded:500ms), eventual or zones:N
+        /// [default: the keyspace's read level]
         #[arg(long, value_parser = parse::read_level)]
         level: Option<ReadLevel>,
     },
-    /// Delete fields; the last takes the key with it
+    /// Delete fields of a map. Deleting the last field deletes the key
     Delete {
         #[command(flatten)]
         key: KeyArgs,
-        /// Their names
+        /// Fields to delete
         #[arg(required = true, value_name = "FIELD")]
         fields: Vec<OsString>,
         #[command(flatten)]
         write: FieldsArgs,
     },
-    /// Add to the number of a field, and print the sum: what all zones add sums up
+    /// Add to a numeric field and print its new value. Concurrent increments from different zones are summed
     Add {
         #[command(flatten)]
         key: KeyArgs,
-        /// Its name
+        /// Field to add to
         field: OsString,
-        /// How much; less than 0 takes away
+        /// Amount to add; a negative amount subtracts
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
         #[command(flatten)]
@@ -71,13 +72,14 @@ pub(crate) enum MapCommand {
 /// What all changes of fields have.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct FieldsArgs {
-    /// The whole map expires after this long; without it, it keeps its time
+    /// Expire the entire map after this time, such as 1h [default: keep the current expiry time]
     #[arg(long, value_parser = parse::timeout)]
     pub(crate) ttl: Option<Duration>,
-    /// Where it must be durable: zone, zones:N, all
+    /// Zones that must store the write before it is acknowledged: zone (the minimum for the keyspace's mode), zones:N or all
+    /// [default: zone]
     #[arg(long, value_name = "LEVEL", value_parser = parse::write_level)]
     pub(crate) write_level: Option<WriteLevel>,
-    /// Go on with a write begun earlier, in the zone that it was sent to
+    /// Retry an earlier write by its op id (idempotency key). Send the retry to the same zone as the original
     #[arg(long, value_name = "ID")]
     pub(crate) op_id: Option<OpId>,
 }

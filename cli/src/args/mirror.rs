@@ -8,17 +8,17 @@ use crate::parse;
 /// What to do with the mirrors of a keyspace.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum MirrorCommand {
-    /// Show what each zone mirrors, and how old it is
+    /// Show which snapshot each mirror zone serves, and its age
     Status {
-        /// The keyspace
+        /// Name of a snapshot keyspace
         #[arg(value_parser = parse::name)]
         keyspace: String,
     },
-    /// Make the mirror in a zone the home, as `kv promote` does
+    /// Make a mirror writable after the home zone is lost (same as `kv promote`)
     Promote(PromoteArgs),
-    /// Take a cut at once, and wait until every zone shows it
+    /// Take a snapshot now and wait until every mirror serves it
     Now {
-        /// The keyspace
+        /// Name of a snapshot keyspace
         #[arg(value_parser = parse::name)]
         keyspace: String,
     },

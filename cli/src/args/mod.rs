@@ -69,7 +69,7 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
     }
 });
 
-/// The command line of Meridian, a key-value store that spans zones.
+/// Command-line client for Meridian, a geo-replicated key-value store.
 #[derive(Debug, Parser)]
 #[command(
     name = "kv",
@@ -89,62 +89,63 @@ pub(crate) struct Cli {
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
-    /// Nodes of the cluster; the others are learned from them. NODE=HOST:PORT: where a node is reached from here [env: KV_ENDPOINTS]
+    /// Nodes to connect to; the others are discovered. Use NODE=HOST:PORT to override a node's advertised address
+    /// [default: 127.0.0.1:7400] [env: KV_ENDPOINTS]
     #[arg(
         long,
         global = true,
         value_delimiter = ',',
         value_name = "HOST:PORT,...",
-        value_parser = parse::given("without --endpoints they are those of KV_ENDPOINTS or the profile")
+        value_parser = parse::given("omit --endpoints to use KV_ENDPOINTS or the profile")
     )]
     pub(crate) endpoints: Vec<String>,
-    /// The zone whose nodes answer; without it that of the nearest endpoint that is up [env: KV_ZONE]
-    #[arg(long, global = true, value_parser = parse::given("without --zone the nearest one answers"))]
+    /// Zone to send requests to [default: the zone of the nearest reachable endpoint] [env: KV_ZONE]
+    #[arg(long, global = true, value_parser = parse::given("omit --zone to use the nearest zone"))]
     pub(crate) zone: Option<String>,
-    /// The keyspace; `default` without it [env: KV_KEYSPACE]
+    /// Keyspace to operate on [default: the keyspace named `default`] [env: KV_KEYSPACE]
     #[arg(
         long,
         short,
         global = true,
         value_name = "NAME",
-        value_parser = parse::given("without --keyspace it is `default`, or what KV_KEYSPACE or the profile says")
+        value_parser = parse::given("omit --keyspace to use KV_KEYSPACE, the profile or the keyspace `default`")
     )]
     pub(crate) keyspace: Option<String>,
-    /// Deadline of each operation, retries included; 5s without it [env: KV_TIMEOUT]
+    /// Timeout of each operation, including retries, such as 500ms or 10s [default: 5s] [env: KV_TIMEOUT]
     #[arg(long, global = true, value_parser = parse::timeout)]
     pub(crate) timeout: Option<Duration>,
-    /// Results and errors as JSON, one object a line
+    /// Print results and errors as JSON, one object per line
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// A session token, or a file that holds one and is kept up to date
+    /// Session token for `--level session` reads, or a file in which kv keeps the token up to date
     #[arg(
         long,
         global = true,
         value_name = "FILE|TOKEN",
-        value_parser = parse::given("without --session there is none")
+        value_parser = parse::given("omit --session to run without a session")
     )]
     pub(crate) session: Option<String>,
-    /// Where the zone only mirrors the keyspace, forward to its home zone
+    /// If this zone only has a read-only mirror of the keyspace, forward requests to the keyspace's home zone
     #[arg(long, global = true)]
     pub(crate) forward: bool,
-    /// Speak TLS, and show this certificate; its key and the CA's certificate lie beside it [env: KV_CERT]
+    /// Connect over TLS with this client certificate. Its key (NAME.key) must be in the same directory [env: KV_CERT]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) cert: Option<PathBuf>,
-    /// Speak TLS with nodes whose certificates this CA has made; `ca.crt` beside --cert without it [env: KV_CA]
+    /// Connect over TLS and verify nodes with this CA certificate [default: ca.crt in the directory of --cert] [env: KV_CA]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
-    /// Log in as this user, with their password [env: KV_USER]
-    #[arg(long, global = true, value_name = "NAME", value_parser = parse::given("without --user nobody is named"))]
+    /// Log in as this user with a password [env: KV_USER]
+    #[arg(long, global = true, value_name = "NAME", value_parser = parse::given("omit --user to connect without a password"))]
     pub(crate) user: Option<String>,
-    /// The file whose first line is the password; without it --user asks for it [env: KV_PASSWORD_FILE]
+    /// Read the password for --user from the first line of this file instead of prompting [env: KV_PASSWORD_FILE]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
-    /// The profile to take settings from, instead of the one in use
+    /// Read settings from this profile [default: the profile selected with `kv profile use`]
     #[arg(
         long,
         global = true,
         value_name = "NAME",
-        value_parser = parse::given("without --profile it is the one in use")
+        value_parser = parse::given("omit --profile to use the current profile")
     )]
     pub(crate) profile: Option<String>,
 }
@@ -154,21 +155,22 @@ pub(crate) struct Global {
 pub(crate) enum Command {
     #[command(flatten)]
     OnCluster(Box<ClusterCommand>),
-    /// Run a cluster of three zones on this machine
+    /// Run a three-zone demo cluster on this machine
     Demo(DemoArgs),
-    /// Read commands line by line
+    /// Run kv commands interactively, or from a pipe or a file
     Shell(ShellArgs),
-    /// Keep settings under a name
+    /// Save and select named sets of connection settings
     #[command(subcommand)]
     Profile(ProfileCommand),
-    /// Make the certificates of a cluster, its nodes and its users
+    /// Create TLS certificates for a cluster, its nodes and its users
     #[command(subcommand)]
     Certs(CertsCommand),
-    /// Print a completion script
+    /// Print a shell completion script
     Completions(CompletionsArgs),
-    /// Write the manual pages into a folder
+    /// Write the man pages to a directory
     Manual {
-        /// The folder
+        /// Existing directory to write the pages to
+        #[arg(value_name = "DIR")]
         folder: PathBuf,
     },
 }
@@ -176,98 +178,103 @@ pub(crate) enum Command {
 /// What needs a running cluster.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Store a value
+    /// Write a value to a key
     Put(Box<PutArgs>),
-    /// Read a key: a script gets its value alone, and with --raw its exact bytes
+    /// Read a key. In a pipe or script, only the value is printed
     Get(GetArgs),
-    /// Remove a key, all that begin alike, or all
+    /// Delete one key, all keys with a prefix, or all keys
     Delete(DeleteArgs),
-    /// List keys and values in order
+    /// List keys and values in key order
     Scan(ScanArgs),
-    /// Add to numbers that all zones add to, and read them
+    /// Increment and read counters. Concurrent increments from different zones are summed and never conflict
     #[command(subcommand)]
     Counter(CounterCommand),
-    /// Write and read fields that all zones may change at once
+    /// Read and write the fields of a map (like a Redis hash). Zones can update different fields concurrently without a conflict
     #[command(subcommand)]
     Map(MapCommand),
-    /// Read and write several keys as one
+    /// Read and write several keys in one atomic transaction
     Txn(TxnArgs),
-    /// Show changes as they come
+    /// Stream changes to a key or a prefix
     Watch(WatchArgs),
-    /// Store the records of a file
+    /// Import keys and values from a JSON, CSV or TSV file
     Import(ImportArgs),
-    /// Write all records to a file
+    /// Export keys and values to a JSON, CSV or TSV file
     Export(ExportArgs),
-    /// Back up keyspaces to a folder or a bucket: each as it is at one point in time
+    /// Create and manage backups in a directory or an S3 bucket
     #[command(subcommand)]
     Backup(Box<BackupCommand>),
-    /// Restore keyspaces of a backup: beside those that live, or into a new cluster
+    /// Restore keyspaces from a backup. Restore one keyspace under a new name, or all of them into a new cluster
     Restore(Box<RestoreArgs>),
-    /// Show what each zone has of a key, and who wrote it
+    /// Show each version of a key, its origin, and which zones have it
     Explain(KeyArgs),
-    /// List keys with several siblings
+    /// List keys with conflicting values from concurrent writes
     Conflicts(ConflictsArgs),
-    /// Replace the siblings of a key by one value
+    /// Resolve a conflict by merging its values or choosing one
     Resolve(ResolveArgs),
-    /// Create, change, show, list and delete keyspaces
+    /// Create, alter, show, list and delete keyspaces
     #[command(subcommand)]
     Keyspace(KeyspaceCommand),
-    /// Show the mirrors of a snapshot keyspace, or bring them up to date
+    /// Manage the read-only mirrors of a snapshot keyspace
     #[command(subcommand)]
     Mirror(MirrorCommand),
-    /// Move a keyspace's home to another zone, and lose nothing: the home of a snapshot keyspace, or the leaders of a sync one
+    /// Move a keyspace's home to another zone without data loss. The home zone accepts the writes of a snapshot keyspace, or hosts the
+    /// Raft leaders of a sync keyspace
+    #[command(after_help = examples::FAILOVER)]
     Failover {
-        /// The keyspace
+        /// Keyspace to move
         #[arg(value_parser = parse::name)]
         keyspace: String,
-        /// The zone
+        /// New home zone
         #[arg(long, value_name = "ZONE", value_parser = parse::name)]
         to: String,
-        /// Wait at most this long
+        /// Maximum time to wait for the failover to finish
         #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::duration)]
         wait: Duration,
     },
-    /// Make a mirror the home of a keyspace whose home zone is lost: it has the state of its last cut
+    /// Make a mirror writable after its keyspace's home zone is lost. The keyspace continues from the last snapshot that the mirror
+    /// received
     Promote(PromoteArgs),
-    /// Show what a promoted mirror lacked: writes of the old home zone, and which of them have come back
+    /// List the writes that a mirror was missing when it was promoted. Also shows which of them have since been recovered from the old
+    /// home zone
     Divergence(DivergenceArgs),
-    /// Show zones, nodes and keyspaces
+    /// Show the state of zones, nodes and keyspaces, and any problems
     Status,
-    /// Print a link that opens the console in a browser, once
+    /// Print a single-use login link for the web console. The link is valid for 10 minutes
     Console,
-    /// Show what each zone has not yet handed to each other one
+    /// Show the replication lag and backlog between zones
     Lag(WaitArgs),
-    /// Show a hash over the contents of each zone
+    /// Check whether all zones hold the same data, by comparing hashes
     Digest(WaitArgs),
-    /// Block, delay and heal links between zones
+    /// Inject network faults between zones, for testing. The nodes must run with `allow_fault_injection = true`
     #[command(subcommand)]
     Fault(FaultCommand),
-    /// Ask every node whether it serves
+    /// Check that every node is serving requests. Exits with 5 if any node is not
     Health {
-        /// Only ask the first endpoint whether its process lives: for supervisors, which restart what does not
+        /// Only check that the process at the first endpoint is alive (a liveness probe for process supervisors)
         #[arg(long)]
         local: bool,
     },
-    /// Let nodes come, move, drain and go
+    /// Add, move, drain and remove nodes
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Add and remove zones
+    /// Add, retire and remove zones
     #[command(subcommand, name = "zone")]
     Zones(ZoneCommand),
-    /// Finish an upgrade to a new release
+    /// Finalize a rolling upgrade
     #[command(subcommand)]
     Upgrade(UpgradeCommand),
-    /// Show who asks, and what they may do
+    /// Show the authenticated user and their permissions
     Whoami,
-    /// Make roles, and say what each may do
+    /// Manage roles and their permissions
     #[command(subcommand)]
     Role(RoleCommand),
-    /// Create users, and say who has which role
+    /// Manage users, their roles and their passwords
     #[command(subcommand)]
     User(UserCommand),
-    /// Run a command while holding a lease. In an async keyspace it holds inside one zone: for one lock everywhere, take a sync keyspace
+    /// Run a command while holding a distributed lock. In an async keyspace, the lock only excludes clients in the same zone. For a
+    /// cluster-wide lock, use a sync keyspace
     Lock(LockArgs),
-    /// Take, renew, end and show leases
+    /// Acquire, renew, release and show leases (locks with a TTL)
     #[command(subcommand)]
     Lease(LeaseCommand),
 }
@@ -275,13 +282,14 @@ pub(crate) enum ClusterCommand {
 /// The end of an upgrade.
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
-    /// Every node is of the new release and stays so: the cluster takes up its features, and there is no way back
+    /// Enable the new release's features once every node runs it. After this, nodes cannot be downgraded
     Finish(AskArgs),
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct WaitArgs {
-    /// Wait at most this long until earlier writes are replicated (lag) or all zones are equal (digest)
+    /// Wait up to this long until earlier writes have reached every zone (`kv lag`) or all zones hold the same data (`kv digest`).
+    /// Exits with 5 on timeout
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) wait: Option<Duration>,
 }

@@ -10,54 +10,54 @@ use crate::parse;
 /// What to do with nodes.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum NodeCommand {
-    /// List nodes, with the copies of shards that they hold
+    /// List the nodes and the shard replicas that they hold
     List,
-    /// Let a node come: then start it with `kv-node --join`
+    /// Register a new node. Afterwards, start it with `kv-node --join`
     Add {
-        /// Its name
+        /// Node name
         #[arg(value_parser = parse::name)]
         name: String,
-        /// Its zone
+        /// Zone that the node belongs to
         #[arg(long = "in", value_name = "ZONE", value_parser = parse::name)]
         in_zone: String,
-        /// Where clients will reach it
+        /// Address at which clients will reach the node
         #[arg(long, value_name = "HOST:PORT", value_parser = parse::name)]
         addr: String,
-        /// Where other nodes will reach it
+        /// Address at which other nodes will reach the node
         #[arg(long, value_name = "HOST:PORT", value_parser = parse::name)]
         peer_addr: String,
     },
-    /// Say where a node is reached from now on
+    /// Change the advertised addresses of a node
     Address {
-        /// Its name
+        /// Node name
         #[arg(value_parser = parse::name)]
         name: String,
-        /// By clients
+        /// New address for connections from clients
         #[arg(long, value_name = "HOST:PORT", value_parser = parse::name, required_unless_present = "peer_addr")]
         addr: Option<String>,
-        /// By other nodes
+        /// New address for connections from other nodes
         #[arg(long, value_name = "HOST:PORT", value_parser = parse::name)]
         peer_addr: Option<String>,
     },
-    /// Let what a node holds move to others; waits until it holds nothing
+    /// Move all replicas of a node to other nodes, and wait until it holds none
     Drain(DrainArgs),
-    /// End a drain: the node takes part again
+    /// Cancel a drain, so that the node can hold and lead replicas again
     Resume {
-        /// Its name
+        /// Node name
         #[arg(value_parser = parse::name)]
         name: String,
     },
-    /// Forget a node that was drained
+    /// Remove a drained node from the cluster
     Remove {
-        /// Its name
+        /// Node name
         #[arg(value_parser = parse::name)]
         name: String,
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Wait until all shards have the copies that they should have
+    /// Wait until every shard is fully replicated and rebalancing has finished
     Settle {
-        /// For at most this long
+        /// Maximum time to wait
         #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = parse::duration)]
         wait: Duration,
     },
@@ -66,16 +66,16 @@ pub(crate) enum NodeCommand {
 /// A node to be drained.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DrainArgs {
-    /// Its name
+    /// Node name
     #[arg(value_parser = parse::name)]
     pub(crate) name: String,
-    /// Only hand over what it leads, until it is started anew
+    /// Prepare for a restart: transfer Raft leadership to other nodes, but keep the replicas. The drain ends when the node restarts
     #[arg(long)]
     pub(crate) for_restart: bool,
-    /// Wait at most this long
+    /// Maximum time to wait for the drain to finish
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = parse::duration)]
     pub(crate) wait: Duration,
-    /// Do not wait: `node list` tells how far it is
+    /// Start the drain and return immediately. `kv node list` shows its progress
     #[arg(long)]
     pub(crate) no_wait: bool,
 }
@@ -83,20 +83,21 @@ pub(crate) struct DrainArgs {
 /// What to do with zones.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum ZoneCommand {
-    /// Add a zone; then add nodes to it, and it to keyspaces with `keyspace alter --zones`
+    /// Add an empty zone. Then add nodes to it, and add it to keyspaces with `kv keyspace alter --zones`
     Add {
-        /// Its name
+        /// Zone name
         #[arg(value_parser = parse::name)]
         name: String,
-        /// Its nodes vote on the catalog, and keep no keys: the third zone where there are two sites
+        /// Add a witness zone, which votes on cluster metadata but stores no keys. Use it as the tiebreaker of a two-site cluster
         #[arg(long)]
         witness: bool,
     },
-    /// Go on without a zone that is lost for good; waits until the others are through with that
+    /// Remove a permanently lost zone from the cluster, and wait until the remaining zones have reconciled its writes. This cannot be
+    /// undone
     Retire(RetireArgs),
-    /// Take back a zone in which no node and no keyspace is
+    /// Remove a zone that has no nodes and is not used by any keyspace
     Remove {
-        /// Its name
+        /// Zone name
         #[arg(value_parser = parse::name)]
         name: String,
         #[command(flatten)]
@@ -107,16 +108,16 @@ pub(crate) enum ZoneCommand {
 /// A zone to be given up.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RetireArgs {
-    /// Its name
+    /// Zone to retire
     #[arg(value_parser = parse::name)]
     pub(crate) name: String,
-    /// Though a node of it is heard: what the zone alone has is lost
+    /// Retire the zone even if one of its nodes is reachable. Writes that it has not replicated are lost
     #[arg(long)]
     pub(crate) force: bool,
-    /// Wait at most this long; the others go on by themselves
+    /// Maximum time to wait. After a timeout, the retirement continues in the background
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = parse::duration)]
     pub(crate) wait: Duration,
-    /// Do not wait: `kv status` tells how far it is
+    /// Start the retirement and return immediately. `kv status` shows its progress
     #[arg(long)]
     pub(crate) no_wait: bool,
     #[command(flatten)]

@@ -6,112 +6,115 @@ use clap::{Args, ValueEnum};
 use meridian_client::ReadLevel;
 use meridian_client::proto::admin::v1 as wire;
 
+use super::examples;
 use crate::parse;
 
 /// The mode of a keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Mode {
-    /// Acknowledged by a majority of replicas in at least two zones
+    /// A write is acknowledged once a Raft quorum that spans at least two zones has it. Needs three zones
     Sync,
-    /// Acknowledged in the writer's zone, shipped after; conflicts surface as siblings
+    /// Every zone accepts writes and replicates them in the background. Concurrent writes can conflict
     Async,
-    /// Written in one zone, mirrored to the others at intervals
+    /// One home zone accepts writes. The other zones serve read-only snapshots that are refreshed periodically
     Snapshot,
 }
 
 /// Which replicas a sync write waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Ack {
-    /// A majority, in at least two zones
+    /// Wait for a majority of the replicas, in at least two zones
     Majority,
-    /// Every zone as well
+    /// Wait for a majority of the replicas and for every zone of the keyspace
     All,
 }
 
 /// What becomes of writes that wait for all zones while one is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnZoneLoss {
-    /// They are refused
+    /// Reject writes until the zone is reachable again
     Refuse,
-    /// A majority is enough, and each receipt says so
+    /// Acknowledge writes with a majority only, and mark their receipts as degraded
     Degrade,
 }
 
 /// What becomes of writes while another zone is too far behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnBreach {
-    /// They are slowed down
+    /// Slow down new writes
     Throttle,
-    /// They are refused
+    /// Reject new writes with RATE_LIMITED
     Reject,
 }
 
 /// What is shown of versions that were written without knowledge of one another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Conflicts {
-    /// All of them, as siblings
+    /// Return all concurrently written values (siblings) until a client resolves the conflict
     Siblings,
-    /// The one that was written last; the others are kept aside
+    /// Return only the newest value (last writer wins). The others are kept for the time set by --keep-losers
     Newest,
 }
 
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct PolicyArgs {
-    /// How it is replicated
+    /// Replication mode [default for a new keyspace: async]
     #[arg(long, value_enum)]
     pub(crate) mode: Option<Mode>,
-    /// Zones that hold it; all of the cluster without this
+    /// Zones that store the keyspace [default for a new keyspace: all zones except witnesses]
     #[arg(long, value_name = "ZONE,...", value_delimiter = ',', value_parser = parse::name)]
     pub(crate) zones: Vec<String>,
-    /// Sync: which replicas a write waits for
+    /// In sync mode, the replicas that must have a write before it is acknowledged [default: majority]
     #[arg(long, value_enum)]
     pub(crate) ack: Option<Ack>,
-    /// Sync with --ack all: what becomes of writes while a zone is missing
+    /// With --ack all, how to handle writes while a zone is unreachable [default: refuse]
     #[arg(long, value_enum)]
     pub(crate) on_zone_loss: Option<OnZoneLoss>,
-    /// Snapshot: the zone that takes writes; sync: where leaders should sit
+    /// In snapshot mode, the zone that accepts writes (by default the zone that receives this command). In sync mode, the preferred
+    /// zone for Raft leaders
     #[arg(long, value_name = "ZONE", value_parser = parse::name)]
     pub(crate) home: Option<String>,
-    /// Snapshot: time between two cuts, 5s without this
+    /// In snapshot mode, the time between snapshots, from 100ms to 24h [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) interval: Option<Duration>,
-    /// Async: how old a write may get that another zone lacks
+    /// In async mode, the replication lag above which --on-breach applies, at least 100ms [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) max_lag: Option<Duration>,
-    /// Async with --max-lag: what becomes of writes past it
+    /// How to handle writes while the replication lag exceeds --max-lag [default: throttle]
     #[arg(long, value_enum)]
     pub(crate) on_breach: Option<OnBreach>,
-    /// For reads that name no level: linearizable (from the start), session, bounded:500ms, eventual, zones:N
+    /// Consistency of reads that do not set --level: linearizable, session, bounded:AGE, eventual or zones:N [default: linearizable]
     #[arg(long, value_name = "LEVEL", value_parser = parse::read_level)]
     pub(crate) read_level: Option<ReadLevel>,
-    /// What is shown of versions that were written without knowledge of one another: siblings, from the start
+    /// How reads present concurrent writes to the same key [default: siblings]
     #[arg(long, value_enum)]
     pub(crate) conflicts: Option<Conflicts>,
-    /// With --conflicts newest: how long the others are kept for kv conflicts and kv resolve, 7d without this
+    /// With --conflicts newest, how long superseded values stay available to `kv conflicts` and `kv resolve` [default: 7d]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) keep_losers: Option<Duration>,
 }
 
 #[derive(Clone, Debug, Args)]
+#[command(after_help = examples::ALTER)]
 pub(crate) struct AlterArgs {
-    /// Its name
+    /// Keyspace name
     #[arg(value_parser = parse::name)]
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) policy: PolicyArgs,
-    /// Take the bound on the lag away
+    /// Remove the replication lag limit that was set with --max-lag
     #[arg(long, conflicts_with = "max_lag")]
     pub(crate) no_max_lag: bool,
-    /// Give up an alter that is under way
+    /// Cancel a change that is still in progress
     #[arg(long, conflicts_with_all = [
         "mode", "zones", "ack", "on_zone_loss", "home", "interval", "max_lag", "on_breach", "no_max_lag",
         "read_level", "conflicts", "keep_losers",
     ])]
     pub(crate) cancel: bool,
-    /// Do not wait: it goes on in the background
+    /// Start the change and return immediately
     #[arg(long)]
     pub(crate) no_wait: bool,
-    /// Wait at most this long
+    /// Maximum time to wait for the change to finish
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::duration)]
     pub(crate) wait: Duration,
 }

@@ -4,28 +4,29 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::AskArgs;
+use super::{AskArgs, examples};
 use crate::parse;
 
 /// What a promotion takes.
 #[derive(Clone, Debug, Args)]
+#[command(after_help = examples::PROMOTE)]
 pub(crate) struct PromoteArgs {
-    /// The keyspace
+    /// Name of a snapshot keyspace
     #[arg(value_parser = parse::name)]
     pub(crate) keyspace: String,
-    /// The zone whose mirror becomes the home
+    /// Mirror zone that becomes the new home zone
     #[arg(long, value_name = "ZONE", value_parser = parse::name, required_unless_present = "cancel")]
     pub(crate) zone: Option<String>,
-    /// Promote though the home zone is not known to have stopped
+    /// Confirm the promotion although the old home zone may still be running and accepting writes. Always required
     #[arg(long, requires = "zone")]
     pub(crate) force: bool,
-    /// Give up a promotion that is under way
+    /// Cancel a promotion that is still in progress
     #[arg(long, conflicts_with_all = ["zone", "force"])]
     pub(crate) cancel: bool,
-    /// Do not wait: it goes on in the background
+    /// Start the promotion and return immediately
     #[arg(long)]
     pub(crate) no_wait: bool,
-    /// Wait at most this long
+    /// Maximum time to wait for the promotion to finish
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::duration)]
     pub(crate) wait: Duration,
     #[command(flatten)]
@@ -35,13 +36,13 @@ pub(crate) struct PromoteArgs {
 /// What the report of a divergence takes.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DivergenceArgs {
-    /// The keyspace
+    /// Name of a keyspace whose mirror was promoted
     #[arg(value_parser = parse::name)]
     pub(crate) keyspace: String,
-    /// List at most this many keys of each shard; the counts are always of all
+    /// List at most this many keys per shard. The totals still include all keys
     #[arg(long, value_name = "KEYS")]
     pub(crate) limit: Option<u64>,
-    /// Wait no longer for what the old home zone wrote last: what has not come back is lost for good
+    /// Stop waiting for the old home zone to return. Its writes that have not been recovered are lost permanently
     #[arg(long, conflicts_with = "limit")]
     pub(crate) give_up: bool,
     #[command(flatten)]

@@ -10,46 +10,47 @@ use crate::parse;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ImportArgs {
-    /// The file, which may be packed with gzip; `-` for standard input
+    /// File to import, optionally gzip-compressed, or `-` for standard input
     pub(crate) file: PathBuf,
-    /// Show the first records as they would be stored, and what decides it; store nothing
+    /// Show the first records and the detected format options without importing anything
     #[arg(long)]
     pub(crate) preview: bool,
     #[command(flatten)]
     pub(crate) reading: ReadingArgs,
-    /// Store only keys that are absent
+    /// Import only keys that do not exist yet
     #[arg(long)]
     pub(crate) if_absent: bool,
-    /// At most so many records in flight at once; fewer where they are large or the store is slow
+    /// Maximum number of records in flight. kv sends fewer if records are large or the cluster is slow
     #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u16).range(1..=4096))]
     pub(crate) in_flight: u16,
-    /// Where the progress is kept, to go on after an interruption; beside FILE without it
+    /// File that records progress, so that an interrupted import can resume [default: a hidden file next to the input]
     #[arg(long, value_name = "FILE")]
     pub(crate) resume_file: Option<PathBuf>,
-    /// Begin at the start even if an earlier import was interrupted
+    /// Import from the beginning instead of resuming an interrupted import
     #[arg(long)]
     pub(crate) restart: bool,
-    /// Stop after so many records that failed, 1000 without it; given, rows that cannot be read are told and passed over, too
+    /// Stop after this many failed records. Setting this option also reports and skips unparsable rows instead of rejecting the file
+    /// [default: 1000]
     #[arg(long, value_name = "N")]
     pub(crate) max_failures: Option<u64>,
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ExportArgs {
-    /// The file; `-` for standard output
+    /// File to write, or `-` for standard output
     pub(crate) file: PathBuf,
-    /// Taken from the file's name without it; else jsonl
+    /// Output format [default: chosen by the file extension, otherwise jsonl]
     #[arg(long, value_enum)]
     pub(crate) format: Option<Format>,
     #[command(flatten)]
     pub(crate) range: RangeArgs,
-    /// Go on with an export that was interrupted
+    /// Resume an interrupted export
     #[arg(long, conflicts_with = "restart")]
     pub(crate) resume: bool,
-    /// Where the progress is kept, and go on from there; beside FILE without it
+    /// File that records progress. Implies --resume [default: a hidden file next to the output]
     #[arg(long, value_name = "FILE")]
     pub(crate) resume_file: Option<PathBuf>,
-    /// Begin at the start, which it does anyway unless told where to go on
+    /// Export from the beginning even if --resume-file records earlier progress
     #[arg(long)]
     pub(crate) restart: bool,
 }
@@ -57,22 +58,22 @@ pub(crate) struct ExportArgs {
 /// How a file is read, where its content leaves a choice.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ReadingArgs {
-    /// What the file is; told by its content and name without it
+    /// Input format [default: detected from the file's content and name]
     #[arg(long, value_enum)]
     pub(crate) format: Option<Form>,
-    /// The column or JSON field of the keys, by its name; a column also by number
+    /// Column (name or number) or JSON field that contains the keys
     #[arg(long, value_name = "FIELD")]
     pub(crate) key: Option<String>,
-    /// The column or JSON field of the values; `2-`: the second column and all behind it
+    /// Column (name or number) or JSON field that contains the values. `2-` means column 2 and all later columns
     #[arg(long, value_name = "FIELD")]
     pub(crate) value: Option<String>,
-    /// Pass over these fields; of `deleted`, over the records that are marked so
+    /// Ignore these fields. Ignoring `deleted` also skips the records that are marked as deleted
     #[arg(long, value_name = "FIELD,...", value_delimiter = ',')]
     pub(crate) ignore: Vec<String>,
-    /// Leave out the records in which one of these fields is set, as `deleted_at`
+    /// Skip records in which one of these fields is set, such as `deleted_at`
     #[arg(long, value_name = "FIELD,...", value_delimiter = ',')]
     pub(crate) drop_marked: Vec<String>,
-    /// Leave out the first N lines: a title, a comment
+    /// Skip the first N lines, such as a title or a comment
     #[arg(
         long,
         value_name = "N",
@@ -81,46 +82,46 @@ pub(crate) struct ReadingArgs {
         overrides_with = "skip"
     )]
     pub(crate) skip: u64,
-    /// Leave out all behind this line: a second table, a sum
+    /// Stop after this line number, for example before a totals row or a second table
     #[arg(long, value_name = "LINE")]
     pub(crate) until: Option<u64>,
-    /// The field of a JSON document in which its records stand
+    /// Read the records from this field of a JSON document
     #[arg(long, value_name = "FIELD")]
     pub(crate) under: Option<String>,
-    /// Whether the first line names the columns
+    /// Whether the first line contains column names [default: detected]
     #[arg(long, value_name = "yes|no", value_parser = parse::yes_or_no)]
     pub(crate) header: Option<bool>,
-    /// What stands between columns: one character, or `tab`
+    /// Column delimiter: a single character, or `tab` [default: detected]
     #[arg(long, value_name = "CHARACTER", value_parser = parse::delimiter)]
     pub(crate) delimiter: Option<u8>,
-    /// Whether columns may stand in double quotes, as spreadsheets write them
+    /// Whether double quotes enclose column values, as in CSV [default: detected]
     #[arg(long, value_name = "yes|no", value_parser = parse::yes_or_no)]
     pub(crate) quotes: Option<bool>,
-    /// Whether `\t`, `\n`, `\r` and `\\` in a TSV file stand for single characters
+    /// Whether `\t`, `\n`, `\r` and `\\` in a TSV file are escape sequences [default: detected]
     #[arg(long, value_name = "yes|no", value_parser = parse::yes_or_no)]
     pub(crate) escapes: Option<bool>,
-    /// Whether blanks around columns are left out
+    /// Whether to remove whitespace around column values [default: detected]
     #[arg(long, value_name = "yes|no", value_parser = parse::yes_or_no)]
     pub(crate) trim: Option<bool>,
-    /// What the text was saved in, as windows-1252; `bytes`: take them as they are. UTF-8 and UTF-16 are told by content
+    /// Character encoding, such as windows-1252, or `bytes` for no decoding [default: UTF-8 or UTF-16, detected]
     #[arg(long, value_name = "NAME", value_parser = saved_in)]
     pub(crate) encoding: Option<SavedIn>,
-    /// What stands in base64; told of exports of etcd and Consul
+    /// Which fields to decode from base64. Detected automatically for etcd and Consul exports
     #[arg(long, value_enum)]
     pub(crate) base64: Option<InBase64>,
-    /// What a field `ttl` counts; told of dumps of Redis
+    /// Unit of the `ttl` field. Detected automatically for Redis dumps
     #[arg(long, value_enum)]
     pub(crate) ttl_unit: Option<TtlUnit>,
-    /// The zone of times that name none: UTC, or as +02:00
+    /// Time zone of timestamps that do not specify one: UTC, or an offset such as +02:00
     #[arg(long, value_name = "ZONE", value_parser = parse::utc_offset_ms, allow_hyphen_values = true)]
     pub(crate) time_zone: Option<i64>,
-    /// What becomes of a record whose value is null, or `\N` as databases write it
+    /// How to import a value that is JSON `null`, or `\N` in a database dump
     #[arg(long, value_enum)]
     pub(crate) nulls: Option<Nulls>,
-    /// Whether `="007"` in a table stands for 007, as written for spreadsheets
+    /// Whether to import spreadsheet text formulas such as `="007"` as their text (007)
     #[arg(long, value_name = "yes|no", value_parser = parse::yes_or_no)]
     pub(crate) formulas: Option<bool>,
-    /// Store JSON values that are objects, arrays or null as their JSON text
+    /// Import values that are JSON objects, arrays or null as JSON text
     #[arg(long)]
     pub(crate) json_values: bool,
 }
@@ -128,30 +129,30 @@ pub(crate) struct ReadingArgs {
 /// The form that an export is written in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// One object a line: `{"key":…,"value":…}`, or `key_base64`, `value_base64`
+    /// One JSON object per line, with `key` and `value` (`key_base64` and `value_base64` for binary data)
     Jsonl,
-    /// The same objects in one array
+    /// One JSON array of the same objects as in jsonl
     Json,
-    /// Key, tab, value; `\t`, `\n`, `\r` and `\\` stand for themselves
+    /// Tab-separated key and value, with the escape sequences `\t`, `\n`, `\r` and `\\`
     Tsv,
-    /// Rows as spreadsheets read them, under `key,value`; texts only
+    /// CSV with a `key,value` header. Cannot contain binary data
     Csv,
 }
 
 /// The form of a file that is imported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Form {
-    /// One object a line
+    /// One JSON object per line
     Jsonl,
-    /// Objects in an array or one after the other, or an answer of etcd
+    /// JSON objects, in an array or concatenated, or the output of `etcdctl get -w json`
     Json,
-    /// One object, whose fields are the keys
+    /// A single JSON object whose field names are the keys
     Map,
-    /// As `kv export` writes it: key, tab, value, no header; `\t`, `\n`, `\r` and `\\` stand for single characters
+    /// Tab-separated key and value without a header, as written by `kv export`, with the escapes `\t`, `\n`, `\r` and `\\`
     Tsv,
-    /// Rows as spreadsheets save them
+    /// Comma-, semicolon- or tab-separated rows, as saved by spreadsheets
     Csv,
-    /// A key on one line, its value on the next, as etcdctl prints them
+    /// Keys and values on alternating lines, as printed by `etcdctl get`
     Turns,
 }
 
@@ -175,22 +176,22 @@ pub(crate) enum InBase64 {
 /// What a time to live counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum TtlUnit {
-    /// Seconds
+    /// Seconds from now
     S,
-    /// Milliseconds
+    /// Milliseconds from now
     Ms,
-    /// Nothing: it is the moment of the end, as in DynamoDB
+    /// An absolute expiry time (Unix timestamp), as in DynamoDB
     Moment,
 }
 
 /// What becomes of a record without a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Nulls {
-    /// It is left out
+    /// Skip the record
     Skip,
-    /// Its value is empty
+    /// Import an empty value
     Empty,
-    /// Its value is `null` or `\N`, as written
+    /// Import the literal text `null` or `\N`
     Text,
 }
 

@@ -11,51 +11,52 @@ use crate::parse;
 /// Somebody who types is given time to think: nothing is locked before the commit.
 const TYPED_DURATION: Duration = Duration::from_mins(10);
 
-const FORMS: &str = r#"Two forms, told apart by the first character:
+const FORMS: &str = r#"The input is either a JSON object (if it starts with "{") or a script.
 
-A JSON object is a transaction sent whole. If all comparisons hold, the actions of "then" are done,
-otherwise those of "else"; without any "else" it fails with CONFLICT (exit code 4).
+A JSON object is a compare-and-swap transaction, as in etcd. If all comparisons succeed, the "then"
+operations run. Otherwise the "else" operations run. If a comparison fails and there is no "else",
+the command fails with CONFLICT (exit code 4).
 
   {"compare": [{"key": "a", "value": "1"}, {"key": "b", "absent": true},
                {"key": "c", "exists": true}, {"key": "d", "context": "TOKEN"}],
    "then":    [{"put": "a", "value": "2"}, {"get": "b"}, {"delete": "c"}],
    "else":    [{"get": "a"}]}
 
-  Bytes that are not UTF-8 are given as base64: key_base64, value_base64, put_base64, get_base64,
-  delete_base64. A put or delete may carry one of "if_absent": true, "if_value": "V",
-  "if_context": "TOKEN", "context": "TOKEN", "overwrite": true.
+  For binary data, use the base64 fields key_base64, value_base64, put_base64, get_base64 and
+  delete_base64. A put or delete can have one of "if_absent": true, "if_value": "V",
+  "if_context": "TOKEN", "context": "TOKEN" or "overwrite": true, as in `kv put`.
 
-Anything else is a script, one step a line, with the quotation marks of a shell and # for comments:
+A script has one operation per line, with shell-style quoting and # comments:
 
   get KEY          put KEY VALUE          commit
   scan [PREFIX]    delete KEY             abort
 
-  All reads show one point in time, and the transaction's own writes. Writes are made by `commit`,
-  as one, if nothing that was read has changed. A script from a file or a pipe is run again when it
-  met a conflict, and what its last run read is printed. At a terminal, or with --interactive, each
-  line is carried out when it is typed, and a conflict ends the transaction (exit code 4).
-  With --read-only all reads come from one view, which meets no conflicts; `commit` may be left out.
+  Reads see one point in time, plus the transaction's own writes. `commit` applies all writes
+  atomically, provided that none of the data read has changed. After a conflict, a script from a file
+  or a pipe is retried automatically, and the reads of the last attempt are printed. At a terminal or
+  with --interactive, each line runs immediately, and a conflict aborts the transaction (exit code 4).
+  With --read-only, all reads use one snapshot, conflicts cannot occur, and `commit` is optional.
 
-Exit code 6: the outcome is not known, and the op id is printed."#;
+Exit code 6 means that the transaction may or may not have committed. The error includes its op id."#;
 
 #[derive(Clone, Debug, Default, Args)]
 #[command(after_long_help = FORMS)]
 pub(crate) struct TxnArgs {
-    /// The transaction; `-` or nothing for standard input. See --help for its forms
+    /// File that contains the transaction, or `-` for standard input. See --help for the syntax [default: standard input]
     pub(crate) file: Option<PathBuf>,
-    /// Read from one view; the script may not write
+    /// Run a read-only script against one consistent snapshot of the keyspace
     #[arg(long)]
     pub(crate) read_only: bool,
-    /// Carry out each line of standard input as it comes
+    /// Execute each line of standard input as soon as it is read. This is the default at a terminal
     #[arg(long, conflicts_with = "op_id")]
     pub(crate) interactive: bool,
-    /// Keys and ranges read, and keys written, at most
+    /// Maximum total number of reads (keys and ranges) and writes, up to 4096
     #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u16).range(1..=4096))]
     pub(crate) max_operations: u16,
-    /// Time from the beginning to the commit; 10s without it, 10m for what is typed
+    /// Maximum time from the start of the transaction to its commit [default: 10s; 10m when interactive]
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout)]
     pub(crate) max_duration: Option<Duration>,
-    /// Go on with a transaction sent whole earlier
+    /// Retry an earlier JSON transaction by its op id (idempotency key), so that it is applied only once
     #[arg(long, value_name = "ID", conflicts_with = "read_only")]
     pub(crate) op_id: Option<OpId>,
 }

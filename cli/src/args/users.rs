@@ -11,21 +11,21 @@ use crate::parse;
 /// What to do with roles.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum RoleCommand {
-    /// Make a role, which may do nothing yet
+    /// Create a role with no permissions
     Create {
-        /// Its name
+        /// Role name
         #[arg(value_parser = parse::name)]
         name: String,
     },
-    /// Let a role do something: `kv role grant shop read,write -k orders --prefix eu/`
+    /// Grant permissions to a role, for example `kv role grant shop read,write -k orders --prefix eu/`
     Grant(RightsArgs),
-    /// Take rights back: afterwards the role has none of them on any part of what is named
+    /// Revoke permissions from a role on a keyspace, a prefix or everything, including narrower grants within that scope
     Revoke(RightsArgs),
-    /// List roles, and what each may do
+    /// List the roles and their permissions
     List,
-    /// Delete a role: nobody has it any more
+    /// Delete a role and remove it from all users
     Delete {
-        /// Its name
+        /// Role name
         #[arg(value_parser = parse::name)]
         name: String,
         #[command(flatten)]
@@ -36,11 +36,11 @@ pub(crate) enum RoleCommand {
 /// Rights of a role.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RightsArgs {
-    /// The role
+    /// Role name
     #[arg(value_parser = parse::name)]
     pub(crate) role: String,
-    /// `read`, `write`, `admin` (to change keyspaces, and with --all the cluster) or `metrics`
-    #[arg(required = true, value_delimiter = ',', value_name = "RIGHT,...")]
+    /// Permissions: `read`, `write`, `admin` (alter and delete the keyspace; with --all, administer the cluster) or `metrics`
+    #[arg(required = true, value_delimiter = ',', value_name = "PERMISSION,...")]
     pub(crate) rights: Vec<String>,
     #[command(flatten)]
     pub(crate) on: OnArgs,
@@ -49,14 +49,14 @@ pub(crate) struct RightsArgs {
 /// What rights are on: the keyspace that --keyspace names, or more, or less.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct OnArgs {
-    /// On everything: the cluster, and all keyspaces that there are or will be
+    /// Apply to the cluster and to all current and future keyspaces, instead of the keyspace given with -k
     #[arg(long, conflicts_with_all = ["prefix", "keyspace"])]
     pub(crate) all: bool,
-    /// On keys of the keyspace that begin so
+    /// Apply only to keys with this prefix in the keyspace given with -k
     #[arg(
         long,
         value_name = "PREFIX",
-        value_parser = parse::given_bytes("without --prefix it is the whole keyspace")
+        value_parser = parse::given_bytes("omit --prefix to select the entire keyspace")
     )]
     pub(crate) prefix: Option<OsString>,
 }
@@ -64,33 +64,33 @@ pub(crate) struct OnArgs {
 /// What to do with users.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum UserCommand {
-    /// Create a user: from now on the name has its roles, whatever its certificate gave before
+    /// Create a user. From then on, the user's roles determine their permissions, regardless of the type of their certificate
     Create {
-        /// Their name, as in their certificate
+        /// User name, which must match the name in the user's certificate
         #[arg(value_parser = parse::name)]
         name: String,
-        /// What they are; without a role they may do nothing
+        /// Roles to assign. A user without a role has no permissions
         #[arg(long = "role", value_delimiter = ',', value_name = "ROLE,...")]
         roles: Vec<String>,
     },
-    /// List users with their roles
+    /// List the users and their roles
     List,
-    /// Write all users and roles into a file, with their grants and the hashes of their passwords: no backup has them
+    /// Export all users, roles, grants and password hashes. Keyspace backups do not include them
     Export {
-        /// The file, which its owner alone can read; standard output without it
+        /// File to write, readable only by its owner [default: standard output]
         file: Option<PathBuf>,
     },
-    /// Bring back what `kv user export` has written, once the keyspaces are there
+    /// Import users and roles from a file written by `kv user export`. The keyspaces named in its grants must exist
     Import {
-        /// The file; `-` is standard input
+        /// File to read, or `-` for standard input
         file: PathBuf,
     },
-    /// Give a user roles, or take some away
+    /// Add roles to a user or remove roles from a user
     Roles {
-        /// Their name
+        /// User name
         #[arg(value_parser = parse::name)]
         name: String,
-        /// Roles that they get
+        /// Roles to add
         #[arg(
             long,
             value_delimiter = ',',
@@ -98,47 +98,48 @@ pub(crate) enum UserCommand {
             required_unless_present = "remove"
         )]
         add: Vec<String>,
-        /// Roles that they lose
+        /// Roles to remove
         #[arg(long, value_delimiter = ',', value_name = "ROLE,...")]
         remove: Vec<String>,
     },
-    /// Set a user's password: it is asked for, or read from a file
+    /// Set or remove a user's password. Prompts for the password unless --from is given
     Password {
-        /// Their name
+        /// User name
         #[arg(value_parser = parse::name)]
         name: String,
-        /// The file whose first line it is; `-` is standard input
+        /// Read the password from the first line of this file, or from standard input with `-`
         #[arg(long, value_name = "FILE")]
         from: Option<PathBuf>,
-        /// Take the password away
+        /// Remove the user's password
         #[arg(long, conflicts_with = "from")]
         remove: bool,
     },
-    /// End the certificates that a user was given: they open nothing any more
+    /// Revoke all certificates issued to a user so far
     Revoke {
-        /// Their name
+        /// User name
         #[arg(value_parser = parse::name)]
         name: String,
     },
-    /// Delete a user: certificates of that name open nothing
+    /// Delete a user. Certificates with that user name are rejected from then on
     Delete {
-        /// Their name
+        /// User name
         #[arg(value_parser = parse::name)]
         name: String,
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Tell whether a user may do something, and by which grant: `kv user check alice write orders eu/17`
+    /// Check whether a user has a permission and show the grant that gives it, for example `kv user check alice write orders eu/17`
     Check {
-        /// Their name
+        /// User name
         #[arg(value_parser = parse::name)]
         name: String,
-        /// `read`, `write`, `admin` or `metrics`
+        /// Permission to check: `read`, `write`, `admin` or `metrics`
+        #[arg(value_name = "PERMISSION")]
         right: String,
-        /// The keyspace; without one, everything
+        /// Keyspace to check [default: the cluster and all keyspaces]
         #[arg(value_name = "KEYSPACE")]
         of: Option<String>,
-        /// A key; without one, all of the keyspace
+        /// Key to check [default: the entire keyspace]
         key: Option<OsString>,
     },
 }

@@ -12,47 +12,48 @@ use crate::parse;
 /// How a lease is taken.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct HoldArgs {
-    /// The lease's name
+    /// Name of the lease (lock)
     pub(crate) name: OsString,
-    /// How long it stands when it is not renewed
+    /// Time after which the lease expires unless it is renewed, from 100ms to 1h
     #[arg(long, default_value = "10s", value_parser = parse::timeout)]
     pub(crate) ttl: Duration,
-    /// How long to wait while another holds it; 0s: not at all
+    /// Maximum time to wait while another client holds the lease; 0s fails immediately
     #[arg(long, default_value = "30s", value_parser = parse::duration)]
     pub(crate) wait: Duration,
 }
 
 #[derive(Clone, Debug, Args)]
+#[command(after_help = examples::LOCK)]
 pub(crate) struct LockArgs {
     #[command(flatten)]
     pub(crate) hold: HoldArgs,
-    /// How to end when the command was not begun, as another held the lease; 4 without it
+    /// Exit code to use if the lock was not acquired and the command did not run [default: 4 if another client holds the lock]
     #[arg(short = 'E', long, value_name = "CODE")]
     pub(crate) conflict_exit_code: Option<u8>,
-    /// The command and its arguments. It finds the lease in KV_LOCK_NAME and KV_LOCK_TOKEN
+    /// Command to run, with its arguments. KV_LOCK_NAME and KV_LOCK_TOKEN (the fencing token) are set in its environment
     #[arg(last = true, required = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum LeaseCommand {
-    /// Take a lease; it ends when it is not renewed
+    /// Acquire a lease and print it as NAME:TOKEN. The lease expires unless it is renewed within its TTL
     Acquire(HoldArgs),
-    /// Give a lease its full time again
+    /// Renew a lease for its full TTL
     Renew {
-        /// The lease
+        /// Lease to renew, as printed by `kv lease acquire`
         #[arg(value_name = "NAME:TOKEN", value_parser = parse::lease)]
         lease: LeaseRef,
     },
-    /// Give a lease up
+    /// Release a lease and delete the values attached to it
     End {
-        /// The lease
+        /// Lease to release, as printed by `kv lease acquire`
         #[arg(value_name = "NAME:TOKEN", value_parser = parse::lease)]
         lease: LeaseRef,
     },
-    /// Show who holds a lease
+    /// Show the current fencing token and TTL of a lease. Exits with 3 if the lease is not held
     Show {
-        /// Its name
+        /// Name of the lease (lock)
         name: OsString,
     },
 }
@@ -61,18 +62,18 @@ pub(crate) enum LeaseCommand {
 #[command(group = clap::ArgGroup::new("watched").required(true).args(["key", "prefix"]))]
 #[command(after_help = examples::WATCH)]
 pub(crate) struct WatchArgs {
-    /// The key
+    /// Key to watch
     pub(crate) key: Option<OsString>,
-    /// KEY is base64
+    /// Decode KEY from base64, for binary keys
     #[arg(long, requires = "key")]
     pub(crate) key_base64: bool,
-    /// All keys that begin with it; with an empty one, all keys
+    /// Watch all keys with this prefix. An empty prefix watches the entire keyspace
     #[arg(long)]
     pub(crate) prefix: Option<OsString>,
-    /// The changes that follow this revision, as an earlier watch in this zone has shown it; without it, those from now on
+    /// Resume after this revision, which an earlier watch in the same zone printed [default: start now]
     #[arg(long, value_name = "REVISION")]
     pub(crate) from: Option<Revision>,
-    /// End after so many changes
+    /// Exit after this many changes [default: no limit]
     #[arg(long)]
     pub(crate) limit: Option<u64>,
 }

@@ -46,7 +46,7 @@ pub(crate) fn kinds(key: &str) -> Vec<Broken> {
             "byte order mark",
         ),
         ("base64 twice", BASE64.encode(key), "base64"),
-        ("body alone", body.clone(), "first and last line"),
+        ("body alone", body.clone(), "BEGIN and END lines"),
         ("encrypted", labelled("ENCRYPTED PRIVATE KEY"), "encrypted"),
         (
             "encrypted of old",
@@ -57,14 +57,14 @@ pub(crate) fn kinds(key: &str) -> Vec<Broken> {
             ),
             "encrypted",
         ),
-        ("of ssh", labelled("OPENSSH PRIVATE KEY"), "ssh"),
-        ("cut off", key.chars().take(120).collect(), "cut off"),
+        ("of ssh", labelled("OPENSSH PRIVATE KEY"), "OpenSSH"),
+        ("cut off", key.chars().take(120).collect(), "truncated"),
         ("damaged", key.replacen('M', "!", 1), "damaged"),
         ("public", labelled("PUBLIC KEY"), "a public key"),
         ("certificate", labelled("CERTIFICATE"), "a certificate"),
         ("empty", String::new(), "empty"),
         ("blank", "\n \n".to_owned(), "empty"),
-        ("words", "the key of alice".to_owned(), "something else"),
+        ("words", "the key of alice".to_owned(), "unrecognized data"),
     ];
     let text = all.map(|(name, text, told)| (name, text.into_bytes(), told));
     let binary = [
