@@ -33,7 +33,7 @@ pub(crate) fn measure(folder: &Path, writers: usize, time: Duration) -> Result<F
             .map(|writer| {
                 writer
                     .join()
-                    .map_err(|_panic| "a writer panicked".to_owned())
+                    .map_err(|_panic| "a thread that measures fdatasync panicked".to_owned())
             })
             .collect()
     });

@@ -11,7 +11,7 @@ const NANOS_MAX: u64 = 60_000_000_000;
 /// Three digits, from a microsecond to a minute.
 pub(crate) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1_000, NANOS_MAX, 3)
-        .expect("the bounds are in order and three digits are allowed")
+        .expect("the histogram bounds and precision are valid")
 }
 
 pub(crate) fn record(histogram: &mut Histogram<u64>, latency: Duration) {

@@ -132,7 +132,7 @@ impl Load {
             // A slot that panicked has said so already, and its operations are missing from the count.
             drop(slot.await);
         }
-        let shared = Rc::into_inner(shared).expect("every slot has ended");
+        let shared = Rc::into_inner(shared).expect("all request tasks have finished");
         let mut outcomes = shared.into_inner().outcomes;
         outcomes.seconds = begun.elapsed().as_secs_f64();
         outcomes

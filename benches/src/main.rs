@@ -48,67 +48,67 @@ const DRAIN_TIME_MAX: Duration = Duration::from_mins(2);
 const FDATASYNC_TIME: Duration = Duration::from_secs(2);
 const FDATASYNC_WRITERS: usize = 3;
 
-/// Measures throughput, latency and cost of a cluster.
+/// Measure the throughput, latency and CPU usage of a Meridian cluster.
 #[derive(Debug, Parser)]
 #[command(name = "kv-bench", version)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 struct Args {
-    /// Nodes of a running cluster, HOST:PORT; without them a cluster is started.
+    /// Comma-separated node addresses (HOST:PORT) of an existing cluster. Default: start a temporary local cluster.
     #[arg(long, value_delimiter = ',')]
     endpoints: Vec<String>,
-    /// The keyspace of the running cluster that is asked.
+    /// Keyspace to use in the existing cluster.
     #[arg(long, requires = "endpoints", default_value = "default")]
     keyspace: String,
-    /// Zones and nodes of the cluster to start: 3x1, 1x3.
+    /// Size of the temporary cluster as ZONESxNODES, for example 3x1 or 1x3.
     #[arg(long, default_value = "3x1")]
     cluster: Shape,
-    /// Seconds of puts, and of gets.
+    /// Duration of each phase (puts, gets, and each kind of transaction), in seconds.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Seconds of single puts, one after the other.
+    /// Duration of the phase that sends one put at a time, in seconds.
     #[arg(long, default_value_t = 5)]
     single_seconds: u64,
-    /// Requests in flight.
+    /// Number of concurrent requests.
     #[arg(long, default_value_t = 256)]
     in_flight: usize,
-    /// Size of a value.
+    /// Size of each value, in bytes.
     #[arg(long, default_value_t = 100)]
     value_bytes: usize,
-    /// Number of keys, asked uniformly.
+    /// Number of keys. Requests are distributed uniformly over them.
     #[arg(long, default_value_t = 100_000)]
     keys: u64,
-    /// Clients of all zones write all keys, so that keys fall into conflict; otherwise each zone has its own part.
+    /// Write every key from all zones, which causes conflicts. By default, each zone writes its own subset of the keys.
     #[arg(long)]
     shared_keys: bool,
-    /// Which zones have clients.
+    /// Zones in which to run clients.
     #[arg(long, value_enum, default_value_t = Zones::All)]
     zones: Zones,
-    /// Operations per second, due whether or not earlier ones are answered (open loop); as fast as answers come (closed
-    /// loop) when absent.
+    /// Send this many operations per second, without waiting for responses (open loop). By default, each response
+    /// triggers the next request (closed loop).
     #[arg(long)]
     rate: Option<f64>,
-    /// Core threads of each node started.
+    /// Number of core threads (the threads that run Raft groups) per started node.
     #[arg(long, default_value_t = 1)]
     core_threads: u32,
-    /// Where the started cluster keeps its data; a folder on a real disk.
+    /// Directory for the temporary cluster's data. Use a real disk, not tmpfs. Default: the system's temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// The program `kv-node`; KV_NODE_BIN, or the one beside this program, when absent.
+    /// Path of the `kv-node` binary. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
     #[arg(long)]
     node_bin: Option<PathBuf>,
-    /// Start nodes that speak TLS alone.
+    /// Start the nodes with TLS required.
     #[arg(long, conflicts_with = "endpoints")]
     tls: bool,
-    /// Ask as a user who may do what the load does, and nothing else.
+    /// Include the cost of access control: send requests as a user with only the permissions that the benchmark needs.
     #[arg(long, conflicts_with = "endpoints")]
     grants: bool,
-    /// Transactions too: in one shard and over two, in one request and interactive.
+    /// Also measure transactions on one and on two shards, both single-request and interactive.
     #[arg(long)]
     transactions: bool,
-    /// Print one JSON object.
+    /// Print the results as one JSON object.
     #[arg(long)]
     json: bool,
-    /// Exit with 1 when a target is missed.
+    /// Exit with code 1 if a built-in performance target is missed.
     #[arg(long)]
     assert: bool,
 }
@@ -214,9 +214,9 @@ async fn run(args: &Args) -> Result<Report, String> {
         .as_ref()
         .map(|folder| disk::measure(folder.path(), FDATASYNC_WRITERS, FDATASYNC_TIME))
         .transpose()?;
-    eprintln!("single puts …");
+    eprintln!("measuring sequential puts …");
     let single_put = bench.phase("single put", bench.single()).await.0;
-    eprintln!("puts …");
+    eprintln!("measuring puts …");
     let (puts, samples) = bench.phase("puts", bench.load(Kind::Put)).await;
     let drained_after_s = match &target.operator {
         Some(client) => lag::drained(client, DRAIN_TIME_MAX).await,
@@ -233,10 +233,10 @@ async fn run(args: &Args) -> Result<Report, String> {
             eprintln!("{name} …");
             transactions.push(bench.phase(name, bench.load(kind)).await.0);
         }
-        eprintln!("puts again …");
+        eprintln!("measuring puts again …");
         transactions.push(bench.phase("puts again", bench.load(Kind::Put)).await.0);
     }
-    eprintln!("gets …");
+    eprintln!("measuring gets …");
     let gets = bench.phase("gets", bench.load(Kind::Get)).await.0;
     let mut report = Report {
         cluster: target.name.clone(),
@@ -317,7 +317,11 @@ async fn start(args: &Args) -> Result<Target, String> {
         Some(dir) => folder.tempdir_in(dir),
         None => folder.tempdir(),
     };
-    let folder = folder.map_err(|error| format!("cannot make a folder: {error}"))?;
+    let folder = folder.map_err(|error| {
+        format!(
+            "cannot create a temporary data directory (choose another location with --dir): {error}"
+        )
+    })?;
     let mut cluster = Cluster::create(&Setting {
         shape: args.cluster,
         program: args.node_bin.clone(),
@@ -328,7 +332,10 @@ async fn start(args: &Args) -> Result<Target, String> {
     if args.tls {
         cluster = cluster.by_tls()?;
     }
-    eprintln!("starting {} …", args.cluster);
+    eprintln!(
+        "starting a {} cluster (zones x nodes per zone) …",
+        args.cluster
+    );
     cluster.start_all().await?;
     let mut clients = Vec::new();
     for zone in cluster.plan.zones() {
@@ -340,14 +347,18 @@ async fn start(args: &Args) -> Result<Target, String> {
         clients = limited(&cluster, &clients).await?;
     }
     let pids = cluster.pids();
-    eprintln!("nodes: {pids:?}");
+    eprintln!("node process ids: {pids:?}");
     Ok(Target {
         name: format!(
-            "{} zones x nodes on loopback, {} core threads each{}{}",
+            "{} cluster (zones x nodes per zone) on loopback, {} core threads per node{}{}",
             args.cluster,
             args.core_threads,
             if args.tls { ", TLS" } else { "" },
-            if args.grants { ", with grants" } else { "" }
+            if args.grants {
+                ", with access control"
+            } else {
+                ""
+            }
         ),
         clients,
         operator,
@@ -359,7 +370,7 @@ async fn start(args: &Args) -> Result<Target, String> {
 
 /// The same clients, of somebody who may do little.
 async fn limited(cluster: &Cluster, clients: &[Client]) -> Result<Vec<Client>, String> {
-    let first = clients.first().ok_or("there is no zone")?;
+    let first = clients.first().ok_or("the cluster has no zones")?;
     let allowed = grants::allow(&first.admin()).await;
     allowed.map_err(|error| error.to_string())?;
     let mut limited = Vec::new();

@@ -90,14 +90,17 @@ impl Report {
             .map(|entries| entries.to_string())
             .collect();
         verdicts.push(Verdict {
-            target: "no growing backlog between zones".to_owned(),
-            measured: format!("entries at start, middle, end: {}", entries.join(", ")),
+            target: "replication backlog does not grow".to_owned(),
+            measured: format!(
+                "backlog entries at the start, middle and end: {}",
+                entries.join(", ")
+            ),
             passed: !self.backlog.grows && self.backlog.drained_after_s.is_some(),
         });
         if let Some(fdatasync) = &self.fdatasync {
             let most = 2.0 * fdatasync.latency.p50_us + PUT_OVERHEAD_US_MAX;
             verdicts.push(Verdict {
-                target: format!("median of a single put at most 2 x fdatasync + {PUT_OVERHEAD_US_MAX:.0} us = {most:.0} us"),
+                target: format!("p50 of a single put is at most 2 x fdatasync + {PUT_OVERHEAD_US_MAX:.0} us = {most:.0} us"),
                 measured: format!("{:.0} us", self.single_put.latency.p50_us),
                 passed: self.single_put.latency.p50_us <= most,
             });
@@ -132,8 +135,11 @@ impl Report {
             };
             let part = phase.per_second / puts;
             Verdict {
-                target: format!("{}: at least {least} of the puts", phase.name),
-                measured: format!("{part:.2} of {puts:.0}"),
+                target: format!(
+                    "transactions ({}) reach at least {least} x the put rate",
+                    phase.name
+                ),
+                measured: format!("{part:.2} x {puts:.0} puts/s"),
                 passed: part >= least,
             }
         };
@@ -156,13 +162,13 @@ impl Report {
     fn write(&self, text: &mut String) -> std::fmt::Result {
         writeln!(
             text,
-            "{}: {} in flight, values of {} bytes, {} keys, {} processors\n",
+            "{}: {} requests in flight, {}-byte values, {} keys, {} CPUs\n",
             self.cluster, self.in_flight, self.value_bytes, self.keys, self.processors
         )?;
         writeln!(
             text,
             "{:24}{:>10}{:>10}{:>10}{:>10}{:>10}{:>10}",
-            "", "per s", "p50 us", "p90 us", "p99 us", "p99.9 us", "max us"
+            "", "ops/s", "p50 us", "p90 us", "p99 us", "p99.9 us", "max us"
         )?;
         if let Some(fdatasync) = &self.fdatasync {
             let name = format!("fdatasync, {} writers", fdatasync.writers);
@@ -171,7 +177,7 @@ impl Report {
         for phase in self.phases() {
             line(text, phase.name, Some(phase.per_second), &phase.latency)?;
         }
-        writeln!(text, "\nprocessor time per operation, us (user and system)")?;
+        writeln!(text, "\nCPU time per operation in us (user + system)")?;
         for phase in self.phases() {
             let cpu = &phase.cpu;
             let threads: Vec<_> = cpu
@@ -181,7 +187,7 @@ impl Report {
                 .collect();
             writeln!(
                 text,
-                "{:24}nodes {:.1}, client {:.1}, together {:.2} processors; threads of nodes: {}",
+                "{:24}nodes {:.1}, client {:.1}, {:.2} CPUs busy in total; by node thread: {}",
                 phase.name,
                 cpu.nodes_us_per_op,
                 cpu.client_us_per_op,
@@ -189,12 +195,10 @@ impl Report {
                 threads.join(", ")
             )?;
         }
-        let drained = self
-            .backlog
-            .drained_after_s
-            .map_or("not drained in time".to_owned(), |seconds| {
-                format!("drained {seconds:.2} s after the last put")
-            });
+        let drained = self.backlog.drained_after_s.map_or(
+            "the backlog did not drain before the timeout".to_owned(),
+            |seconds| format!("the backlog drained {seconds:.2} s after the last put"),
+        );
         let lag = self
             .backlog
             .samples
@@ -204,11 +208,15 @@ impl Report {
             .unwrap_or_default();
         writeln!(
             text,
-            "\nbacklog between zones: greatest lag {lag} ms; {drained}"
+            "\nreplication between zones: maximum lag {lag} ms; {drained}"
         )?;
         for phase in self.phases() {
             for (reason, count) in &phase.errors {
-                writeln!(text, "{}: {count} times {reason}", phase.name)?;
+                writeln!(
+                    text,
+                    "{}: {count} requests failed with {reason}",
+                    phase.name
+                )?;
             }
         }
         writeln!(text)?;

@@ -27,7 +27,7 @@ use meridian_core::catalog::Mode;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// The simulated world of Meridian.
+/// Fault injection and consistency testing for Meridian, in a deterministic simulator or on real nodes.
 #[derive(Debug, Parser)]
 #[command(name = "kv-chaos", version)]
 struct Cli {
@@ -37,140 +37,140 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run one seed.
+    /// Run one simulation with random faults, determined by a seed.
     Sim(Sim),
-    /// Run seeds one after another, on all processors.
+    /// Run simulations for a range of seeds, in parallel on all CPUs.
     Swarm(Swarm),
-    /// Kill real processes under load.
+    /// Kill local node processes under load, and check that no acknowledged write is lost.
     #[cfg(feature = "local")]
     Local(meridian_chaos::processes::LocalArgs),
-    /// Put load on a live cluster, write its history, and judge it.
+    /// Run a workload against an existing cluster, record the history of operations, and check it for anomalies.
     #[cfg(feature = "local")]
     Drive(meridian_chaos::drive::DriveArgs),
-    /// Move money on a cluster of real processes that are killed.
+    /// Run bank transfers while local node processes are killed, and check that the total balance stays constant.
     #[cfg(feature = "local")]
     Bank(meridian_chaos::processes::BankArgs),
-    /// Judge a history.
+    /// Check a recorded history of operations for consistency anomalies.
     Check(Check),
-    /// Make an experiment that is a file, and say which promises held.
+    /// Run a fault experiment defined in a TOML file, and report which guarantees held.
     Run(lab::RunArgs),
-    /// Put outcomes of experiments side by side.
+    /// Compare the results of several experiments in one report.
     Compare(lab::CompareArgs),
-    /// End the nodes of experiments that were killed.
+    /// Clean up after killed experiments: stop their nodes, and undo their faults on containers.
     #[cfg(feature = "local")]
     Heal,
-    /// Let processes contend for a lease, pause some that hold it, and judge who acted under which token.
+    /// Test fencing tokens: several processes compete for a lease, and some are paused while they hold it.
     #[cfg(feature = "local")]
     Locks(meridian_chaos::processes::locks::LocksArgs),
-    /// One of the processes that contend.
+    /// Internal: a worker process of `kv-chaos locks`.
     #[cfg(feature = "local")]
     #[command(hide = true)]
     Contend(meridian_chaos::processes::locks::ContendArgs),
-    /// Measure what each mode of a keyspace promises, with slow links and a zone cut off and lost.
+    /// Measure latency, availability and data loss in each replication mode when a zone is partitioned and then lost.
     #[cfg(feature = "local")]
     Modes(meridian_chaos::processes::modes::ModesArgs),
-    /// Measure how long writes take between zones under half of the maximal load.
+    /// Measure the replication lag between zones at half of the maximum write rate.
     #[cfg(feature = "local")]
     Lag(meridian_chaos::processes::lag::LagArgs),
-    /// Block a zone under load, heal it, and measure how the backlog drains.
+    /// Partition a zone under load, reconnect it, and measure how fast the replication backlog drains.
     #[cfg(feature = "local")]
     Drain(meridian_chaos::processes::drain::DrainArgs),
-    /// Read through a cache while others write, through a cut and a restart, and measure how old its answers are.
+    /// Measure the staleness of a client cache during writes, a network partition and a node restart.
     #[cfg(feature = "local")]
     Cache(meridian_chaos::processes::cache::CacheArgs),
-    /// Cut the leaders' zone of a sync keyspace off, and measure when the others go on.
+    /// Partition the zone that holds the leaders of a sync keyspace, and measure the failover time.
     #[cfg(feature = "local")]
     Leader(meridian_chaos::processes::leader::LeaderArgs),
-    /// Kill a mirror while it receives, and read whether it ever shows a mixed cut.
+    /// Kill a mirror (a read-only copy of a snapshot keyspace) during transfers, and check that it never serves a partial snapshot.
     #[cfg(feature = "local")]
     Mirrors(meridian_chaos::processes::mirrors::MirrorsArgs),
     /// Send Redis commands while leaders are killed and partitioned, and check that each takes effect at most once.
     #[cfg(feature = "local")]
     Redis(meridian_chaos::processes::redis::RedisArgs),
-    /// Show changes to a watcher while leaders are killed.
+    /// Check that a watch delivers every change exactly once and in order while leaders are killed.
     #[cfg(feature = "local")]
     Watch(meridian_chaos::processes::watch::WatchArgs),
 }
 
 #[derive(Debug, Args)]
 struct Check {
-    /// What clients did: register, append, rw, bank or set; told from the history when absent.
+    /// Workload that produced the history: register, append, rw, bank or set. Default: detected from the file.
     #[arg(long)]
     workload: Option<Workload>,
-    /// The history.
+    /// History file, as written by the --history option of `sim`, `drive` or `bank`.
     file: PathBuf,
 }
 
 #[derive(Debug, Args)]
 struct Common {
-    /// Simulated seconds of load and faults.
+    /// Duration of the load and faults, in simulated seconds.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// The size of the world: 3x1, 3x3 or 1x3; the seed picks when absent.
+    /// Cluster size as ZONESxNODES: 3x1, 3x3, 1x3 or 1x5. Default: chosen by the seed.
     #[arg(long)]
     topology: Option<Topology>,
-    /// How the keyspace is replicated: async, sync or snapshot.
+    /// Replication mode of the keyspace: async, sync or snapshot.
     #[arg(long, default_value = "async", value_parser = mode)]
     mode: Mode,
-    /// Whether an operator alters the keyspace in a run: by-seed, always or never.
+    /// Whether the keyspace's mode is changed during a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     alters: Alters,
-    /// Whether nodes come and go in a run: by-seed, always or never.
+    /// Whether nodes are added and removed during a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     members: Alters,
-    /// Whether a client makes backups in a run, and the newest is restored at its end: by-seed, always or never.
+    /// Whether backups are taken during a run and the latest is restored at the end: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     backups: Alters,
-    /// Whether a zone is lost for good in a run, and retired: by-seed, always or never.
+    /// Whether a zone fails permanently during a run and is removed from the cluster (retired): by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     retires: Alters,
-    /// Whether clients have caches in a run: by-seed, always or never.
+    /// Whether clients use caches during a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     caches: Alters,
-    /// Whether bytes of value files are flipped in a run: by-seed, always or never.
+    /// Whether the files that store large values are corrupted during a run: by-seed, always or never.
     #[arg(long, default_value = "by-seed")]
     corruption: Alters,
-    /// Plant a bug that the checkers must find.
+    /// Inject a known bug, to verify that the checkers detect it.
     #[arg(long)]
     plant: Option<Plant>,
 }
 
 #[derive(Debug, Args)]
 struct Sim {
-    /// The seed.
+    /// Random seed. The same seed and options reproduce the same run.
     #[arg(long)]
     seed: u64,
     #[command(flatten)]
     common: Common,
-    /// Write the history of one workload: registers as lines of JSON, transactions as EDN.
+    /// Write the history of one workload to this file, as JSON lines for registers or as EDN for transactions.
     #[arg(long)]
     history: Option<PathBuf>,
-    /// Which one: register, append or rw.
+    /// Workload to write to the --history file: register, append or rw.
     #[arg(long, requires = "history", default_value = "register")]
     workload: Workload,
-    /// Write everything that clients asked and were answered, as lines of JSON.
+    /// Write all client requests and their responses to this file, as JSON lines.
     #[arg(long)]
     operations: Option<PathBuf>,
-    /// Write every event.
+    /// Write every simulator event to this file.
     #[arg(long)]
     trace: Option<PathBuf>,
-    /// Spell messages out in the trace.
+    /// Include the full contents of network messages in the trace.
     #[arg(long, requires = "trace")]
     whole: bool,
 }
 
 #[derive(Debug, Args)]
 struct Swarm {
-    /// Begin no seed after this many minutes of wall time.
+    /// Stop starting new seeds after this many minutes of real time.
     #[arg(long, required_unless_present = "seeds")]
     minutes: Option<f64>,
-    /// Run this many seeds.
+    /// Number of seeds to run.
     #[arg(long)]
     seeds: Option<u64>,
-    /// The first seed.
+    /// First seed of the range.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// Runs at one time; one per processor when absent.
+    /// Number of simulations to run in parallel. Default: one per CPU.
     #[arg(long)]
     jobs: Option<usize>,
     /// Stop at the first failure.
@@ -181,7 +181,8 @@ struct Swarm {
 }
 
 fn mode(name: &str) -> Result<Mode, String> {
-    Mode::named(name).ok_or_else(|| format!("mode {name:?} is none of async, sync, snapshot"))
+    Mode::named(name)
+        .ok_or_else(|| format!("unknown mode {name:?}, expected async, sync or snapshot"))
 }
 
 impl Common {
@@ -272,7 +273,7 @@ fn run_sim(sim: &Sim) -> Result<bool, std::io::Error> {
         .iter()
         .for_each(|line| println!("{line}"));
     println!(
-        "topology {} wall {:.3} s",
+        "topology {}, elapsed real time {:.3} s",
         report.topology,
         begun.elapsed().as_secs_f64()
     );
@@ -303,7 +304,7 @@ fn run_swarm(args: &Swarm) -> bool {
         jobs: args.jobs.unwrap_or(processors),
         stop_at_failure: args.first,
     };
-    println!("seeds from {}", args.from);
+    println!("starting at seed {}", args.from);
     let totals = swarm(args.common.options(args.from), bounds, &progress);
     summary(&totals);
     totals
@@ -320,7 +321,7 @@ fn run_swarm(args: &Swarm) -> bool {
 fn progress(totals: &Totals) {
     if totals.seeds.is_multiple_of(50) {
         println!(
-            "{} seeds, {} failures, {:.0} simulated s per s and core",
+            "{} seeds, {} failures, {:.0} simulated seconds per second per CPU",
             totals.seeds,
             totals.failures.len(),
             totals.speed()
@@ -347,11 +348,11 @@ fn summary(totals: &Totals) {
         .for_each(|line| println!("{line}"));
     if let Some((rate, seed)) = totals.slowest_ops {
         println!(
-            "least load: {rate} operations answered per simulated second of load, seed {seed}"
+            "lowest throughput: {rate} completed operations per simulated second, with seed {seed}"
         );
     }
     println!(
-        "speed: {:.0} simulated seconds per second and core",
+        "speed: {:.0} simulated seconds per second per CPU",
         totals.speed()
     );
 }

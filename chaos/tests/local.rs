@@ -111,7 +111,7 @@ fn an_experiment_that_cannot_be_made_says_so_with_a_line_to_paste() {
     assert_eq!(output.status.code(), Some(2));
     let said = String::from_utf8(output.stderr).unwrap();
     assert!(
-        said.contains("2 delays are given, three are wanted"),
+        said.contains("--delays-ms needs three values such as 30,50,70, but got 2"),
         "{said}"
     );
     let last = said.lines().last().unwrap();

@@ -35,7 +35,7 @@ impl Apply {
             "apply",
             now,
             format!(
-                "entry {} of group {} wrote {hash:016x} on n{} and {first_hash:016x} on n{}",
+                "replicas diverged: applying log entry {} of group {} gave write hash {hash:016x} on n{} but {first_hash:016x} on n{}",
                 entry.index,
                 entry.group,
                 node + 1,

@@ -26,7 +26,7 @@ pub(super) fn check_cut(cuts: &Cuts, now: u64, whole: &Whole) -> Checked {
     for (shard, part) in &whole.parts {
         if let Some(wrong) = wrong_part(cuts, whole, (*shard, part)) {
             let message = format!(
-                "the backup of view {} of keyspace {} has in shard {}: {wrong}",
+                "the backup taken from read view {} of keyspace {} is wrong in shard {}: {wrong}",
                 whole.view, whole.keyspace.0, shard.0
             );
             return Err(Violation::new("backups", now, message));
@@ -42,7 +42,9 @@ fn wrong_part(cuts: &Cuts, whole: &Whole, (shard, part): (ShardId, &Part)) -> Op
             past.holds_page(&Bytes::new(), &part.keys, false)
         } else {
             let taken = past.index;
-            Some(format!("its state at index {told}, taken at {taken}"))
+            Some(format!(
+                "the backup records log index {told}, but the view was taken at index {taken}"
+            ))
         }
     })
 }
@@ -61,7 +63,7 @@ pub fn check_restored(
         return Ok(());
     };
     let message = format!(
-        "zone {zone} shows {odd:?} of a restored keyspace as {:?}, and the backup has {:?}",
+        "after the restore, zone {zone} returns key {odd:?} as {:?}, but the backup contains {:?}",
         held.get(odd),
         saved.get(odd)
     );

@@ -40,7 +40,10 @@ fn check_scan(replica: &ReplicaState, at_ns: u64) -> Checked {
     Err(Violation::new(
         "convergence",
         at_ns,
-        format!("n{}: scan and get disagree on {odd:?}", replica.node + 1),
+        format!(
+            "n{}: scan and get disagree on keys {odd:?}",
+            replica.node + 1
+        ),
     ))
 }
 
@@ -54,7 +57,7 @@ fn check_pair(a: &ReplicaState, b: &ReplicaState, at_ns: u64) -> Checked {
                 "convergence",
                 at_ns,
                 format!(
-                    "{key:?} is {} on n{} and {} on n{}",
+                    "replicas did not converge: key {key:?} is {} on n{} but {} on n{}",
                     show(ours),
                     a.node + 1,
                     show(theirs),
@@ -70,7 +73,7 @@ fn check_pair(a: &ReplicaState, b: &ReplicaState, at_ns: u64) -> Checked {
         "convergence",
         at_ns,
         format!(
-            "digests of n{} and n{} differ: {:?} {:?}",
+            "replicas did not converge: the digests of n{} and n{} differ: {:?} {:?}",
             a.node + 1,
             b.node + 1,
             a.digests,

@@ -97,7 +97,8 @@ impl Counts {
             .clone()
             .find(|(id, act)| act.acked && !self.sight.took_effect(**id));
         if let Some((id, act)) = lost {
-            let message = format!("{act:?}, operation {id:x}, was acknowledged and has no effect");
+            let message =
+                format!("counter update {act:?} (op id {id:x}) was acknowledged but never applied");
             return Err(Violation::new("counts", state.at_ns, message));
         }
         let promoted = state.lineage.promoted().is_some();
@@ -124,13 +125,13 @@ impl Counts {
                 if live.count() > 1 || found < *least || found > *most {
                     let node = replica.node + 1;
                     let message = format!(
-                        "{key:?} is {found} on n{node}, which should be {least} to {most}: {set:?}"
+                        "counter {key:?} is {found} on n{node}, expected {least} to {most}: {set:?}"
                     );
                     let acts = self.acts.iter().filter(|(_, act)| act.key == **key);
                     let told = acts.map(|(id, act)| {
                         let there = self.sight.took_effect(*id);
                         format!(
-                            "{id:x} {act:?}, took effect: {there}, worth {:?}",
+                            "op id {id:x}: {act:?}, applied: {there}, contribution to the counter: {:?}",
                             self.worth(*id, act)
                         )
                     });

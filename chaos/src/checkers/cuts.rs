@@ -103,7 +103,12 @@ impl Cuts {
             })?;
             first.get_or_insert(wrong);
         }
-        Some(first.unwrap_or_else(|| format!("shard {} of it was never taken", shard.0)))
+        Some(first.unwrap_or_else(|| {
+            format!(
+                "no snapshot of shard {} was ever taken for this view",
+                shard.0
+            )
+        }))
     }
 }
 
@@ -130,7 +135,7 @@ impl At<'_> {
         let odd = keys.find(|key| self.live(key) != other.get(key).copied())?;
         let (here, there) = (self.live(odd).is_some(), other.contains_key(odd));
         Some(format!(
-            "{odd:?} is there: {there}; it was there at index {}: {here}; or with other versions",
+            "key {odd:?} differs from the source (present in the copy: {there}; present in the source at log index {}: {here})",
             self.index
         ))
     }
@@ -140,7 +145,7 @@ impl At<'_> {
         (!same).then(|| {
             let shown = crate::sim::history::show_set(set);
             format!(
-                "{key:?} = {shown}, which it was not at index {}",
+                "key {key:?} is {shown}, which differs from its value at log index {}",
                 self.index
             )
         })
@@ -162,6 +167,11 @@ impl At<'_> {
         });
         within
             .find(|key| self.live(key).is_some() && !shown.contains(key))
-            .map(|key| format!("no {key:?}, which was there at index {}", self.index))
+            .map(|key| {
+                format!(
+                    "key {key:?} is missing, although it existed at log index {}",
+                    self.index
+                )
+            })
     }
 }

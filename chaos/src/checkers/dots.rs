@@ -91,7 +91,7 @@ impl Dots {
                 "dots",
                 now,
                 format!(
-                    "entry {} of {} is {} on n{} and was {dot} before",
+                    "log entry {} of group {} produced write id (dot) {} on n{}, but {dot} when it was first applied",
                     seen.index,
                     seen.group,
                     seen.dot,
@@ -118,7 +118,7 @@ impl Dots {
             "dots",
             now,
             format!(
-                "dot {} of shard {} names {key:?} op {op_id:?} and {:?} op {:?}",
+                "write id (dot) {} was used twice in shard {}: for key {key:?} op {op_id:?} and for key {:?} op {:?}",
                 seen.dot, seen.group.shard.0, seen.key, seen.op_id
             ),
         ))
@@ -138,7 +138,7 @@ impl GroupLog {
             "dots",
             now,
             format!(
-                "group {} takes {} after counter {last} at entry {}",
+                "group {} applied write {} out of sequence: the previous sequence number was {last} (log entry {})",
                 seen.group, seen.dot, seen.index
             ),
         ))

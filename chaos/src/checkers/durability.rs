@@ -27,7 +27,7 @@ pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
                 "durability",
                 state.at_ns,
                 format!(
-                    "{} on {:?} (acknowledged: {}) is gone from n{} though nothing replaced it: {}",
+                    "write {} to key {:?} (acknowledged: {}) is missing on n{}, although no write replaced it: {}",
                     key.show(place),
                     key.name,
                     acked.has(place),
@@ -44,7 +44,7 @@ pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
                 "durability",
                 state.at_ns,
                 format!(
-                    "{} on {:?} (acknowledged: {}) has not reached n{}: {}",
+                    "write {} to key {:?} (acknowledged: {}) was never replicated to n{}: {}",
                     key.show(place),
                     key.name,
                     acked.has(place),

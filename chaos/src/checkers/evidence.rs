@@ -78,7 +78,8 @@ impl Evidence {
                     return Err(Violation::new(
                         "durability",
                         at_ns,
-                        format!("operation {number} on {key:?} was acknowledged as {}, which no group applied", receipt.dot),
+                        format!("operation {number} on key {key:?} was acknowledged as write {}, but no Raft group \
+                         applied that write", receipt.dot),
                     )
                     .with(describe_key(history, self, key)));
                 }
@@ -111,7 +112,7 @@ impl Evidence {
                     "values",
                     at_ns,
                     format!(
-                        "dot {dot} on {name:?} belongs to operation {:?}, which nobody asked for",
+                        "write {dot} to key {name:?} has op id {:?}, which no client sent",
                         effect.op_id
                     ),
                 )
@@ -131,7 +132,7 @@ impl Evidence {
                 return Err(Violation::new(
                     "effects",
                     at_ns,
-                    format!("operation {number} on {name:?} took effect as {dot}, after it was answered: {error}"),
+                    format!("operation {number} on key {name:?} was applied as write {dot}, although it was rejected with: {error}"),
                 )
                 .with(describe_key(history, self, name)));
             }

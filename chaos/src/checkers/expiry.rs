@@ -49,7 +49,7 @@ impl Ends {
             return Ok(());
         }
         let message = format!(
-            "n{} has ended the version of {op_id:?} {early_ms} ms before its time",
+            "n{} expired the value written by op {op_id:?} {early_ms} ms before its expiry time",
             node + 1
         );
         Err(Violation::new("expiry", now, message))
@@ -67,7 +67,7 @@ pub(super) fn check_judged(
     };
     let late_ms = agreed_ms - ends_ms;
     let message = format!(
-        "a write of {key:?} on n{} has found what was over for {late_ms} ms",
+        "a write to key {key:?} on n{} saw a value that had expired {late_ms} ms earlier",
         node + 1
     );
     Err(Violation::new("expiry", now, message))
@@ -87,7 +87,7 @@ pub(super) fn check(state: &FinalState) -> Checked {
                 "expiry",
                 state.at_ns,
                 format!(
-                    "{key:?} has not expired on n{}: {}",
+                    "key {key:?} is past its expiry time but still exists on n{}: {}",
                     replica.node + 1,
                     show_set(set)
                 ),
@@ -111,7 +111,7 @@ fn check_limited(state: &FinalState) -> Checked {
         return Ok(());
     };
     let message = format!(
-        "requests are limited for good on n{node}: {}",
+        "the rate limit counter never expired on n{node}: {}",
         show_set(set)
     );
     Err(Violation::new("expiry", state.at_ns, message))

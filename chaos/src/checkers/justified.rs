@@ -57,7 +57,7 @@ fn check_blind(key: &KeyHistory<'_>, write: &WriteFact<'_>) -> Checked {
         "justified",
         write.seen_ns,
         format!(
-            "{} (op {}) on {:?} was written without a context and replaced {}",
+            "write {} (op {}) to key {:?} had no causal context, but replaced the conflicting writes {}",
             write.dot,
             write.number,
             key.name,
@@ -78,7 +78,7 @@ fn check_reads(key: &KeyHistory<'_>) -> Checked {
                 "justified",
                 read.return_ns,
                 format!(
-                    "op {} read {:?} and was told it had seen {}, which it was not shown and nothing replaced",
+                    "op {} read key {:?} and got a causal context that covers write {}, but that write was neither returned nor replaced",
                     read.number,
                     key.name,
                     key.show(place)

@@ -20,14 +20,14 @@ pub(super) fn check_values(key: &KeyHistory<'_>, _: &FinalState) -> Checked {
     for read in &key.reads {
         if let Some(dot) = read.unknown {
             let message = format!(
-                "op {} read {dot} on {:?}, which no group applied",
+                "op {} read write {dot} of key {:?}, but no Raft group applied that write",
                 read.number, key.name
             );
             return Err(Violation::new("values", read.return_ns, message));
         }
         if let Some(dot) = read.wrong {
             let message = format!(
-                "op {} read {dot} on {:?} with a value its write did not have",
+                "op {} read write {dot} of key {:?} with a different value than was written",
                 read.number, key.name
             );
             return Err(Violation::new("values", read.return_ns, message));
@@ -39,7 +39,7 @@ pub(super) fn check_values(key: &KeyHistory<'_>, _: &FinalState) -> Checked {
         });
         if let Some(place) = early {
             let message = format!(
-                "op {} read {} on {:?} before it was sent",
+                "op {} read write {} of key {:?} before that write was sent",
                 read.number,
                 key.show(place),
                 key.name
@@ -93,7 +93,7 @@ fn check_pairs(key: &KeyHistory<'_>, reads: &[&ReadFact]) -> Checked {
                     "linear",
                     one.return_ns.max(other.return_ns),
                     format!(
-                        "ops {} and {} read {:?} in one zone, and each has seen what the other has not, such as {}",
+                        "ops {} and {} read key {:?} in the same zone, and each saw a write that the other missed, such as {}",
                         one.number,
                         other.number,
                         key.name,
@@ -163,7 +163,7 @@ fn check_read(key: &KeyHistory<'_>, read: &ReadFact, (known, gone): (&Bits, &Bit
             "linear",
             read.return_ns,
             format!(
-                "op {} read {:?} without {}, known in its zone before it began",
+                "stale read: op {} read key {:?} and missed write {}, which was visible in its zone before the read started",
                 read.number,
                 key.name,
                 key.show(place)
@@ -175,7 +175,7 @@ fn check_read(key: &KeyHistory<'_>, read: &ReadFact, (known, gone): (&Bits, &Bit
             "tombstones",
             read.return_ns,
             format!(
-                "op {} read {} on {:?}, gone in its zone before it began",
+                "stale read: op {} returned write {} of key {:?}, which was replaced in its zone before the read started",
                 read.number,
                 key.show(place),
                 key.name
@@ -192,7 +192,7 @@ fn check_dots(key: &KeyHistory<'_>) -> Checked {
         acked = acked.filter(|(_, greater)| greater.incarnation == write.dot.incarnation);
         if let Some((at, greater)) = acked.filter(|(at, _)| write.call_ns > *at) {
             let message = format!(
-                "{} on {:?} was sent after {greater} was acknowledged",
+                "write {} to key {:?} is ordered before write {greater}, but was sent after that write was acknowledged",
                 write.dot, key.name
             );
             return Err(Violation::new("linear", at, message));

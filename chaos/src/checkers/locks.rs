@@ -56,14 +56,17 @@ impl Locks {
         self.leaves(lock, holder.client);
         self.holders.retain(|(_, other)| other.good_until > now);
         if let Some(other) = self.holders.iter().find(|(held, _)| held.overlaps(lock)) {
-            let message = format!("{lock:?} is held by two: {other:?} and {holder:?}");
+            let message =
+                format!("lock {lock:?} has two holders at the same time: {other:?} and {holder:?}");
             return Err(Violation::new("locks", now, message));
         }
         self.holders.push((lock.clone(), holder));
         let earlier = self.greatest.iter().filter(|(held, _)| held.overlaps(lock));
         let greatest = earlier.map(|(_, token)| *token).max().unwrap_or(0);
         if holder.token < greatest {
-            let message = format!("{lock:?}: {holder:?} came after token {greatest}");
+            let message = format!(
+                "the fencing token of lock {lock:?} decreased: {holder:?} acquired it after token {greatest} was issued"
+            );
             return Err(Violation::new("locks", now, message));
         }
         self.greatest.insert(lock.clone(), holder.token);

@@ -42,7 +42,7 @@ impl Losers {
             return Ok(());
         }
         let message = format!(
-            "what had lost on {key:?} has gone before its time: {:?}",
+            "a value of key {key:?} that lost under last-writer-wins was removed before its retention period ended: {:?}",
             self.asked
         );
         Err(Violation::new("losers", now, message))

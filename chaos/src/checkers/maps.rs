@@ -122,7 +122,8 @@ impl Maps {
     pub(super) fn check(&self, state: &FinalState) -> Checked {
         let mut acts = self.acts.iter();
         if let Some((id, act)) = acts.find(|(id, act)| act.acked && !self.sight.took_effect(**id)) {
-            let message = format!("{act:?}, operation {id:x}, was acknowledged and has no effect");
+            let message =
+                format!("map update {act:?} (op id {id:x}) was acknowledged but never applied");
             return Err(Violation::new("maps", state.at_ns, message));
         }
         for ((key, name), allowed) in self.allowed(state.lineage.promoted().is_some()) {
@@ -130,8 +131,9 @@ impl Maps {
                 let found = values(replica.sets.get(key), name);
                 if !allowed.holds(&found) {
                     let node = replica.node + 1;
-                    let message =
-                        format!("{name:?} of {key:?} is {found:?} on n{node}: {allowed:?}");
+                    let message = format!(
+                        "field {name:?} of map {key:?} is {found:?} on n{node}, expected {allowed:?}"
+                    );
                     let acts = self.acts.iter().filter(|(_, act)| act.key == key);
                     let told = acts.map(|(id, act)| format!("{id:x} {act:?}"));
                     return Err(Violation::new("maps", state.at_ns, message).with(told.collect()));

@@ -40,7 +40,7 @@ pub(super) fn check_opened(
         return Ok(());
     }
     let message = format!(
-        "{} on {:?} was written to keyspace {} before the name had moved there",
+        "write {} to key {:?} was applied to keyspace {} before the mode change switched clients to that keyspace",
         seen.dot, seen.key, keyspace.0
     );
     Err(Violation::new("moves", now, message))
@@ -66,12 +66,12 @@ pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
             }
             let back = read.live.and(&gone);
             let wrong = match (missed.first(), back.first()) {
-                (Some(place), _) => ("without", place),
-                (None, Some(place)) => ("with the replaced", place),
+                (Some(place), _) => ("missed write", place),
+                (None, Some(place)) => ("returned the replaced write", place),
                 (None, None) => continue,
             };
             let message = format!(
-                "op {} read {:?} of keyspace {} {} {}, of a keyspace before",
+                "op {} read key {:?} in keyspace {} and {} {}, which was made before a mode change",
                 read.number,
                 key.name,
                 keyspace.0,
@@ -103,7 +103,7 @@ pub(super) fn check_times(history: &History, lineage: &Lineage, at_ns: u64) -> C
         let overtaken = later.find(|(_, (at, _))| *at < operation.attempt_ns);
         if let Some((keyspace, (at, first))) = overtaken {
             let message = format!(
-                "op {number} was sent at {} ms and answered by keyspace {}, after keyspace {} had answered op {first} at {} ms",
+                "op {number} was sent at {} ms and served by old keyspace {}, although its successor {} had served op {first} at {} ms",
                 operation.attempt_ns / MS,
                 operation.keyspace.0,
                 keyspace.0,

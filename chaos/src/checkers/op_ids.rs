@@ -77,7 +77,7 @@ impl OpIds {
                 "op-ids",
                 now,
                 format!(
-                    "operation {op_id} on {:?} took effect twice: {} in keyspace {} and {} in keyspace {}",
+                    "operation {op_id} on key {:?} was applied twice: as {} in keyspace {} and as {} in keyspace {}",
                     seen.key, first.dot, first.keyspace.0, made.dot, made.keyspace.0
                 ),
             ));
@@ -99,7 +99,7 @@ pub(super) fn check_receipts(history: &History) -> Checked {
                 "op-ids",
                 operation.return_ns.unwrap_or(0),
                 format!(
-                    "operations {first} and {number} on {key:?} were both acknowledged as {}",
+                    "operations {first} and {number} on key {key:?} were both acknowledged with the same write id (dot) {}",
                     receipt.dot
                 ),
             ));

@@ -45,7 +45,9 @@ pub fn misplaced(catalog: &Catalog) -> Option<String> {
             let most = if group.id.spans_zones() { 1 } else { 3 };
             if let Some((zone, count)) = zones.iter().find(|(_, count)| **count > most) {
                 let id = group.id;
-                return Some(format!("group {id} has {count} replicas in zone {zone}"));
+                return Some(format!(
+                    "group {id} has too many replicas in zone {zone}: {count}"
+                ));
             }
         }
     }
@@ -53,7 +55,7 @@ pub fn misplaced(catalog: &Catalog) -> Option<String> {
     let uneven_in = |loads| zones().find_map(|zone| uneven(catalog, zone, loads));
     uneven_in(&loads).or_else(|| {
         let found = uneven_in(&mirrored)?;
-        Some(format!("of mirrors: {found}"))
+        Some(format!("wrong placement of mirrors: {found}"))
     })
 }
 
@@ -71,7 +73,7 @@ fn indispensable_zone(catalog: &Catalog) -> Option<String> {
             nodes.filter(|node| node.zone == *zone).count(),
             voters.len(),
         );
-        (2 * own >= all).then(|| format!("zone {zone} holds {own} of {all} control voters"))
+        (2 * own >= all).then(|| format!("zone {zone} holds {own} of {all} control group voters, so losing it would lose the quorum"))
     })
 }
 
@@ -85,7 +87,7 @@ fn uneven(catalog: &Catalog, zone: ZoneId, loads: &Loads) -> Option<String> {
     let most = takers.iter().map(load).max()?;
     if most > least + 1 {
         return Some(format!(
-            "nodes of zone {zone} hold between {least} and {most} replicas"
+            "replicas are unbalanced in zone {zone}: its nodes hold between {least} and {most} each"
         ));
     }
     let draining = catalog.members.draining.iter();
@@ -95,7 +97,7 @@ fn uneven(catalog: &Catalog, zone: ZoneId, loads: &Loads) -> Option<String> {
     });
     let left = draining.find(|node| load(node) > 0)?;
     Some(format!(
-        "node {left} drains and holds {} replicas",
+        "node {left} is draining but still holds {} replicas",
         load(left)
     ))
 }
@@ -170,7 +172,7 @@ mod tests {
     fn a_node_that_drains_and_holds_something_is_found() {
         let mut catalog = catalog(2, &[&[1], &[2]]);
         catalog.members.draining.insert(NodeId(1));
-        assert!(misplaced(&catalog).unwrap().contains("drains"));
+        assert!(misplaced(&catalog).unwrap().contains("is draining"));
     }
 
     #[test]
@@ -186,6 +188,6 @@ mod tests {
         assert_eq!(misplaced(&catalog), None);
         catalog.control_voters = (1..=5).map(voter).collect();
         let found = misplaced(&catalog).unwrap();
-        assert!(found.contains("3 of 5 control voters"), "{found}");
+        assert!(found.contains("3 of 5 control group voters"), "{found}");
     }
 }

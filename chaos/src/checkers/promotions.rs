@@ -68,7 +68,8 @@ pub(super) fn check_fence(history: &History, lineage: &Lineage, at_ns: u64) -> C
         let late = ended.filter(|ended| *ended < operation.attempt_ns);
         if let Some(ended) = late.filter(|_| is_linearizable(operation)) {
             let message = format!(
-                "op {number} was sent at {} ms and answered by keyspace {}, whose home was deposed and had ended by {} ms",
+                "op {number} was sent at {} ms and served by keyspace {}, whose home zone had stopped at {} ms after a \
+                 mirror was promoted",
                 operation.attempt_ns / MS,
                 operation.keyspace.0,
                 ended / MS
@@ -101,7 +102,8 @@ pub(super) fn check_listed(key: &KeyHistory<'_>, state: &FinalState) -> Checked 
             write.origin >= serving || came(state, write, serving) == Came::Surely
         }) {
             let message = format!(
-                "{} on {:?} is listed as come back ({}), and keyspace {} had it from its beginning or from nobody",
+                "write {} to key {:?} is listed as recovered from the old home zone ({}), but keyspace {} already had it or \
+                 it never existed",
                 row.dot,
                 key.name,
                 name(row.became),
@@ -122,7 +124,7 @@ pub(super) fn check_listed(key: &KeyHistory<'_>, state: &FinalState) -> Checked 
             || rows.iter().any(|row| row.dot == write.dot);
         if is_lacked && !may_be_missing {
             let message = format!(
-                "{} on {:?} came back from keyspace {} after its cut, and is not listed",
+                "write {} to key {:?} was recovered from keyspace {} after the promotion, but is not in the list of recovered writes",
                 key.show(place),
                 key.name,
                 promoted.before.0

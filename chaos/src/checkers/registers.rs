@@ -115,7 +115,7 @@ fn take_read(
             [only] => (*only).clone(),
             _ => {
                 let message = format!(
-                    "op {number} read {} siblings on register {key:?}",
+                    "op {number} read {} conflicting values of key {key:?}, which only one zone writes",
                     values.len()
                 );
                 return Err(Violation::new("registers", return_ns, message));
@@ -148,7 +148,7 @@ fn check_register(key: &Bytes, clusters: &BTreeMap<Bytes, Cluster>) -> Checked {
             && cluster.write_call.is_none_or(|call| call > read)
         {
             let message = format!(
-                "ops {:?} read a value on {key:?} that nobody had written",
+                "ops {:?} read a value of key {key:?} that no client had written",
                 cluster.operations
             );
             return Err(Violation::new("registers", read, message));
@@ -187,7 +187,7 @@ fn check_spans(key: &Bytes, spans: &[Span<'_>]) -> Checked {
                     "registers",
                     other.from,
                     format!(
-                        "register {key:?} is not linearizable: ops {:?} against ops {:?}",
+                        "register {key:?} is not linearizable: ops {:?} cannot be ordered with ops {:?}",
                         span.cluster.operations, other.cluster.operations
                     ),
                 ));

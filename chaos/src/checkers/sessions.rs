@@ -142,7 +142,9 @@ fn stated_age(visit: &Visit<'_>, max_age_ms: u64) -> Result<u64, Box<Violation>>
     stated
         .filter(|age_ms| *age_ms <= max_age_ms)
         .ok_or_else(|| {
-            let message = format!("a read bounded to {max_age_ms} ms was answered with {stated:?}");
+            let message = format!(
+                "a read with a staleness bound of {max_age_ms} ms returned data with age {stated:?}"
+            );
             let at_ns = visit.operation.return_ns.unwrap_or_default();
             Violation::new("staleness", at_ns, message)
         })
@@ -272,14 +274,15 @@ fn may_have_seen(history: &History, of_key: &[usize], (write, dot): (usize, Dot)
 fn missing(history: &History, visit: &Visit<'_>, (number, dot): (usize, Dot)) -> Checked {
     let key = String::from_utf8_lossy(visit.key);
     let (check, level) = match visit.operation.level() {
-        Some(ReadLevel::Bounded { .. }) => ("staleness", "with a bound"),
-        Some(ReadLevel::Zones { .. }) => ("zones", "of several zones"),
-        Some(_) | None => ("session", "of a session"),
+        Some(ReadLevel::Bounded { .. }) => ("staleness", "bounded staleness"),
+        Some(ReadLevel::Zones { .. }) => ("zones", "multi-zone"),
+        Some(_) | None => ("session", "session"),
     };
     let at_ns = visit.operation.return_ns.unwrap_or_default();
     let place = visit.number;
-    let message =
-        format!("read {place} of {key} {level} does not show {dot} of operation {number}");
+    let message = format!(
+        "read {place} of key {key} ({level} level) missed write {dot} of operation {number}"
+    );
     let concerned = [number, place].into_iter();
     let details = concerned.filter_map(|number| {
         let operation = history.operations.get(number)?;

@@ -22,7 +22,7 @@ pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
                 "tombstones",
                 state.at_ns,
                 format!(
-                    "{} on {:?} was replaced, and is on n{}: {}",
+                    "write {} to key {:?} was replaced or deleted, but still exists on n{}: {}",
                     key.show(place),
                     key.name,
                     replica.node + 1,
@@ -38,7 +38,7 @@ pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
                 "tombstones",
                 read.return_ns,
                 format!(
-                    "op {} read {} on {:?}, beside the write that replaced it",
+                    "op {} returned write {} of key {:?} together with the write that replaced it",
                     read.number,
                     key.show(place),
                     key.name

@@ -114,7 +114,7 @@ impl Zones {
         let own = self.logs.get(&(group, node, self.disk(node)));
         let Some(own) = own.filter(|log| log.entries.contains_key(&index)) else {
             let message = format!(
-                "n{} acknowledges {} and has not logged it",
+                "n{} acknowledged write {} before appending it to its Raft log",
                 node + 1,
                 acked.dot
             );
@@ -132,7 +132,7 @@ impl Zones {
             "zones",
             now,
             format!(
-                "n{} acknowledges {} as durable in zones {:?}, and it is in {holders:?} only",
+                "n{} acknowledged write {} as durable in zones {:?}, but it is durable only in {holders:?}",
                 node + 1,
                 acked.dot,
                 acked.zones

@@ -9,34 +9,34 @@ use crate::histories::judge::Workload;
 /// Puts load on a live cluster and writes down what was asked and answered.
 #[derive(Clone, Debug, Args)]
 pub struct DriveArgs {
-    /// Addresses HOST:PORT of nodes.
+    /// Comma-separated node addresses, each as HOST:PORT.
     #[arg(long, env = "KV_ENDPOINTS", value_delimiter = ',', required = true)]
     pub endpoints: Vec<String>,
-    /// What clients do: register, append, rw, bank or set.
+    /// Workload to run: register, append, rw, bank or set.
     #[arg(long)]
     pub workload: Workload,
-    /// How many clients.
+    /// Number of concurrent clients.
     #[arg(long, default_value_t = 10)]
     pub clients: u64,
-    /// For how long.
+    /// Duration of the workload, in seconds.
     #[arg(long, default_value_t = 10)]
     pub seconds: u64,
-    /// The file of the history.
+    /// Write the history of operations to this file.
     #[arg(long)]
     pub history: PathBuf,
-    /// The keyspace.
+    /// Keyspace to run the workload in.
     #[arg(long, short, default_value = meridian_client::DEFAULT_KEYSPACE)]
     pub keyspace: String,
-    /// The zone whose nodes are asked; that of the endpoint which answers first when absent.
+    /// Send requests to the nodes of this zone. Default: the zone of the first endpoint that responds.
     #[arg(long, env = "KV_ZONE")]
     pub zone: Option<String>,
-    /// Decides what clients ask.
+    /// Random seed for the clients' operations.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Keys in use at one time: 5 for registers, 12 for transactions when absent.
+    /// Number of keys in use at any time. Default: 5 for registers, 12 for transactions.
     #[arg(long)]
     pub keys: Option<u64>,
-    /// Accounts of the bank.
+    /// Number of accounts in the bank workload.
     #[arg(long, default_value_t = 100)]
     pub accounts: u64,
 }

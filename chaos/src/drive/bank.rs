@@ -189,7 +189,7 @@ fn balance(session: &Session, versions: &Versions) -> Option<i64> {
     let text = session.value(versions)?;
     let parsed = text.parse().ok();
     if parsed.is_none() {
-        session.note_strange(format!("a balance that nobody wrote: {text:?}"));
+        session.note_strange(format!("read a balance that no client wrote: {text:?}"));
     }
     parsed
 }
@@ -306,7 +306,7 @@ impl Client {
         let [from, to] = names;
         let [Some(given), Some(taken)] = held.as_slice() else {
             self.session
-                .note_strange(format!("account {from} or {to} is gone"));
+                .note_strange(format!("account {from} or {to} is missing"));
             return Ok(false);
         };
         if *given < transfer.amount {

@@ -146,7 +146,7 @@ impl Client {
         let parsed: Option<Vec<u64>> = text.split(',').map(|number| number.parse().ok()).collect();
         if parsed.is_none() {
             self.session
-                .note_strange(format!("a value that nobody wrote: {text:?}"));
+                .note_strange(format!("read a value that no client wrote: {text:?}"));
         }
         parsed.unwrap_or_default()
     }

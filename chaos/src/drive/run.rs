@@ -76,7 +76,7 @@ async fn drive(args: &DriveArgs) -> Result<Judgement, String> {
     ends.abort();
     let mut judgement = judgement?;
     println!(
-        "{}: {}; history {}",
+        "{}: {}; history written to {}",
         args.workload,
         session.counts.line(),
         args.history.display()
@@ -95,7 +95,7 @@ fn cannot_write(path: &Path, error: &std::io::Error) -> String {
 async fn end_in_time(session: Session, time: Duration) -> Result<(), std::io::Error> {
     let mut ends = Ends::new()?;
     tokio::select! {
-        () = ends.any() => eprintln!("interrupted: what was begun is ended"),
+        () = ends.any() => eprintln!("interrupted: waiting for the operations in flight to finish"),
         () = progress(&session, time) => {}
     }
     session.stop();

@@ -49,7 +49,7 @@ impl Counts {
     pub fn line(&self) -> String {
         let [ok, fail, info] =
             [&self.ok, &self.fail, &self.info].map(|count| count.load(Ordering::Relaxed));
-        format!("{ok} ok, {fail} fail, {info} info")
+        format!("{ok} succeeded, {fail} failed, {info} with unknown outcome")
     }
 }
 
@@ -219,7 +219,10 @@ impl Session {
         let value = values.next();
         if versions.in_conflict() {
             let key = String::from_utf8_lossy(&versions.key);
-            self.note_strange(format!("{} siblings of key {key}", versions.siblings.len()));
+            self.note_strange(format!(
+                "key {key} has {} conflicting values (siblings), expected one",
+                versions.siblings.len()
+            ));
         }
         value
     }

@@ -101,7 +101,7 @@ impl Edn {
         reader.skip();
         match reader.chars.next() {
             None => Ok(value),
-            Some(found) => Err(format!("{found:?} after the value")),
+            Some(found) => Err(format!("unexpected {found:?} after the EDN value")),
         }
     }
 }
@@ -143,7 +143,7 @@ impl Reader<'_> {
     fn value(&mut self, depth: usize) -> Result<Edn, String> {
         if depth > DEPTH_MAX {
             return Err(format!(
-                "more than {DEPTH_MAX} collections within one another"
+                "EDN collections are nested more than {DEPTH_MAX} levels deep"
             ));
         }
         self.skip();
@@ -153,12 +153,12 @@ impl Reader<'_> {
             Some('{') => pairs(self.until('}', depth)?),
             Some('#') => match self.chars.next() {
                 Some('{') => Ok(Edn::Sequence(self.until('}', depth)?)),
-                _ => Err("tagged values are not read".to_owned()),
+                _ => Err("EDN tagged values are not supported".to_owned()),
             },
             Some(':') => Ok(Edn::Keyword(self.word())),
             Some('"') => self.text(),
             Some(first) => atom(&format!("{first}{}", self.word())),
-            None => Err("the line ends too early".to_owned()),
+            None => Err("unexpected end of line".to_owned()),
         }
     }
 
@@ -191,7 +191,7 @@ impl Reader<'_> {
                 Some('"') => return Ok(Edn::Text(text)),
                 Some('\\') => text.extend(self.chars.next()),
                 Some(found) => text.push(found),
-                None => return Err("a text without an end".to_owned()),
+                None => return Err("unterminated string".to_owned()),
             }
         }
     }
@@ -201,7 +201,7 @@ fn pairs(items: Vec<Edn>) -> Result<Edn, String> {
     let mut items = items.into_iter();
     let mut entries = Vec::new();
     while let Some(key) = items.next() {
-        let value = items.next().ok_or("a map with a key without a value")?;
+        let value = items.next().ok_or("a map key has no value")?;
         entries.push((key, value));
     }
     Ok(Edn::Map(entries))
@@ -214,7 +214,7 @@ fn atom(word: &str) -> Result<Edn, String> {
         "false" => Ok(Edn::Bool(false)),
         _ => match word.parse() {
             Ok(number) => Ok(Edn::Int(number)),
-            Err(_not_a_number) => Err(format!("{word:?} is no value")),
+            Err(_not_a_number) => Err(format!("{word:?} is not a valid EDN value")),
         },
     }
 }

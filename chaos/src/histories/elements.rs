@@ -50,8 +50,12 @@ pub fn check(entries: &[Entry]) -> Option<Vec<Finding>> {
 /// Reads and judges a history.
 pub fn check_text(text: &str) -> Result<Vec<Finding>, BadHistory> {
     let entries = journal::read(text)?;
-    check(&entries)
-        .ok_or_else(|| BadHistory::at(text.lines().count(), "no acknowledged read of the set"))
+    check(&entries).ok_or_else(|| {
+        BadHistory::at(
+            text.lines().count(),
+            "the history has no successful read of the set",
+        )
+    })
 }
 
 #[cfg(test)]

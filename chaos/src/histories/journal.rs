@@ -123,7 +123,7 @@ pub fn read(text: &str) -> Result<Vec<Entry>, BadHistory> {
         let map = Edn::parse(line).map_err(|why| BadHistory::at(number, why))?;
         let Some(process) = map
             .get("process")
-            .ok_or_else(|| bad("no :process"))?
+            .ok_or_else(|| bad("the event has no :process field"))?
             .number()
         else {
             continue;
@@ -131,19 +131,21 @@ pub fn read(text: &str) -> Result<Vec<Entry>, BadHistory> {
         let kind = map
             .get("type")
             .and_then(Edn::name)
-            .ok_or_else(|| bad("no :type"))?;
+            .ok_or_else(|| bad("the event has no :type field"))?;
         let time = map
             .get("time")
             .and_then(Edn::number)
-            .ok_or_else(|| bad("no :time"))?;
+            .ok_or_else(|| bad("the event has no :time field"))?;
         let value = map.get("value").cloned().unwrap_or(Edn::Nil);
         if kind == "invoke" {
             let function = map
                 .get("f")
                 .and_then(Edn::name)
-                .ok_or_else(|| bad("no :f"))?;
+                .ok_or_else(|| bad("the event has no :f field"))?;
             if open.insert(process, entries.len()).is_some() {
-                return Err(bad("the process has not ended what it began before"));
+                return Err(bad(
+                    "the process invokes an operation before its previous one completed",
+                ));
             }
             entries.push(Entry {
                 line: number,
@@ -153,12 +155,14 @@ pub fn read(text: &str) -> Result<Vec<Entry>, BadHistory> {
         }
         let place = open.remove(&process);
         let entry = place.and_then(|place| entries.get_mut(place));
-        let entry = entry.ok_or_else(|| bad("the process has begun nothing"))?;
-        entry.status = status(kind).ok_or_else(|| bad("a :type of another name"))?;
+        let entry = entry
+            .ok_or_else(|| bad("the process completes an operation that it did not invoke"))?;
+        entry.status = status(kind)
+            .ok_or_else(|| bad("unknown :type, expected :invoke, :ok, :fail or :info"))?;
         entry.complete_ns = Some(time);
         entry.answered = value;
         if time < entry.invoke_ns {
-            return Err(bad("it ended before it began"));
+            return Err(bad("the operation completes before it was invoked"));
         }
     }
     Ok(entries)
@@ -247,7 +251,7 @@ mod tests {
         assert_eq!(read(&format!("{invoke}\n{invoke}")).unwrap_err().line, 2);
         assert_eq!(
             read(&format!("{invoke}\n{ok}")).unwrap_err().why,
-            "it ended before it began"
+            "the operation completes before it was invoked"
         );
         assert_eq!(read("\n{:type").unwrap_err().line, 2);
     }

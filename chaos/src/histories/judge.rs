@@ -56,7 +56,9 @@ impl FromStr for Workload {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let found = Self::ALL.iter().find(|(name, _)| *name == text);
         let found = found.map(|(_, workload)| *workload);
-        found.ok_or_else(|| format!("{text:?} is none of register, append, rw, bank, set"))
+        found.ok_or_else(|| {
+            format!("unknown workload {text:?}, expected register, append, rw, bank or set")
+        })
     }
 }
 
@@ -109,7 +111,8 @@ fn judge_txns(text: &str, keys: Keys) -> Result<Judgement, BadHistory> {
 pub fn judge_records(records: &[registers::Record]) -> Judgement {
     let judged = registers::check(records);
     let undecided = judged.undecided.iter();
-    let undecided = undecided.map(|key| format!("the search on key {key:?} was given up"));
+    let undecided = undecided
+        .map(|key| format!("the linearizability check of key {key:?} exceeded its search limit"));
     Judgement {
         operations: records.len(),
         undecided: undecided.collect(),
@@ -122,7 +125,7 @@ pub fn judge_elements(entries: &[journal::Entry]) -> Judgement {
     let findings = elements::check(entries);
     let undecided = match &findings {
         Some(_) => Vec::new(),
-        None => vec!["no acknowledged read of the set".to_owned()],
+        None => vec!["the history has no successful read of the set".to_owned()],
     };
     Judgement {
         operations: entries.len(),

@@ -226,9 +226,11 @@ mod tests {
             writes[1].clone(),
             record(Verb::Get, (4, 5), Some("a")),
         ]);
-        let message =
-            "no order of the operations on \"k\" allows get of a, called at 4 ns, returned at 5 ns";
+        let message = "not linearizable: no order of the operations on key \"k\" explains the get of a, called at 4 ns, returned at 5 ns";
         assert_eq!(found.findings[0].message, message);
-        assert_eq!(found.findings[0].details, ["it may have held b"]);
+        assert_eq!(
+            found.findings[0].details,
+            ["possible value at that time: b"]
+        );
     }
 }

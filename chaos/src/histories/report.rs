@@ -26,7 +26,7 @@ pub fn tell(judgement: &Judgement) -> ExitCode {
         println!("{finding}");
     }
     if findings.is_empty() {
-        println!("{operations} operations, no anomaly");
+        println!("checked {operations} operations, found no anomalies");
         return ExitCode::SUCCESS;
     }
     let mut names: Vec<&str> = findings
@@ -36,7 +36,7 @@ pub fn tell(judgement: &Judgement) -> ExitCode {
     names.sort_unstable();
     names.dedup();
     println!(
-        "VIOLATION: {} findings in {operations} operations: {}",
+        "VIOLATION: {} anomalies in {operations} operations: {}",
         findings.len(),
         names.join(" ")
     );
@@ -60,7 +60,7 @@ fn read_and_judge(path: &Path, workload: Option<Workload>) -> Result<Judgement, 
     println!("workload {workload}");
     let judgement = judge(workload, &text).map_err(|error| error.to_string())?;
     if judgement.operations == 0 {
-        return Err("the history is empty: nothing was judged".to_owned());
+        return Err("the history is empty, so nothing was checked".to_owned());
     }
     Ok(judgement)
 }

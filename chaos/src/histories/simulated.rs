@@ -36,7 +36,7 @@ pub fn write(
         Workload::Append | Workload::Rw => transactions::write(&txns(report, workload), out),
         Workload::Bank | Workload::Set => Err(std::io::Error::new(
             std::io::ErrorKind::InvalidInput,
-            "a simulated run writes histories of register, append and rw",
+            "the simulator can write histories only for --workload register, append or rw",
         )),
     }
 }

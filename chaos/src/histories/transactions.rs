@@ -75,7 +75,7 @@ pub fn read(text: &str, keys: Option<Keys>) -> Result<Vec<Txn>, BadHistory> {
         let unknown = || {
             BadHistory::at(
                 entry.line,
-                format!("steps that are not known: {}", entry.asked),
+                format!("unrecognized transaction steps: {}", entry.asked),
             )
         };
         to_txn(entry, &kinds).ok_or_else(unknown)

@@ -24,31 +24,31 @@ use crate::sim::trace::Trace;
 /// Makes an experiment, and says which promises held.
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {
-    /// The file of an experiment, or the name of one that comes with the program; all of these are listed when absent.
+    /// Path of an experiment file, or the name of a built-in experiment. Omit it to list the built-in experiments.
     experiment: Option<String>,
-    /// Where it is made.
+    /// Where to run the experiment.
     #[arg(long, value_enum, default_value_t = On::Sim)]
     on: On,
-    /// Decides what clients ask, and on the simulator everything else, too.
+    /// Random seed for the clients' operations. In the simulator, it determines the entire run.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// On the simulator, this many seeds; what is told is the first that broke a promise, else the first that did not try all, else the
-    /// first.
+    /// Number of consecutive seeds to run. The report covers the first seed that broke a guarantee, otherwise the first that did not
+    /// exercise all required guarantees, otherwise the first seed.
     #[arg(long, default_value_t = 1)]
     seeds: u64,
-    /// Write the report: one HTML file.
+    /// Write a self-contained HTML report to this file.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
-    /// Print the outcome as JSON, for `kv-chaos compare` and for scripts.
+    /// Print the result as JSON, for `kv-chaos compare` and for scripts.
     #[arg(long)]
     json: bool,
-    /// Print the experiment's text, to begin one of your own with.
+    /// Print the experiment's TOML definition instead of running it, for use as a template.
     #[arg(long, requires = "experiment")]
     show: bool,
-    /// On the simulator: plant a bug, and see whether the experiment finds it.
+    /// Inject a known bug, to verify that the experiment detects it (simulator only).
     #[arg(long)]
     plant: Option<Plant>,
-    /// On this machine: the program `kv-node`; KV_NODE_BIN, or the one beside this program, when absent.
+    /// Path of the `kv-node` binary for `--on local`. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
     #[arg(long)]
     node_bin: Option<PathBuf>,
 }
@@ -56,13 +56,13 @@ pub struct RunArgs {
 /// Puts outcomes side by side.
 #[derive(Clone, Debug, Args)]
 pub struct CompareArgs {
-    /// Outcomes that `kv-chaos run --json` has printed.
+    /// Two or more files with the output of `kv-chaos run --json`.
     #[arg(required = true, num_args = 2..)]
     outcomes: Vec<PathBuf>,
-    /// Write the report: one HTML file.
+    /// Write a self-contained HTML report to this file.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
-    /// Print the outcomes as one, as JSON.
+    /// Print the combined results as JSON.
     #[arg(long)]
     json: bool,
 }
@@ -70,12 +70,12 @@ pub struct CompareArgs {
 /// Where an experiment is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum On {
-    /// On the simulator, in virtual time: the same seed is the same run.
+    /// In the deterministic simulator, in virtual time. The same seed reproduces the same run.
     Sim,
-    /// On nodes that are started for it on this machine.
+    /// On `kv-node` processes that are started on this machine for the experiment.
     #[cfg(feature = "local")]
     Local,
-    /// On the containers that `make up` has started.
+    /// On the Docker containers started by `make up`.
     #[cfg(feature = "local")]
     Docker,
 }
@@ -126,9 +126,9 @@ pub fn compare(args: &CompareArgs) -> ExitCode {
 #[cfg(feature = "local")]
 pub fn heal() -> ExitCode {
     let healed = super::real::end_all().and_then(|ended| {
-        println!("{ended} nodes ended");
+        println!("stopped {ended} nodes left behind by earlier experiments");
         if super::real::undo_left()? {
-            println!("the containers are as they were before the experiment");
+            println!("restored the containers to their state before the experiment");
         }
         Ok(ExitCode::SUCCESS)
     });
@@ -154,7 +154,7 @@ fn load(name: &str) -> Result<Experiment, String> {
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) => shipped::named(name).map(str::to_owned).ok_or_else(|| {
-            format!("{name}: {error}; and no experiment has this name: `kv-chaos run` lists them")
+            format!("cannot read {name}: {error}; it is not a built-in experiment either (list them with `kv-chaos run`)")
         })?,
     };
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
@@ -184,7 +184,7 @@ fn make(args: &RunArgs, experiment: &Experiment) -> Result<Outcome, String> {
             }
         }
     }
-    told.ok_or_else(|| "no seed".to_owned())
+    told.ok_or_else(|| "no seed was run".to_owned())
 }
 
 fn count(seeds: u64) -> usize {
@@ -263,11 +263,14 @@ fn read(path: &Path) -> Result<Outcome, String> {
     let text = std::fs::read_to_string(path).map_err(|error| at(error.to_string()))?;
     let mut outcome: Outcome = serde_json::from_str(&text).map_err(|error| {
         at(format!(
-            "it is no outcome of `kv-chaos run --json`: {error}"
+            "the file does not contain the output of `kv-chaos run --json`: {error}"
         ))
     })?;
     if outcome.format > FORMAT {
-        return Err(at("it was written by a newer release".to_owned()));
+        return Err(at(
+            "the file was written by a newer release of kv-chaos; use that release to read it"
+                .to_owned(),
+        ));
     }
     for run in &mut outcome.runs {
         let zones = std::mem::take(&mut run.zones).into_iter();
@@ -281,7 +284,7 @@ fn join(outcomes: Vec<Outcome>) -> Result<Outcome, String> {
     let names: Vec<String> = outcomes.iter().map(|one| one.name.clone()).collect();
     let alike = names.iter().all(|name| Some(name) == names.first());
     let places: BTreeSet<String> = outcomes.iter().map(|one| one.on.clone()).collect();
-    let first = outcomes.first().cloned().ok_or("no outcomes")?;
+    let first = outcomes.first().cloned().ok_or("no results to compare")?;
     let commands: Vec<String> = outcomes.iter().map(|one| one.repeat.clone()).collect();
     let mut runs: Vec<Run> = Vec::new();
     for outcome in outcomes {

@@ -43,9 +43,9 @@ impl During {
 
     const fn told(self) -> &'static str {
         if self.is_calm {
-            "in all of the load, as nothing went wrong"
+            "during the run, which had no faults"
         } else {
-            "between the first fault and the last"
+            "during the fault period"
         }
     }
 }
@@ -146,9 +146,6 @@ mod tests {
             what: "reads",
         };
         let said = Said::held(none, &shown);
-        assert_eq!(
-            said.why,
-            "2 reads in all of the load, as nothing went wrong"
-        );
+        assert_eq!(said.why, "2 reads during the run, which had no faults");
     }
 }

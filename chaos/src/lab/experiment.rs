@@ -202,19 +202,21 @@ impl Fault {
     /// In words, for people.
     pub fn told(&self, place: &Place) -> String {
         match &self.deed {
-            Deed::Cut(links, None) => format!("cut: {}", told_links(links, place)),
+            Deed::Cut(links, None) => format!("network partition: {}", told_links(links, place)),
             Deed::Cut(links, Some(each_ms)) => {
                 let links = told_links(links, place);
-                format!("cut every other {each_ms} ms: {links}")
+                format!("network partition that toggles every {each_ms} ms: {links}")
             }
-            Deed::Loss(links) => format!("a quarter is lost: {}", told_links(links, place)),
-            Deed::Slow(links, by_ms) => format!("{by_ms} ms slower: {}", told_links(links, place)),
+            Deed::Loss(links) => format!("25% message loss: {}", told_links(links, place)),
+            Deed::Slow(links, by_ms) => {
+                format!("{by_ms} ms of added delay: {}", told_links(links, place))
+            }
             Deed::Kill(whom) => format!("killed: {}", whom.told(place)),
             Deed::Pause(whom) => format!("paused: {}", whom.told(place)),
             Deed::Restart(nodes) => {
                 let names = nodes.iter().map(|node| place.node_name(*node));
                 let names = names.collect::<Vec<_>>().join(", ");
-                format!("started anew, one after the other: {names}")
+                format!("rolling restart: {names}")
             }
             Deed::LoseDisk(whom) => format!("disk lost: {}", whom.told(place)),
             Deed::FillDisk(whom) => format!("disk full: {}", whom.told(place)),
@@ -226,11 +228,11 @@ impl Fault {
                     format!("{hours:+} h")
                 };
                 let nodes = Whom::Nodes(nodes.clone());
-                format!("clock set by {by}: {}", nodes.told(place))
+                format!("clock shifted by {by}: {}", nodes.told(place))
             }
-            Deed::Alter(mode) => format!("altered to {}", mode.name()),
+            Deed::Alter(mode) => format!("mode changed to {}", mode.name()),
             Deed::Promote(zone) => format!(
-                "the mirror in {} is promoted",
+                "mirror in zone {} promoted to home zone",
                 place.zones.get(*zone).map_or("", String::as_str)
             ),
         }

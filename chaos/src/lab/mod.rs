@@ -52,11 +52,11 @@ fn run_of(experiment: &Experiment, keyspace: &Keyspace) -> Run {
         mode: keyspace.policy.mode.name().to_owned(),
         settings: settings(experiment, keyspace),
         load: format!(
-            "in each zone {} clients on keys, {} with {}",
+            "per zone, {} clients run single-key operations and {} run {}",
             load.clients,
             load.transactors,
             if load.is_bank {
-                "a bank"
+                "bank transfers"
             } else {
                 "transactions"
             }
@@ -83,8 +83,8 @@ fn settings(experiment: &Experiment, keyspace: &Keyspace) -> String {
         }
     }
     if policy.mode == Mode::Snapshot {
-        settings.push(format!("a cut every {} ms", policy.interval_ms));
+        settings.push(format!("snapshot every {} ms", policy.interval_ms));
     }
-    settings.extend(home.map(|home| format!("home {home}")));
+    settings.extend(home.map(|home| format!("home zone {home}")));
     settings.join(", ")
 }

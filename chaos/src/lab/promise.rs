@@ -77,53 +77,59 @@ impl Promise {
         match (self, mode) {
             (Self::Durable, _) => "No acknowledged write is lost.",
             (Self::Siblings, _) => {
-                "Reads return every conflicting version, and none that was replaced."
+                "Reads return all conflicting values, and no value that was replaced."
             }
             (Self::Linearizable, Mode::Sync) => {
-                "Reads show the newest acknowledged write, whichever zone took it."
+                "Reads return the latest write acknowledged in any zone."
             }
             (Self::Linearizable, Mode::Snapshot) => {
-                "In the home zone, reads show the newest acknowledged write."
+                "Reads in the home zone return the latest acknowledged write."
             }
             (Self::Linearizable, Mode::Async) => {
-                "Reads show the newest write that their zone has acknowledged."
+                "Reads return the latest write acknowledged in their own zone."
             }
             (Self::Serializable, Mode::Sync) => {
-                "Transactions of all zones are strictly serializable."
+                "Transactions are strictly serializable across all zones."
             }
             (Self::Serializable, Mode::Async | Mode::Snapshot) => {
-                "Transactions of a zone are strictly serializable."
+                "Transactions are strictly serializable within each zone."
             }
-            (Self::Sessions, _) => "A session sees what it has seen and written, in every zone.",
-            (Self::Staleness, _) => "Bounded reads are no older than they say.",
-            (Self::Mirrors, _) => "A mirror shows one cut of the home zone, whole.",
-            (Self::Once, _) => "A write that is sent again takes effect once.",
-            (Self::Receipts, _) => "The zones that a receipt names hold the write.",
-            (Self::Deleted, _) => "What was deleted or has expired does not come back.",
+            (Self::Sessions, _) => {
+                "In every zone, a session sees its own earlier reads and writes."
+            }
+            (Self::Staleness, _) => "Bounded-staleness reads are no older than their bound.",
+            (Self::Mirrors, _) => {
+                "A mirror serves one complete, consistent snapshot of the home zone."
+            }
+            (Self::Once, _) => "A retried write takes effect only once.",
+            (Self::Receipts, _) => "A write is durable in every zone listed in its acknowledgment.",
+            (Self::Deleted, _) => "Deleted and expired values do not reappear.",
             (Self::Moves, _) => {
-                "A keyspace that changes its mode or its home keeps what it had acknowledged."
+                "Acknowledged writes survive a change of the keyspace's mode or home zone."
             }
-            (Self::Equal, _) => "Once healed, all replicas are equal.",
-            (Self::Recovers, _) => "Once healed, every zone serves again by itself.",
+            (Self::Equal, _) => "After the faults end, all replicas converge to the same data.",
+            (Self::Recovers, _) => {
+                "After the faults end, every zone recovers without operator action."
+            }
         }
     }
 
     /// What is wrong where it is broken.
     pub const fn broken(self) -> &'static str {
         match self {
-            Self::Durable => "acknowledged writes are lost",
-            Self::Siblings => "reads lack versions, or show replaced ones",
-            Self::Linearizable => "reads show what is not the newest",
-            Self::Serializable => "transactions are not serializable",
-            Self::Sessions => "sessions do not see what they had seen",
-            Self::Staleness => "bounded reads are older than they say",
-            Self::Mirrors => "a mirror shows what was never one cut",
+            Self::Durable => "acknowledged writes were lost",
+            Self::Siblings => "reads missed conflicting values or returned replaced ones",
+            Self::Linearizable => "reads returned stale values",
+            Self::Serializable => "transactions were not serializable",
+            Self::Sessions => "a session missed its own earlier reads or writes",
+            Self::Staleness => "bounded-staleness reads were older than their bound",
+            Self::Mirrors => "a mirror served an inconsistent snapshot",
             Self::Once => "a write took effect twice",
-            Self::Receipts => "a receipt names a zone that lacks the write",
-            Self::Deleted => "what was deleted is back",
-            Self::Moves => "a changed keyspace lacks what it had",
-            Self::Equal => "replicas differ after healing",
-            Self::Recovers => "not everything serves again after healing",
+            Self::Receipts => "a write was missing in a zone listed in its acknowledgment",
+            Self::Deleted => "a deleted or expired value reappeared",
+            Self::Moves => "writes were missing after a change of mode or home zone",
+            Self::Equal => "replicas did not converge after the faults ended",
+            Self::Recovers => "the cluster did not recover after the faults ended",
         }
     }
 

@@ -35,7 +35,7 @@ pub(super) fn tell(
     if let Some(path) = report {
         let html = page::html(outcome).map_err(|error| error.to_string())?;
         std::fs::write(path, html).map_err(|error| format!("{}: {error}", path.display()))?;
-        eprintln!("report: {}", path.display());
+        eprintln!("report written to {}", path.display());
     }
     print(&if json {
         serde_json::to_string(outcome).map_err(|error| error.to_string())?
@@ -73,7 +73,7 @@ fn text(outcome: &Outcome) -> Vec<String> {
     ];
     lines.extend(summaries.map(|run| format!("{}: {}", run.label, run.summary)));
     lines.extend(outcome.runs.iter().flat_map(details));
-    lines.extend([String::new(), format!("again: {}", outcome.repeat)]);
+    lines.extend([String::new(), format!("to reproduce: {}", outcome.repeat)]);
     lines
 }
 
@@ -83,12 +83,13 @@ fn say_untried(run: &Run) {
     if !missing.is_empty() {
         let missing = missing.join(", ");
         eprintln!(
-            "{}: asked for and not tried: {missing}; `hold` in the file says what is asked for",
+            "{}: the run did not exercise these required guarantees: {missing}; change the load, or list the required \
+             guarantees in `hold`",
             run.label
         );
     } else if run.verdict() == Held::NotTried {
         eprintln!(
-            "{}: nothing is asked for; name promises in `hold`, or leave it out",
+            "{}: the experiment requires no guarantees; list some in `hold`, or remove `hold` to use the defaults",
             run.label
         );
     }
@@ -127,10 +128,10 @@ fn outage(outages: &Outages) -> Option<String> {
     });
     let others = match outages.times.len() {
         1 => String::new(),
-        count => format!(", the longest of {count}"),
+        count => format!(", the longest of {count} outages"),
     };
     Some(format!(
-        "{} for {lasted} from {from} on{others}",
+        "{} for {lasted}, starting at {from}{others}",
         outages.of.name()
     ))
 }
@@ -180,12 +181,12 @@ mod tests {
             let of = Kind::Linearizable;
             outage(&Outages { of, times })
         };
-        let once = "linearizable reads for 15.2 s from 10.1 s on";
+        let once = "linearizable reads for 15.2 s, starting at 10.1 s";
         assert_eq!(told(vec![gap(10_060, 25_240)]).unwrap(), once);
         let several = told(vec![gap(1_000, 2_000), gap(9_000, 11_500)]).unwrap();
         assert_eq!(
             several,
-            "linearizable reads for 2.5 s from 9.0 s on, the longest of 2"
+            "linearizable reads for 2.5 s, starting at 9.0 s, the longest of 2 outages"
         );
         assert_eq!(told(Vec::new()), None);
     }

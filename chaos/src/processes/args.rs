@@ -9,35 +9,35 @@ use super::plan::Shape;
 /// Kills real processes under load, and checks that no acknowledged write is lost.
 #[derive(Clone, Debug, Args)]
 pub struct LocalArgs {
-    /// Decides which node is killed when; the rest is up to the machine.
+    /// Random seed for the targets and timing of the kills. Runs on real processes are not otherwise reproducible.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Zones and nodes of each: 3x1, 3x3, 1x3.
+    /// Cluster size as ZONESxNODES, for example 3x1, 3x3 or 1x3.
     #[arg(long, default_value = "3x1")]
     pub cluster: Shape,
-    /// How often a node is killed.
+    /// Number of times to kill a node.
     #[arg(long, default_value_t = 20)]
     pub kills: u32,
-    /// Longest time between a restart and the next kill, in milliseconds; at least half of it passes.
+    /// Maximum time from a restart to the next kill, in milliseconds. The minimum is half of this value.
     #[arg(long, default_value_t = 4000)]
     pub every_ms: u64,
-    /// Writers in each zone.
+    /// Number of writers per zone.
     #[arg(long, default_value_t = 16)]
     pub writers: u32,
-    /// Nodes keep their data on a file system that forgets at the kill what was not synced.
+    /// Simulate power loss: store the data on a FUSE file system that discards writes that were not fsynced when a node is killed.
     #[arg(long)]
     pub lossy: bool,
-    /// The file system says that files are synced and forgets them all the same: the run must find lost writes. Shows
-    /// that the experiment can fail.
+    /// Make the --lossy file system ignore fsync. The run must then report lost writes, which verifies that the test can
+    /// detect them.
     #[arg(long, requires = "lossy")]
     pub deaf: bool,
-    /// Core threads of each node.
+    /// Number of core threads (the threads that run Raft groups) per node.
     #[arg(long, default_value_t = 1)]
     pub core_threads: u32,
-    /// The program `kv-node`; KV_NODE_BIN, or the one beside this program, when absent.
+    /// Path of the `kv-node` binary. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
     #[arg(long)]
     pub node_bin: Option<PathBuf>,
-    /// Keep the logs of the nodes below this folder.
+    /// Save the node logs in this directory.
     #[arg(long)]
     pub keep: Option<PathBuf>,
 }

@@ -15,7 +15,7 @@ pub(super) type Told<T> = (Duration, Result<T, Error>);
 /// What became of a request, and how fast.
 pub(super) fn told<T>((time, answer): &Told<T>) -> String {
     match answer {
-        Ok(_) => format!("done in {}", ms(*time)),
+        Ok(_) => format!("succeeded in {}", ms(*time)),
         Err(error) => format!("{} after {}", error.reason(), ms(*time)),
     }
 }

@@ -42,7 +42,9 @@ pub(super) async fn shrinks_to(
         }
         if begun.elapsed() >= within {
             let within = within.as_secs();
-            return Err(format!("the backlog is {found:?} effects after {within} s"));
+            return Err(format!(
+                "the replication backlog has not drained after {within} s: {found:?} writes remain"
+            ));
         }
         tokio::time::sleep(POLL).await;
     }
@@ -62,7 +64,9 @@ pub(super) async fn converged(zones: &Zones, within: Duration) -> Result<(), Str
             return Ok(());
         }
         if Instant::now() >= until {
-            return Err(format!("zones do not hold the same: {digests:?}"));
+            return Err(format!(
+                "zones did not converge: their digests are {digests:?}"
+            ));
         }
         tokio::time::sleep(POLL).await;
     }

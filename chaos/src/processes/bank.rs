@@ -36,31 +36,31 @@ const DOWN_MS: std::ops::RangeInclusive<u64> = 1000..=2000;
 /// Moves money on a cluster of real processes while nodes are killed, and counts it.
 #[derive(Clone, Debug, Args)]
 pub struct BankArgs {
-    /// Decides which node is killed and what clients ask; the rest is up to the machine.
+    /// Random seed for the kills and the clients' operations. Runs on real processes are not otherwise reproducible.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Zones and nodes of each: 1x3, 1x1.
+    /// Cluster size as ZONESxNODES, for example 1x3 or 1x1.
     #[arg(long, default_value = "1x3")]
     pub cluster: Shape,
-    /// For how long.
+    /// Duration of the workload, in minutes.
     #[arg(long, default_value_t = 10.0)]
     pub minutes: f64,
-    /// Seconds from one kill to the next.
+    /// Interval between kills, in seconds.
     #[arg(long, default_value_t = 15)]
     pub kill_every: u64,
-    /// Accounts.
+    /// Number of accounts.
     #[arg(long, default_value_t = 100)]
     pub accounts: u64,
-    /// Clients.
+    /// Number of concurrent clients.
     #[arg(long, default_value_t = 64)]
     pub clients: u64,
-    /// Core threads of each node.
+    /// Number of core threads (the threads that run Raft groups) per node.
     #[arg(long, default_value_t = 1)]
     pub core_threads: u32,
-    /// Write the history to this file.
+    /// Write the history of operations to this file.
     #[arg(long)]
     pub history: Option<PathBuf>,
-    /// The program `kv-node`; KV_NODE_BIN, or the one beside this program, when absent.
+    /// Path of the `kv-node` binary. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
     #[arg(long)]
     pub node_bin: Option<PathBuf>,
 }
@@ -124,7 +124,7 @@ async fn experiment_in(args: &BankArgs, folder: &Path) -> Result<Judgement, Stri
         .zones()
         .into_iter()
         .next()
-        .ok_or("a cluster without zones")?;
+        .ok_or("the cluster has no zones")?;
     let client = cluster.client(&zone, CALL_TIME_MAX).await;
     let settings = Settings {
         clients: args.clients.max(1),
@@ -172,7 +172,7 @@ async fn disturb(args: &BankArgs, cluster: &mut Cluster, session: &Session) -> R
         tokio::time::sleep(every).await;
         if let Some(name) = cluster.ended().first() {
             let lines = last_lines(&cluster.log(name));
-            return Err(format!("node {name} ended by itself\n{lines}"));
+            return Err(format!("node {name} exited unexpectedly\n{lines}"));
         }
         let Some(node) = nodes.get(rng.random_range(0..nodes.len())) else {
             break;
@@ -196,7 +196,7 @@ fn summary(run: &BankRun) {
         ("reads of all accounts", run.reads()),
     ] {
         println!(
-            "{what}: {} ok, {} fail, {} info",
+            "{what}: {} succeeded, {} failed, {} with unknown outcome",
             told.ok, told.fail, told.info
         );
     }
@@ -209,10 +209,12 @@ fn judge(run: BankRun, (session, disturbed): (&Session, Result<(), String>)) -> 
         .map(|what| finding(Anomaly::GarbageRead, what))
         .collect();
     findings.extend(disturbed.err().map(|what| finding(Anomaly::NodeLost, what)));
-    findings.extend(
-        run.unread
-            .map(|what| finding(Anomaly::NodeLost, format!("the last read failed: {what}"))),
-    );
+    findings.extend(run.unread.map(|what| {
+        finding(
+            Anomaly::NodeLost,
+            format!("the final read of all accounts failed: {what}"),
+        )
+    }));
     findings.extend(money::check(&run.entries));
     Judgement {
         operations: run.entries.len(),

@@ -41,7 +41,7 @@ fn certificates(folder: &Path, plan: Plan) -> Result<PathBuf, TlsError> {
     let authority = Authority::create(folder, CLUSTER, ends)?;
     let make = |role, name: &str| {
         let identity = Identity::new(CLUSTER, role, name)
-            .ok_or_else(|| TlsError::Refused(format!("{name} is no name")))?;
+            .ok_or_else(|| TlsError::Refused(format!("{name} is not a valid certificate name")))?;
         write(folder, name, &authority.sign(&identity, &[], ends)?, true)
     };
     for node in plan.nodes() {

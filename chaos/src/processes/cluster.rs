@@ -153,7 +153,7 @@ impl Cluster {
             .get_mut(&node.name)
             .ok_or("the node was not started")?;
         let ready = process.ready(&places, READY_TIME_MAX).await;
-        ready.map_err(|why| format!("node {} did not start: {why}", node.name))
+        ready.map_err(|why| format!("node {} failed to start: {why}", node.name))
     }
 
     /// Starts a node, and waits until it is ready.
@@ -176,17 +176,17 @@ impl Cluster {
     /// Lets a node stand still, or go on.
     pub fn pause(&self, name: &str, still: bool) -> Result<(), String> {
         let process = self.processes.get(name);
-        let process = process.ok_or_else(|| format!("node {name} does not run"))?;
+        let process = process.ok_or_else(|| format!("node {name} is not running"))?;
         process.pause(still).map_err(|error| error.to_string())
     }
 
     /// Ends a node without warning.
     pub fn kill(&mut self, name: &str) -> Result<(), String> {
         let Some(mut process) = self.processes.remove(name) else {
-            return Err(format!("node {name} does not run"));
+            return Err(format!("node {name} is not running"));
         };
         if !process.is_running() {
-            return Err(format!("node {name} ended by itself"));
+            return Err(format!("node {name} exited unexpectedly"));
         }
         process.kill().map_err(|error| error.to_string())
     }
@@ -235,7 +235,9 @@ impl Cluster {
                 return Ok(());
             };
             if Instant::now() >= until {
-                return Err(format!("{zone} does not serve in time: {error}"));
+                return Err(format!(
+                    "timed out waiting for {zone} to serve requests: {error}"
+                ));
             }
             tokio::time::sleep(POLL).await;
         }
@@ -265,7 +267,7 @@ fn find_program(asked: Option<&Path>) -> Result<PathBuf, String> {
         Ok(beside)
     } else {
         Err(format!(
-            "{} is missing; build it, or set KV_NODE_BIN",
+            "{} does not exist; build kv-node, or set KV_NODE_BIN to its path",
             beside.display()
         ))
     }

@@ -26,7 +26,9 @@ pub(crate) async fn converged(admin: &Admin, keyspace: &str) -> Result<u64, Stri
             (Some(0), Some(digests)) if digests.len() == 1 => {
                 return Ok(digests.first().map_or(0, |(_, keys)| *keys));
             }
-            (entries, digests) => format!("{entries:?} entries unshipped, digests {digests:?}"),
+            (entries, digests) => {
+                format!("{entries:?} log entries are not replicated, digests {digests:?}")
+            }
         };
         if Instant::now() >= until {
             return Err(format!("zones did not converge: {why}"));
@@ -92,7 +94,7 @@ pub(crate) async fn check_zone(
                             .map(|finding| format!("{zone}: {finding}")),
                     );
                 }
-                Err(error) => wrong.push(format!("{zone}: {key} cannot be read: {error}")),
+                Err(error) => wrong.push(format!("{zone}: cannot read key {key}: {error}")),
             }
         }
     }

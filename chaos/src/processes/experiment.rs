@@ -69,7 +69,9 @@ const NICER: i32 = -10;
 /// as well. Where it is not permitted, latencies are longer.
 pub(super) fn go_first() {
     if let Err(error) = rustix::process::nice(NICER) {
-        eprintln!("clients wait for processors as nodes do: {error}");
+        eprintln!(
+            "cannot raise the CPU priority of the clients, so measured latencies may be higher: {error}"
+        );
     }
 }
 
@@ -108,7 +110,7 @@ impl Experiment {
             outcome = make(folder.path()) => outcome,
             () = ends.any() => Err("interrupted".to_owned()),
             () = tokio::time::sleep(self.time_max) => {
-                Err(format!("given up after {} s", self.time_max.as_secs()))
+                Err(format!("the experiment timed out after {} s", self.time_max.as_secs()))
             }
         }
     }

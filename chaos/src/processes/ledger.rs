@@ -109,7 +109,7 @@ impl Ledger {
     /// What is wrong with what a zone holds of a key.
     pub fn check(&self, key: &str, held: &[Held]) -> Vec<String> {
         let Some(record) = self.keys.get(key) else {
-            return vec![format!("{key}: nobody wrote it")];
+            return vec![format!("{key}: the key exists, but no client wrote it")];
         };
         let mut wrong = record.strangers(held);
         wrong.extend(record.lost(held));
@@ -159,16 +159,16 @@ impl KeyRecord {
         let judge = |sibling: &Held| {
             let Held { value, dot } = sibling;
             let Some(attempt) = self.writes.get(value) else {
-                return Some(format!("{value} is readable and nobody wrote it"));
+                return Some(format!("value {value} is readable, but no client wrote it"));
             };
             match &attempt.told {
-                Told::Refused => Some(format!("{value} is readable and was refused")),
+                Told::Refused => Some(format!("value {value} is readable, but its write was rejected")),
                 Told::Acknowledged(other) if other != dot => Some(format!(
-                    "{value} has dot {dot} and was acknowledged as {other}"
+                    "value {value} has write id (dot) {dot}, but was acknowledged as {other}"
                 )),
                 Told::Acknowledged(_) | Told::Unknown => {
                     replaced.contains(value.as_str()).then(|| {
-                        format!("{value} is readable again, an acknowledged write had replaced it")
+                        format!("value {value} is readable again, although an acknowledged write had replaced it")
                     })
                 }
             }
@@ -189,7 +189,7 @@ impl KeyRecord {
         let lost = self.writes.values().filter(is_lost);
         lost.map(|attempt| {
             format!(
-                "acknowledged {} is neither readable nor replaced (held: {readable:?})",
+                "acknowledged value {} is neither readable nor replaced (current values: {readable:?})",
                 attempt.value
             )
         })
@@ -246,13 +246,13 @@ mod tests {
             ("1", &[][..], acknowledged("1")),
             ("2", &["1"], acknowledged("2")),
         ];
-        assert!(check(&chain, &[]).contains("acknowledged 2 is neither"));
+        assert!(check(&chain, &[]).contains("acknowledged value 2 is neither"));
         let unseen = [
             ("1", &[][..], acknowledged("1")),
             ("2", &["1"], Told::Unknown),
         ];
         assert!(
-            check(&unseen, &[]).contains("acknowledged 1 is neither"),
+            check(&unseen, &[]).contains("acknowledged value 1 is neither"),
             "nobody saw 2 take effect"
         );
     }
@@ -280,8 +280,8 @@ mod tests {
             ("2", &["1"], acknowledged("2")),
         ];
         assert!(check(&chain, &["1", "2"]).contains("1 is readable again"));
-        assert!(check(&chain, &["2", "9"]).contains("nobody wrote"));
-        assert!(check(&[("1", &[], Told::Refused)], &["1"]).contains("was refused"));
+        assert!(check(&chain, &["2", "9"]).contains("no client wrote"));
+        assert!(check(&[("1", &[], Told::Refused)], &["1"]).contains("was rejected"));
     }
 
     #[test]

@@ -38,7 +38,7 @@ impl FromStr for Shape {
                 nodes_per_zone,
             }),
             Some(_) | None => Err(format!(
-                "{text:?} is not of the form ZONESxNODES, each 1 to {SIDE_MAX}"
+                "invalid cluster size {text:?}, expected ZONESxNODES such as 3x1, with each number from 1 to {SIDE_MAX}"
             )),
         }
     }

@@ -110,11 +110,11 @@ impl Process {
                 return Ok(());
             }
             if !self.is_running() {
-                return Err(format!("it ended\n{}", last_lines(&places.log)));
+                return Err(format!("the process exited\n{}", last_lines(&places.log)));
             }
             if Instant::now() >= until {
                 return Err(format!(
-                    "it is not ready in time\n{}",
+                    "timed out waiting for the process to become ready\n{}",
                     last_lines(&places.log)
                 ));
             }

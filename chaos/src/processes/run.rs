@@ -40,7 +40,7 @@ pub fn main(args: &LocalArgs) -> ExitCode {
     if args.lossy
         && let Some(why) = unavailable()
     {
-        println!("SKIPPED: no file system of our own can be mounted here: {why}");
+        println!("SKIPPED: --lossy needs a FUSE file system, which cannot be mounted here: {why}");
         return ExitCode::from(2);
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread()
@@ -59,7 +59,7 @@ pub fn main(args: &LocalArgs) -> ExitCode {
             ExitCode::SUCCESS
         }
         Ok(wrong) => {
-            println!("VIOLATION: {} findings", wrong.len());
+            println!("VIOLATION: {} checks failed", wrong.len());
             wrong
                 .iter()
                 .take(SHOWN_MAX)
@@ -98,7 +98,9 @@ async fn experiment(args: &LocalArgs) -> Result<Vec<String>, String> {
         () = ends.any() => Err("interrupted".to_owned()),
     };
     if let Some(keep) = &args.keep {
-        keep_logs(folder.path(), keep).map_err(|error| format!("cannot keep the logs: {error}"))?;
+        keep_logs(folder.path(), keep).map_err(|error| {
+            format!("cannot copy the node logs to the --keep directory: {error}")
+        })?;
     }
     outcome
 }
@@ -118,7 +120,7 @@ async fn experiment_in(args: &LocalArgs, folder: &Path) -> Result<Vec<String>, S
     }
     let totals = ledger.totals();
     println!(
-        "{} kills in {:.0} s; writes: {} acknowledged, {} of unknown outcome, {} refused, on {} keys",
+        "{} kills in {:.0} s; writes: {} acknowledged, {} with unknown outcome, {} rejected, on {} keys",
         args.kills,
         begun.elapsed().as_secs_f64(),
         totals.acknowledged,
@@ -128,7 +130,7 @@ async fn experiment_in(args: &LocalArgs, folder: &Path) -> Result<Vec<String>, S
     );
     if args.lossy {
         println!(
-            "lost at the kills: {} unsynced writes, {} unsynced changes of folders",
+            "discarded at the kills because they were not fsynced: {} file writes, {} directory changes",
             world.lost.writes, world.lost.entries
         );
     }
@@ -204,7 +206,7 @@ impl<'a> World<'a> {
             let ended = self.cluster.ended();
             if let Some(name) = ended.first() {
                 return Err(format!(
-                    "node {name} ended by itself\n{}",
+                    "node {name} exited unexpectedly\n{}",
                     last_lines(&self.cluster.log(name))
                 ));
             }
@@ -218,7 +220,7 @@ impl<'a> World<'a> {
             self.cluster.start(node).await?;
             self.deafen();
             println!(
-                "kill {number}: {} of {}, ready again after {} ms",
+                "kill {number}: {} in {}, ready again after {} ms",
                 node.name,
                 node.zone,
                 down.elapsed().as_millis()
@@ -250,7 +252,7 @@ impl<'a> World<'a> {
             }
         });
         let lost =
-            lost.map_err(|error| format!("cannot mount the disk of {} again: {error}", node.name))?;
+            lost.map_err(|error| format!("cannot remount the disk of {}: {error}", node.name))?;
         self.lost.writes += lost.writes;
         self.lost.entries += lost.entries;
         Ok(())

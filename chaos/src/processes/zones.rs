@@ -44,8 +44,12 @@ pub(super) fn text(error: impl ToString) -> String {
 
 /// Three delays in milliseconds, as they were given.
 pub(super) fn three(delays_ms: &[u64]) -> Result<[u64; 3], String> {
-    <[u64; 3]>::try_from(delays_ms)
-        .map_err(|_other| format!("{} delays are given, three are wanted", delays_ms.len()))
+    <[u64; 3]>::try_from(delays_ms).map_err(|_other| {
+        format!(
+            "--delays-ms needs three values such as 30,50,70, but got {}",
+            delays_ms.len()
+        )
+    })
 }
 
 /// What to start: the folder below which everything lies, and what the arguments say of nodes.
@@ -85,7 +89,7 @@ impl Zones {
         for node in cluster.plan.nodes() {
             askers.push(Asker::connect(&node.addr(), REQUEST_TIME_MAX).await?);
         }
-        let first = names.first().ok_or("a cluster without zones")?;
+        let first = names.first().ok_or("the cluster has no zones")?;
         let client = cluster.client(first, CALL_TIME_MAX).await.map_err(text)?;
         let zones = Self {
             cluster,
@@ -109,12 +113,12 @@ impl Zones {
 
     pub(super) fn asker(&self, zone: usize) -> Result<&Asker, String> {
         let asker = self.askers.get(zone);
-        asker.ok_or_else(|| format!("no zone {}", zone + 1))
+        asker.ok_or_else(|| format!("the cluster has no zone {}", zone + 1))
     }
 
     pub(super) fn name(&self, zone: usize) -> Result<String, String> {
         let name = self.names.get(zone).cloned();
-        name.ok_or_else(|| format!("no zone {}", zone + 1))
+        name.ok_or_else(|| format!("the cluster has no zone {}", zone + 1))
     }
 
     /// The delay from one zone to another.
@@ -237,7 +241,9 @@ impl Zones {
             while let (_, Err(error)) = asker.get(keyspace, &key, level(Kind::Eventual)).await {
                 if Instant::now() >= until {
                     let zone = zone + 1;
-                    return Err(format!("{keyspace} does not serve in zone {zone}: {error}"));
+                    return Err(format!(
+                        "keyspace {keyspace} is unavailable in zone {zone}: {error}"
+                    ));
                 }
                 tokio::time::sleep(POLL).await;
             }

@@ -70,7 +70,7 @@ fn check_total(opening: &Opening, total: i64, read: &BankRead) -> Option<Finding
         return None;
     }
     let message = format!(
-        "{} of {} accounts were read, with {sum} in place of {total}",
+        "a read returned {} of {} accounts with a total balance of {sum}, expected {total}",
         read.balances.len(),
         opening.len()
     );
@@ -79,7 +79,7 @@ fn check_total(opening: &Opening, total: i64, read: &BankRead) -> Option<Finding
 
 fn check_negative(read: &BankRead) -> Option<Finding> {
     let (account, balance) = read.balances.iter().find(|(_, balance)| **balance < 0)?;
-    let message = format!("account {account} holds {balance}");
+    let message = format!("account {account} has the negative balance {balance}");
     Some(Finding::new(Anomaly::Negative, read.complete_ns, message))
 }
 
@@ -99,7 +99,9 @@ pub fn check_last(opening: &Opening, transfers: &[Transfer], last: &LastState) -
         .filter(|(account, balance)| last.balances.get(account) != Some(balance));
     for (account, balance) in differing.take(SHOWN_MAX) {
         let held = last.balances.get(account);
-        let message = format!("account {account} holds {held:?}, and {balance} by the receipts");
+        let message = format!(
+            "account {account} has balance {held:?}, but the recorded transfers add up to {balance}"
+        );
         wrong.push(Finding::new(Anomaly::Transfer, last.at_ns, message));
     }
     wrong
@@ -113,14 +115,15 @@ fn check_receipts(transfers: &[Transfer], last: &LastState) -> Vec<Finding> {
     let lost = statuses
         .iter()
         .filter(|(number, status)| **status == Status::Ok && !last.receipts.contains(number));
-    let lost =
-        lost.map(|(number, _)| format!("transfer {number} was acknowledged, and has no receipt"));
+    let lost = lost.map(|(number, _)| {
+        format!("transfer {number} was acknowledged, but its record is missing")
+    });
     let strange = last.receipts.iter().filter(|number| {
         let status = statuses.get(number);
         status.is_none_or(|status| *status == Status::Fail)
     });
-    let strange =
-        strange.map(|number| format!("transfer {number} had no effect, and has a receipt"));
+    let strange = strange
+        .map(|number| format!("transfer {number} failed or was never sent, but its record exists"));
     let messages = lost.take(SHOWN_MAX).chain(strange.take(SHOWN_MAX));
     messages
         .map(|message| Finding::new(Anomaly::Transfer, last.at_ns, message))

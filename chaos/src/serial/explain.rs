@@ -34,16 +34,18 @@ fn reason(step: &Step, known: &Known<'_>) -> String {
     let after = version(last.why.to.or(first.why.to));
     let inferred = match layer {
         Layer::Values | Layer::Process => "",
-        Layer::Realtime => " (the one was known before the other was begun)",
-        Layer::Reads => " (the one was known before the other was read)",
+        Layer::Realtime => {
+            " (inferred: the first value was visible before the second write started)"
+        }
+        Layer::Reads => " (inferred: the first value was visible before the second was read)",
     };
     match first.kind {
         Kind::Ww => {
             format!("T{from} wrote {before} to key {key} before T{to} wrote {after}{inferred}")
         }
-        Kind::Wr => format!("T{to} read {before} of key {key}, which T{from} wrote"),
+        Kind::Wr => format!("T{to} read {before} from key {key}, which T{from} wrote"),
         Kind::Rw => format!(
-            "T{from} read {before} of key {key}, without {after}, which T{to} wrote{inferred}"
+            "T{from} read {before} from key {key} and missed {after}, which T{to} wrote{inferred}"
         ),
         Kind::Order | Kind::Pass => order(step, known),
     }
@@ -54,10 +56,13 @@ fn order(step: &Step, known: &Known<'_>) -> String {
         from, to, layer, ..
     } = step;
     if *layer == Layer::Process {
-        return format!("process {} began T{to} after T{from}", known.process(*from));
+        return format!(
+            "process {} started T{to} after T{from}",
+            known.process(*from)
+        );
     }
     format!(
-        "T{from} was over at {} ns, before T{to} began at {} ns",
+        "T{from} finished at {} ns, before T{to} started at {} ns",
         known.ended_ns(*from).unwrap_or_default(),
         known.invoked_ns(*to)
     )

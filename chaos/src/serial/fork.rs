@@ -54,7 +54,11 @@ fn check_time(sorted: &[&GroupRead]) -> Option<Finding> {
         let first = greater;
         for read in equal {
             if let Some(earlier) = first.filter(|earlier| earlier.complete_ns < read.invoke_ns) {
-                return Some(finding(earlier, read, "the later one saw less"));
+                return Some(finding(
+                    earlier,
+                    read,
+                    "the later read missed a write that the earlier one saw",
+                ));
             }
             greater = [greater, Some(read)]
                 .into_iter()
@@ -73,7 +77,10 @@ fn finding(one: &GroupRead, other: &GroupRead, what: &str) -> Finding {
         )
     };
     let at_ns = one.complete_ns.max(other.complete_ns);
-    let message = format!("of two reads of group {}, {what}", one.group);
+    let message = format!(
+        "two reads of key group {} are inconsistent: {what}",
+        one.group
+    );
     Finding::new(Anomaly::LongFork, at_ns, message).with(vec![show(one), show(other)])
 }
 

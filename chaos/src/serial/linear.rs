@@ -177,17 +177,19 @@ impl<'a> Search<'a> {
             return Verdict::Undecided;
         };
         let message = format!(
-            "no order of the operations on {key:?} allows {}",
+            "not linearizable: no order of the operations on key {key:?} explains the {}",
             returned.show(name)
         );
-        let states = self
-            .configurations
-            .iter()
-            .map(|found| format!("it may have held {}", show_state(found.state, name)));
+        let states = self.configurations.iter().map(|found| {
+            format!(
+                "possible value at that time: {}",
+                show_state(found.state, name)
+            )
+        });
         let states: BTreeSet<String> = states.collect();
         let open = self.open.iter().filter(|other| **other != number);
         let open = open.filter_map(|number| self.operations.get(*number));
-        let open = open.map(|operation| format!("at the same time: {}", operation.show(name)));
+        let open = open.map(|operation| format!("concurrent operation: {}", operation.show(name)));
         let details = states.into_iter().chain(open).collect();
         let finding = Finding::new(Anomaly::NotLinearizable, returned.return_ns, message);
         Verdict::Not(Box::new(finding.with(details)))

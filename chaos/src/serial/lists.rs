@@ -63,7 +63,7 @@ impl<'a> Lists<'a> {
                     self.read(number, *key, list);
                     if !accesses.entry(*key).or_default().read(list) {
                         let message = format!(
-                            "T{number} read {list:?} of key {key}, against what it had read and appended"
+                            "T{number} read {list:?} from key {key}, which contradicts its own earlier reads and appends"
                         );
                         wrong.push(known.finding(Anomaly::Internal, &[number], message));
                     }
@@ -149,7 +149,10 @@ impl<'a> List<'a> {
     fn check(&self, key: u64, known: &Known<'_>) -> Vec<Finding> {
         let mut wrong = Self::check_elements(key, (self.reader(), self.order), known);
         if let Some((number, read)) = self.strays().next() {
-            let message = format!("key {key} was read as {read:?} and as {:?}", self.order);
+            let message = format!(
+                "key {key} was read in two incompatible orders: {read:?} and {:?}",
+                self.order
+            );
             wrong.push(known.finding(
                 Anomaly::IncompatibleOrder,
                 &[number, self.reader()],
@@ -172,17 +175,20 @@ impl<'a> List<'a> {
         let mut wrong = Vec::new();
         for (place, value) in read.iter().enumerate() {
             if !met.insert(*value) {
-                let message = format!("T{reader} read {value} twice in key {key}");
+                let message =
+                    format!("T{reader} read a list from key {key} that contains {value} twice");
                 wrong.push(known.finding(Anomaly::DuplicateElement, &[reader], message));
             }
             let Some(source) = known.source(key, *value) else {
-                let message = format!("T{reader} read {value} of key {key}, which nobody appended");
+                let message = format!(
+                    "T{reader} read {value} from key {key}, but no transaction appended it"
+                );
                 wrong.push(known.finding(Anomaly::GarbageRead, &[reader], message));
                 continue;
             };
             if known.status(source.txn) == Some(Status::Fail) {
                 let message = format!(
-                    "T{reader} read {value} of key {key}, which T{} appended without effect",
+                    "T{reader} read {value} from key {key}, which the aborted transaction T{} appended",
                     source.txn
                 );
                 wrong.push(known.finding(Anomaly::G1a, &[source.txn, reader], message));
@@ -209,7 +215,7 @@ impl<'a> List<'a> {
                 .filter(|source| !source.is_last && source.txn != number)
             {
                 let message = format!(
-                    "T{number} read key {key} up to {value}, after which T{} appended more",
+                    "T{number} read key {key} up to {value}, an intermediate state of T{}",
                     source.txn
                 );
                 return Some(known.finding(Anomaly::G1b, &[source.txn, number], message));
@@ -229,7 +235,7 @@ impl<'a> List<'a> {
         for (number, base) in prefixes.filter(|(number, _)| appended.contains(number)) {
             if let Some(other) = updates.insert(base.len(), *number) {
                 let message = format!(
-                    "T{other} and T{number} both found {} values in key {key} and appended",
+                    "T{other} and T{number} both read {} values from key {key} and then appended to it",
                     base.len()
                 );
                 return Some(known.finding(Anomaly::LostUpdate, &[other, *number], message));
@@ -338,7 +344,7 @@ fn updated(
         return None;
     }
     let message = format!(
-        "T{later} appended {next} to key {key} after {value}, which T{failed} appended without effect"
+        "T{later} appended {next} to key {key} after {value}, which the aborted transaction T{failed} appended"
     );
     Some(known.finding(Anomaly::DirtyUpdate, &[failed, later], message))
 }

@@ -83,7 +83,7 @@ impl Registers {
                     }
                     if expected != *value {
                         let message = format!(
-                            "T{number} read {} of key {key}, where {} was to be",
+                            "T{number} read {} from key {key}, but its own earlier steps require {}",
                             show(*value),
                             show(expected)
                         );
@@ -143,27 +143,27 @@ fn check_read(key: u64, access: &Access, known: &Known<'_>) -> Vec<Finding> {
     };
     let number = access.txn;
     let Some(source) = known.source(key, value) else {
-        let message = format!("T{number} read {value} of key {key}, which nobody wrote");
+        let message = format!("T{number} read {value} from key {key}, but no transaction wrote it");
         return vec![known.finding(Anomaly::GarbageRead, &[number], message)];
     };
     let both = [source.txn, number];
     let mut wrong = Vec::new();
     if known.status(source.txn) == Some(Status::Fail) {
         let message = format!(
-            "T{number} read {value} of key {key}, which T{} wrote without effect",
+            "T{number} read {value} from key {key}, which the aborted transaction T{} wrote",
             source.txn
         );
         wrong.push(known.finding(Anomaly::G1a, &both, message));
         if let Some(written) = access.written {
             let message = format!(
-                "T{number} replaced {value} of key {key} by {written}, but T{} had no effect",
+                "T{number} replaced {value} in key {key} with {written}, but the writer of the old value, T{}, aborted",
                 source.txn
             );
             wrong.push(known.finding(Anomaly::DirtyUpdate, &both, message));
         }
     } else if !source.is_last && source.txn != number {
         let message = format!(
-            "T{number} read {value} of key {key}, which T{} replaced itself",
+            "T{number} read {value} from key {key}, an intermediate value that T{} overwrote before it committed",
             source.txn
         );
         wrong.push(known.finding(Anomaly::G1b, &both, message));
@@ -180,7 +180,7 @@ fn check_lost(key: u64, accesses: &[Access], known: &Known<'_>) -> Option<Findin
     for (read, number) in updated.filter_map(|access| Some((access.read?, access.txn))) {
         if let Some(other) = updates.insert(read, number) {
             let message = format!(
-                "T{other} and T{number} both read {} of key {key} and replaced it",
+                "T{other} and T{number} both read {} from key {key} and then overwrote it",
                 show(read)
             );
             return Some(known.finding(Anomaly::LostUpdate, &[other, number], message));

@@ -28,11 +28,15 @@ pub fn findings(adds: &[Add], last_read: &BTreeSet<u64>, at_ns: u64) -> Vec<Find
     let lost: Vec<u64> = acknowledged.difference(last_read).copied().collect();
     let strange: Vec<u64> = last_read.difference(&possible).copied().collect();
     let wrong = [
-        (Anomaly::LostElement, lost, "were acknowledged and are gone"),
+        (
+            Anomaly::LostElement,
+            lost,
+            "were acknowledged but are missing",
+        ),
         (
             Anomaly::UnexpectedElement,
             strange,
-            "are there and were never added",
+            "are present but were never added",
         ),
     ];
     let wrong = wrong

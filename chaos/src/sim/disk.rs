@@ -52,7 +52,8 @@ fn opened(
         clippy::expect_used,
         reason = "a disk in memory that was just started reads"
     )]
-    let engine = ApartEngine::open(records, files, options).expect("the disk reads");
+    let engine =
+        ApartEngine::open(records, files, options).expect("a new in-memory disk is readable");
     Arc::new(engine)
 }
 

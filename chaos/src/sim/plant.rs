@@ -6,99 +6,99 @@ use meridian_core::config::PlantedBugs;
 /// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Plant {
-    /// A merge keeps only the newest sibling.
+    /// Merging concurrent writes keeps only the newest value instead of all of them.
     LoseSibling,
-    /// Replies leave before the batch they depend on is durable.
+    /// Writes are acknowledged before they are durable.
     AckBeforeDurable,
-    /// Op ids are forgotten at a restart.
+    /// A restart discards the op ids (idempotency keys) of applied writes.
     ForgetOpIds,
-    /// A transaction's ranges are not compared when it commits.
+    /// A transaction commits without validating the key ranges that it read.
     SkipRangeValidation,
-    /// Participants are told of a decision before it is durable.
+    /// The two-phase commit decision is sent to participants before it is durable.
     DecideBeforeDurable,
-    /// Locks of prepared transactions are forgotten at a restart.
+    /// A restart discards the locks of prepared transactions.
     ForgetLocks,
-    /// A reader takes no notice of a prepared key.
+    /// Reads ignore the locks of prepared transactions.
     ReadThroughPrepared,
-    /// Reads of a session do not heed its token in one shard.
+    /// Session reads ignore the session token in one shard.
     SessionIgnoresAShard,
-    /// The age of a replica does not count one of the other zones.
+    /// A replica ignores one remote zone when it computes its staleness.
     AgeIgnoresAZone,
-    /// The leader of a sync group commits what is durable in its own zone.
+    /// The leader of a sync shard commits entries that are durable only in its own zone.
     CommitInOneZone,
-    /// A mirror's pointer flips before the last shard is there.
+    /// A mirror switches to a new snapshot before all shards have arrived.
     MirrorSwapEarly,
-    /// A deposed home zone that is back goes on as home.
+    /// After a mirror is promoted, the old home zone keeps accepting writes when it reconnects.
     DeposedHomeServes,
-    /// The name of an altered keyspace moves before its last writes are taken over.
+    /// A mode change switches clients to the new keyspace before the last writes are copied.
     MoveBeforeFinal,
-    /// An old group of an altered keyspace serves on after it has told its last write.
+    /// During a mode change, an old Raft group keeps serving after it has reported its last write.
     UnsealInRound,
-    /// A successor group reports `Ready` without fetching the last op ids and the leases.
+    /// During a mode change, a new Raft group reports that it is ready without fetching the last op ids and the leases.
     ReadyBeforeHandover,
-    /// A successor group keeps the leases of an abandoned sealing round.
+    /// During a mode change, a new Raft group keeps the leases from an abandoned switchover attempt.
     AdoptStaleRound,
-    /// The cluster rises to a new feature level though a node is old or away.
+    /// The cluster raises its feature level although a node is unreachable or runs an older release.
     RiseWithoutAll,
-    /// A plain write takes siblings of one length for siblings that say the same.
+    /// A write without a causal context treats conflicting values of equal length as identical.
     AlikeByLength,
-    /// Op ids are stamped by the wall clock of the node that is asked.
+    /// Op ids are timestamped with one node's wall clock instead of the cluster's agreed time.
     StampsByWallClock,
-    /// What a wall clock read before it was set counts on.
+    /// Other nodes keep using the readings that a node's wall clock gave before it was adjusted.
     OldReadingsCount,
-    /// A replica that moves away is erased before its group has removed it.
+    /// A replica that is being moved is erased before its Raft group has removed it.
     EraseBeforeLeft,
-    /// A replica comes back to its group under the id it had before.
+    /// A replica rejoins its Raft group with its previous id.
     ReuseReplicaIds,
-    /// A leader counts learners in a majority.
+    /// A leader counts learners toward the quorum.
     CountLearners,
-    /// A mirror moves to nodes that do not have it yet.
+    /// A mirror moves to new nodes before they have received its data.
     MirrorMovesEmpty,
-    /// A group is founded anew once one of its replicas is empty.
+    /// A Raft group is bootstrapped again as soon as one of its replicas is empty.
     FoundAnewEarly,
-    /// Copies of shards are said to be there as soon as the catalog places them.
+    /// Replicas are reported as complete as soon as they are assigned to a node.
     CopiesByPlan,
-    /// What is for a node that is not heard takes no detour.
+    /// Messages to an unreachable node are not relayed through other nodes.
     NoDetours,
-    /// A node serves from an old disk, though the cluster knows a newer one.
+    /// A node serves from an outdated copy of its disk, although the cluster has recorded a newer one.
     OldDiskServes,
-    /// An increment of a backup does not tell which keys have gone.
+    /// An incremental backup omits the deleted keys.
     ForgetGoneKeys,
-    /// Users and roles are kept in memory alone.
+    /// Users and roles are not persisted.
     ForgetUsers,
-    /// What has expired in one zone is forgotten there though it lives in another.
+    /// A zone purges an expired key although the key is still live in another zone.
     ForgetExpiredEarly,
-    /// A count takes the greatest of what zones have added for their sum.
+    /// A counter returns the largest per-zone total instead of the sum over all zones.
     CountsByMaximum,
-    /// An add that is sent again counts again.
+    /// A retried counter increment is applied twice.
     RecountRetries,
-    /// What replaces counts does not remember what it has seen of them.
+    /// A write that resets a counter does not record which increments it replaced.
     ResetsForget,
-    /// Writers find what has had its time until a round of expiries has come by.
+    /// Writes still see an expired value until the next expiry sweep.
     EndedLivesOn,
-    /// What has lost is kept for its time from when it was written.
+    /// The retention period of a last-writer-wins loser starts when it was written instead of when it lost.
     LosersByAge,
-    /// A zone that has lost its disks gives locks that somebody may hold.
+    /// A zone that has lost its disks grants locks that clients may still hold.
     LendForgotten,
-    /// A zone that has lost its disks does again what was done before.
+    /// A zone that has lost its disks applies retried writes a second time.
     RedoForgotten,
-    /// An end that a zone gives to a count does not hold for what others add.
+    /// A counter TTL set in one zone does not apply to increments from other zones.
     EndsStayHere,
-    /// A zone that is retired is heard all the same, and its writes are taken.
+    /// Writes from a retired (permanently removed) zone are still accepted.
     HeedRetired,
-    /// Zones do not compare when one is retired.
+    /// The remaining zones skip anti-entropy when a zone is retired.
     RetireWithoutComparing,
-    /// Records are on the disk before the large values that they name.
+    /// A record reaches the disk before the large value that it references.
     RecordBeforeValue,
-    /// Files of large values are collected though records name them.
+    /// Garbage collection deletes value log files that are still referenced.
     CollectWhatIsNamed,
-    /// The stand-in for a damaged value is stored as if it were the value.
+    /// The placeholder for a corrupted value is stored as the real value.
     StoreStandIns,
-    /// Comparing with another zone brings no field of a map.
+    /// Anti-entropy between zones does not copy the fields of maps.
     JoinDropsParts,
-    /// The delete of a field takes with it what it had not seen.
+    /// Deleting a map field also removes concurrent writes to that field.
     DeletesUnseen,
-    /// Caches are not told that keys have changed by comparing with another zone.
+    /// Keys changed by anti-entropy are not invalidated in client caches.
     CompareInSilence,
 }
 

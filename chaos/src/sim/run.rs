@@ -62,7 +62,7 @@ pub fn play(options: Options, scenario: Scenario, trace: Trace) -> Report {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text
                 .or_else(|| panic.downcast_ref::<&str>().copied())
-                .unwrap_or("a panic without words");
+                .unwrap_or("a panic without a message");
             let violation = Some(Violation::new("panic", 0, text.to_string()));
             Report {
                 options,

@@ -56,7 +56,7 @@ impl Trace {
         }
         if self.failed {
             Err(std::io::Error::other(
-                "the trace could not be written whole",
+                "cannot write the complete trace file",
             ))
         } else {
             Ok(())

@@ -63,7 +63,7 @@ pub(super) fn faults(raw: &[Spanned<RawFault>], place: &Place) -> Result<Vec<Fau
     if let Some(beyond) = raw.get(FAULTS_MAX) {
         return Err(Mistake::at(
             beyond,
-            format!("fault: more than {FAULTS_MAX}"),
+            format!("fault: an experiment can have at most {FAULTS_MAX} faults"),
         ));
     }
     raw.iter().map(|raw| fault(raw, place)).collect()
@@ -73,7 +73,7 @@ fn fault(spanned: &Spanned<RawFault>, place: &Place) -> Result<Fault, Mistake> {
     let raw = spanned.get_ref();
     let mut found = raw.deeds(place)?.into_iter();
     let (Some((deed, lasts)), None) = (found.next(), found.next()) else {
-        let what = format!("fault: one thing goes wrong in each, of {DEEDS}");
+        let what = format!("fault: each [[fault]] needs exactly one of these keys: {DEEDS}");
         return Err(Mistake::at(spanned, what));
     };
     raw.check_extras(&deed)?;
@@ -83,16 +83,19 @@ fn fault(spanned: &Spanned<RawFault>, place: &Place) -> Result<Fault, Mistake> {
         (Lasts::AsLong, None) => {
             return Err(Mistake::at(
                 spanned,
-                "fault: `for` is missing, how long it lasts",
+                "fault: `for` is missing; add a duration such as for = \"10s\"",
             ));
         }
         (Lasts::Fixed(_), Some(lasts)) => {
-            return Err(Mistake::at(lasts, "for: says nothing here"));
+            return Err(Mistake::at(
+                lasts,
+                "for: this kind of fault has no duration; remove the key",
+            ));
         }
     };
     let at_ms = duration_ms("at", &raw.at)?;
     if at_ms.saturating_add(for_ms) > LENGTH_MS_MAX {
-        let what = "fault: it ends later than an hour after the beginning";
+        let what = "fault: the experiment would exceed the limit of one hour; reduce `at` or `for`";
         return Err(Mistake::at(spanned, what));
     }
     Ok(Fault {
@@ -128,8 +131,12 @@ impl RawFault {
         }
         if let Some(zones) = &self.slow {
             let by = self.by.as_ref();
-            let by = by
-                .ok_or_else(|| Mistake::at(zones, "slow: `by` is missing, as in by = \"200ms\""))?;
+            let by = by.ok_or_else(|| {
+                Mistake::at(
+                    zones,
+                    "slow: `by` is missing; add a delay such as by = \"200ms\"",
+                )
+            })?;
             let slow = Deed::Slow(links("slow", zones)?, duration_ms("by", by)?.min(10_000));
             deeds.push((slow, Lasts::AsLong));
         }
@@ -161,8 +168,12 @@ impl RawFault {
         }
         if let Some(names) = &self.clock {
             let by = self.by.as_ref();
-            let by =
-                by.ok_or_else(|| Mistake::at(names, "clock: `by` is missing, as in by = \"+2h\""))?;
+            let by = by.ok_or_else(|| {
+                Mistake::at(
+                    names,
+                    "clock: `by` is missing; add an offset such as by = \"+2h\"",
+                )
+            })?;
             let set = Deed::SetClock(nodes("clock", names, place)?, offset_ms("by", by)?);
             deeds.push((set, Lasts::Fixed(0)));
         }
@@ -175,7 +186,7 @@ impl RawFault {
             let found = Mode::named(mode.get_ref());
             let found = found.ok_or_else(|| {
                 let what = format!(
-                    "alter: {:?} is none of async, sync, snapshot",
+                    "alter: unknown mode {:?}, expected async, sync or snapshot",
                     mode.get_ref()
                 );
                 Mistake::at(mode, what)
@@ -186,7 +197,7 @@ impl RawFault {
             let found = place.zones.iter().position(|name| name == zone.get_ref());
             let found = found.ok_or_else(|| {
                 let what = format!(
-                    "promote: {:?} is none of {}",
+                    "promote: unknown zone {:?}, expected one of {}",
                     zone.get_ref(),
                     place.zones.join(", ")
                 );
@@ -227,7 +238,7 @@ impl RawFault {
         match idle {
             Some((field, at)) => Err(Mistake {
                 at,
-                what: format!("{field}: says nothing here"),
+                what: format!("{field}: this key does not apply to this kind of fault; remove it"),
             }),
             None => Ok(()),
         }
@@ -244,13 +255,20 @@ fn links(
     let named = listed(field, zones, &place.zones)?;
     let mut links = Vec::new();
     match *named.as_slice() {
-        [] => return Err(Mistake::at(zones, format!("{field}: zones are wanted"))),
+        [] => {
+            return Err(Mistake::at(
+                zones,
+                format!("{field}: list at least one zone"),
+            ));
+        }
         [zone] => {
             let others = (0..place.zones.len()).filter(|other| *other != zone);
             links.extend(others.map(|other| (zone, other)));
         }
         [_, _, _, ..] if one_way => {
-            let what = format!("{field}: one way is from one zone, or from one to another");
+            let what = format!(
+                "{field}: with one-way = true, list one zone (the sender) or two (the sender and the receiver)"
+            );
             return Err(Mistake::at(zones, what));
         }
         [..] => {
@@ -260,7 +278,7 @@ fn links(
         }
     }
     if links.is_empty() || links.iter().any(|(from, to)| from == to) {
-        let what = format!("{field}: two different zones are wanted");
+        let what = format!("{field}: this fault needs two different zones");
         return Err(Mistake::at(zones, what));
     }
     if !one_way {
@@ -275,7 +293,9 @@ fn nodes(field: &str, names: &Spanned<Names>, place: &Place) -> Result<Vec<usize
     match whom(field, names, place)? {
         Whom::Nodes(nodes) => Ok(nodes),
         Whom::Leader => {
-            let what = format!("{field}: nodes, zones or \"all\" are wanted");
+            let what = format!(
+                "{field}: \"leader\" is not supported here; specify nodes, zones or \"all\""
+            );
             Err(Mistake::at(names, what))
         }
     }
@@ -288,7 +308,7 @@ fn whom(field: &str, names: &Spanned<Names>, place: &Place) -> Result<Whom, Mist
         Names::Several(names) => names.as_slice(),
     };
     if given.iter().any(|name| name == "leader") {
-        let alone = "the leader is struck alone";
+        let alone = "\"leader\" cannot be combined with other targets";
         return match given {
             [_] => Ok(Whom::Leader),
             [..] => Err(Mistake::at(names, format!("{field}: {alone}"))),
@@ -305,7 +325,7 @@ fn whom(field: &str, names: &Spanned<Names>, place: &Place) -> Result<Whom, Mist
         if named.is_empty() {
             let zone = place.zones.first().map_or("", String::as_str);
             let what = format!(
-                "{field}: {name:?} is no node such as {zone}1, no zone ({}), not \"all\" and not \"leader\"",
+                "{field}: unknown target {name:?}, expected a node such as {zone}1, a zone ({}), \"all\" or \"leader\"",
                 place.zones.join(", ")
             );
             return Err(Mistake::at(names, what));
@@ -315,7 +335,10 @@ fn whom(field: &str, names: &Spanned<Names>, place: &Place) -> Result<Whom, Mist
     nodes.sort_unstable();
     nodes.dedup();
     if nodes.is_empty() {
-        return Err(Mistake::at(names, format!("{field}: nodes are wanted")));
+        return Err(Mistake::at(
+            names,
+            format!("{field}: list at least one node"),
+        ));
     }
     Ok(Whom::Nodes(nodes))
 }

@@ -31,7 +31,7 @@ pub(super) fn keyspaces(
     load: &Load,
 ) -> Result<Vec<Keyspace>, Mistake> {
     if let Some(beyond) = raw.get(KEYSPACES_MAX) {
-        let what = format!("keyspace: more than {KEYSPACES_MAX}");
+        let what = format!("keyspace: an experiment can have at most {KEYSPACES_MAX} keyspaces");
         return Err(Mistake::at(beyond, what));
     }
     if raw.is_empty() {
@@ -56,7 +56,7 @@ fn keyspace(raw: &RawKeyspace, place: &Place, load: &Load) -> Result<Keyspace, M
         Mode::Snapshot => 2,
     };
     if place.zones.len() < least {
-        let what = format!("mode: {} needs {least} zones", mode.name());
+        let what = format!("mode: {} needs at least {least} zones", mode.name());
         return Err(Mistake::at(&raw.mode, what));
     }
     only("ack", raw.ack.as_ref(), mode, &[Mode::Sync])?;
@@ -128,7 +128,10 @@ fn only<T>(
 ) -> Result<(), Mistake> {
     match given {
         Some(given) if !modes.contains(&mode) => {
-            let what = format!("{field}: says nothing in mode {}", mode.name());
+            let what = format!(
+                "{field}: this key does not apply to mode {}; remove it",
+                mode.name()
+            );
             Err(Mistake::at(given, what))
         }
         Some(_) | None => Ok(()),
@@ -149,7 +152,10 @@ fn promises(
     let found = hold.get_ref().iter().map(|name| {
         Promise::named(name).ok_or_else(|| {
             let names = Promise::ALL.map(Promise::name).join(", ");
-            Mistake::at(hold, format!("hold: {name:?} is none of {names}"))
+            Mistake::at(
+                hold,
+                format!("hold: unknown guarantee {name:?}, expected one of {names}"),
+            )
         })
     });
     found.collect()

@@ -52,7 +52,7 @@ pub(super) fn one_of<T: Copy>(
     found.map(|(_, value)| *value).ok_or_else(|| {
         let names: Vec<&str> = all.iter().map(|(name, _)| *name).collect();
         let what = format!(
-            "{field}: {:?} is none of {}",
+            "{field}: unknown value {:?}, expected one of {}",
             given.get_ref(),
             names.join(", ")
         );

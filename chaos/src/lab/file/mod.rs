@@ -111,7 +111,7 @@ fn experiment(
             let ms = duration_ms("length", length)?;
             if ms < last_ms || ms > LENGTH_MS_MAX {
                 let what = format!(
-                    "length: {} is not between the end of the last fault, {last_ms} ms, and an hour",
+                    "length: {} must be between the end of the last fault ({last_ms} ms) and one hour",
                     length.get_ref()
                 );
                 return Err(Mistake::at(length, what));
@@ -121,7 +121,7 @@ fn experiment(
     };
     if length_ms > LENGTH_MS_MAX {
         let at = raw.fault.last().map_or(0..0, Spanned::span);
-        let what = "fault: it ends later than an hour after the beginning".to_owned();
+        let what = "fault: the experiment would exceed the limit of one hour; reduce `at` or `for`, or set `length`".to_owned();
         return Err(Mistake { at, what });
     }
     let load = load(&raw.load)?;
@@ -129,7 +129,9 @@ fn experiment(
     let operations = clients * load.rate * length_ms.div_ceil(1_000);
     if operations > OPERATIONS_MAX {
         let at = raw.load.at().unwrap_or(0..0);
-        let what = format!("load: {operations} operations, and {OPERATIONS_MAX} can be judged");
+        let what = format!(
+            "load: {operations} operations exceed the limit of {OPERATIONS_MAX}; reduce `clients`, `rate` or `length`"
+        );
         return Err(Mistake { at, what });
     }
     let mut keyspaces = keyspaces(&raw.keyspace, &place, &load)?;

@@ -41,7 +41,10 @@ pub(super) fn place(raw: &RawFile) -> Result<Place, Mistake> {
     for link in &raw.link {
         let ends = listed("between", &link.between, &place.zones)?;
         let [a, b] = *ends.as_slice() else {
-            return Err(Mistake::at(&link.between, "between: two zones are wanted"));
+            return Err(Mistake::at(
+                &link.between,
+                "between: list exactly two zones",
+            ));
         };
         let delay_ms = delay_of(&link.delay)?;
         for (from, to) in [(a, b), (b, a)] {
@@ -60,7 +63,10 @@ pub(super) fn place(raw: &RawFile) -> Result<Place, Mistake> {
 fn delay_of(delay: &Spanned<String>) -> Result<u64, Mistake> {
     let ms = duration_ms("delay", delay)?;
     if ms > 1_000 {
-        return Err(Mistake::at(delay, "delay: more than a second one way"));
+        return Err(Mistake::at(
+            delay,
+            "delay: the one-way delay must be at most 1s",
+        ));
     }
     Ok(ms)
 }
@@ -69,7 +75,7 @@ fn delay_of(delay: &Spanned<String>) -> Result<u64, Mistake> {
 fn check_zones(zones: &Spanned<Vec<String>>) -> Result<(), Mistake> {
     let names = zones.get_ref();
     if names.is_empty() || names.len() > ZONES_MAX {
-        let what = format!("zones: 1 to {ZONES_MAX} are wanted, not {}", names.len());
+        let what = format!("zones: list 1 to {ZONES_MAX} zones, not {}", names.len());
         return Err(Mistake::at(zones, what));
     }
     for (place, name) in names.iter().enumerate() {
@@ -77,7 +83,7 @@ fn check_zones(zones: &Spanned<Vec<String>>) -> Result<(), Mistake> {
         let is_taken = names.iter().take(place).any(|other| other == name);
         if !is_word(name) || is_taken || ["all", "leader"].contains(&name.as_str()) {
             let what = format!(
-                "zones: {name:?} is no name for a zone: small letters alone, no name twice, not \"all\" and not \"leader\""
+                "zones: invalid zone name {name:?}; names must be unique, use only the letters a-z, and not be \"all\" or \"leader\""
             );
             return Err(Mistake::at(zones, what));
         }

@@ -26,7 +26,10 @@ fn ten_lines_are_an_experiment() {
         panic!("another number of faults");
     };
     assert_eq!(fault.deed, Deed::Cut(vec![(0, 1), (1, 0)], None));
-    assert_eq!(fault.told(&experiment.place), "cut: frankfurt – paris");
+    assert_eq!(
+        fault.told(&experiment.place),
+        "network partition: frankfurt – paris"
+    );
 }
 
 /// A file with one line of `MINE` replaced, and what is said of it.
@@ -41,58 +44,58 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "of = \"bank\"",
         "clients = 64\nrate = 1000",
-        "line 5: load: 8640000 operations, and 2000000 can be judged",
+        "line 5: load: 8640000 operations exceed the limit of 2000000; reduce `clients`, `rate` or `length`",
     ),
     (
         "at = \"5s\"",
         "at = \"5\"",
-        "line 8: at: \"5\" is no time; one is 500ms, 20s, 2m or 1h",
+        "line 8: at: invalid duration \"5\", expected a value such as 500ms, 20s, 2m or 1h",
     ),
     (
         "cut = [\"frankfurt\", \"paris\"]",
         "cut = [\"rome\"]",
-        "line 9: cut: \"rome\" is none of frankfurt, paris, oslo",
+        "line 9: cut: unknown zone \"rome\", expected one of frankfurt, paris, oslo",
     ),
     (
         "cut = [\"frankfurt\", \"paris\"]",
         "cut = [\"oslo\", \"oslo\"]",
-        "line 9: cut: two different zones are wanted",
+        "line 9: cut: this fault needs two different zones",
     ),
     (
         "cut = [\"frankfurt\", \"paris\"]",
         "kill = \"oslo2\"",
-        "line 9: kill: \"oslo2\" is no node such as frankfurt1",
+        "line 9: kill: unknown target \"oslo2\", expected a node such as frankfurt1",
     ),
     ("for = \"15s\"", "", "line 7: fault: `for` is missing"),
     (
         "for = \"15s\"",
         "for = \"5000000000000h\"",
-        "line 7: fault: it ends later than an hour after the beginning",
+        "line 7: fault: the experiment would exceed the limit of one hour",
     ),
     (
         "for = \"15s\"",
         "for = \"15s\"\nby = \"5s\"",
-        "line 11: by: says nothing here",
+        "line 11: by: this key does not apply to this kind of fault",
     ),
     (
         "for = \"15s\"",
         "for = \"15s\"\nkill = \"all\"",
-        "line 7: fault: one thing goes wrong in each",
+        "line 7: fault: each [[fault]] needs exactly one of these keys",
     ),
     (
         "mode = \"sync\"",
         "mode = \"eventual\"",
-        "line 6: mode: \"eventual\" is none of async, sync, snapshot",
+        "line 6: mode: unknown value \"eventual\", expected one of async, sync, snapshot",
     ),
     (
         "mode = \"sync\"",
         "mode = \"async\"\nack = \"all\"",
-        "line 7: ack: says nothing in mode async",
+        "line 7: ack: this key does not apply to mode async",
     ),
     (
         "mode = \"sync\"",
         "mode = \"sync\"\nhold = [\"fast\"]",
-        "line 7: hold: \"fast\" is none of durable",
+        "line 7: hold: unknown guarantee \"fast\", expected one of durable",
     ),
     (
         "of = \"bank\"",
@@ -107,14 +110,18 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "zones = [",
         "length = \"2s\"\nzones = [",
-        "line 2: length: 2s is not between",
+        "line 2: length: 2s must be between",
     ),
     (
         "\"oslo\"]",
         "\"a1\"]",
-        "line 2: zones: \"a1\" is no name for a zone",
+        "line 2: zones: invalid zone name \"a1\"",
     ),
-    (", \"oslo\"]", "]", "line 6: mode: sync needs 3 zones"),
+    (
+        ", \"oslo\"]",
+        "]",
+        "line 6: mode: sync needs at least 3 zones",
+    ),
     ("about =", "about", "line 1: "),
 ];
 

@@ -19,7 +19,7 @@ const UNITS: [(&str, u64); 5] = [
 pub(super) fn duration_ms(field: &str, text: &Spanned<String>) -> Result<u64, Mistake> {
     parse_ms(text.get_ref()).ok_or_else(|| {
         let what = format!(
-            "{field}: {:?} is no time; one is 500ms, 20s, 2m or 1h",
+            "{field}: invalid duration {:?}, expected a value such as 500ms, 20s, 2m or 1h",
             text.get_ref()
         );
         Mistake::at(text, what)
@@ -36,7 +36,9 @@ pub(super) fn offset_ms(field: &str, text: &Spanned<String>) -> Result<i64, Mist
         }
     };
     signed.ok_or_else(|| {
-        let what = format!("{field}: {given:?} is no step; one is +2h or -300ms");
+        let what = format!(
+            "{field}: invalid clock offset {given:?}, expected a value such as +2h or -300ms"
+        );
         Mistake::at(text, what)
     })
 }
@@ -57,7 +59,10 @@ pub(super) fn listed(
     let found = names.get_ref().iter().map(|name| {
         let place = all.iter().position(|other| other == name);
         place.ok_or_else(|| {
-            let what = format!("{field}: {name:?} is none of {}", all.join(", "));
+            let what = format!(
+                "{field}: unknown zone {name:?}, expected one of {}",
+                all.join(", ")
+            );
             Mistake::at(names, what)
         })
     });

@@ -50,7 +50,7 @@ pub(super) async fn create(
         }),
         ..admin::KeyspaceCreateRequest::default()
     };
-    let client = clients.first().ok_or("no zones")?;
+    let client = clients.first().ok_or("the cluster has no zones")?;
     let admin = client.admin();
     let created = admin.any_node(|node| {
         let request = request.clone();
@@ -68,7 +68,7 @@ pub(super) async fn create(
 async fn mark(keyspace: &Keyspace, clients: &[Client]) -> Result<(), String> {
     let writers = stores(keyspace, clients.len()).concat();
     let client = writers.first().and_then(|zone| clients.get(*zone));
-    let client = client.ok_or("no zones")?;
+    let client = client.ok_or("the cluster has no zones")?;
     serves(client, ReadLevel::Eventual).await?;
     let owner = std::process::id().to_string();
     let marked = client.put(OWNER_KEY, owner, &WriteOptions::default()).await;
@@ -87,7 +87,9 @@ pub(super) async fn serves(client: &Client, level: ReadLevel) -> Result<(), Stri
             return Ok(());
         };
         if tokio::time::Instant::now() >= until {
-            return Err(format!("a zone does not serve in time: {error}"));
+            return Err(format!(
+                "timed out waiting for a zone to serve the experiment's keyspace: {error}"
+            ));
         }
         tokio::time::sleep(POLL).await;
     }

@@ -85,7 +85,7 @@ impl Load {
             rate: Some(experiment.load.rate),
             writes_percent: Some(u64::from(experiment.load.writes_percent)),
         };
-        let first = clients.first().cloned().ok_or("no zones")?;
+        let first = clients.first().cloned().ok_or("the cluster has no zones")?;
         let stores = stores(keyspace, clients.len());
         let mut begun = Self {
             session: Session::over((0, first), Vec::new(), settings),
@@ -171,7 +171,9 @@ impl Load {
             .iter()
             .filter_map(|zone| Some((*zone, clients.get(*zone)?.clone())));
         let mut all = all.collect::<Vec<_>>().into_iter();
-        let first = all.next().ok_or("a store without zones")?;
+        let first = all
+            .next()
+            .ok_or("no zone accepts writes for the workload")?;
         let settings = Settings {
             clients: u64::from(each) * u64::try_from(zones.len()).unwrap_or(1),
             ..self.session.settings

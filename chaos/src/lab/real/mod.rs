@@ -108,7 +108,7 @@ impl Trial<'_> {
         end.gone.extend(
             ended
                 .iter()
-                .map(|name| format!("node {name} ended by itself")),
+                .map(|name| format!("node {name} exited unexpectedly")),
         );
         let place = &self.experiment.place;
         let length_ms = self.experiment.length_ms;
@@ -192,7 +192,7 @@ impl Trial<'_> {
             }
         }
         if self.keyspace.policy.mode != Mode::Snapshot {
-            let client = clients.first().ok_or("no zones")?;
+            let client = clients.first().ok_or("the cluster has no zones")?;
             end.apart = converged(&client.admin(), KEYSPACE).await.err();
         }
         for zone in stores.iter().flatten() {

@@ -67,7 +67,7 @@ fn of_fault(number: usize, fault: &Fault) -> Result<Vec<(u64, Step)>, String> {
         }
         Deed::Alter(mode) => vec![(begin, Step::Alter(*mode))],
         Deed::FillDisk(_) | Deed::SetClock(..) | Deed::Promote(_) => {
-            let what = "full disks, wrong clocks and promotions are for the simulator: --on sim";
+            let what = "the faults fill-disk, clock and promote are supported only by the simulator; use --on sim";
             return Err(what.to_owned());
         }
     })

@@ -21,7 +21,7 @@ use crate::serial::finding::Finding;
 const PROOF_MAX: usize = 50;
 
 /// What is judged of chains of writes.
-const READ_AGAIN: &str = "acknowledged writes, read again after healing,";
+const READ_AGAIN: &str = "acknowledged writes (verified after recovery)";
 
 /// What the end of a run has shown, besides what clients were told.
 #[derive(Default)]
@@ -64,7 +64,10 @@ pub(super) fn verdicts(
             None => Said::untried(elsewhere(*promise).to_owned()),
             Some(Judged { shown, wrong }) if wrong.is_empty() => Said::held(during, &shown),
             Some(Judged { shown, wrong }) => {
-                let why = format!("found among {} {}", shown.count, shown.what);
+                let why = format!(
+                    "violation found while checking {} {}",
+                    shown.count, shown.what
+                );
                 Said::broken(why, proof(wrong.iter().take(PROOF_MAX), begin_ns))
             }
         };
@@ -75,9 +78,9 @@ pub(super) fn verdicts(
 
 const fn elsewhere(promise: Promise) -> &'static str {
     if matches!(promise, Promise::Mirrors) {
-        "`kv-chaos mirrors` and --on sim try it"
+        "not checked on real nodes; use --on sim or `kv-chaos mirrors`"
     } else {
-        "it takes a look at the disks, or other clients: --on sim"
+        "not checked on real nodes; use --on sim"
     }
 }
 
@@ -101,7 +104,7 @@ impl Seen<'_> {
             }
             Promise::Linearizable => {
                 let (reads, wrong) = self.registers();
-                (reads, "linearizable reads whose order was found", wrong)
+                (reads, "checked linearizable reads", wrong)
             }
             Promise::Serializable => (
                 self.transactions(),
@@ -115,7 +118,7 @@ impl Seen<'_> {
             }
             Promise::Recovers => {
                 let answered = self.ended(true) + self.ended(false);
-                (answered, "answered operations", end.gone.clone())
+                (answered, "successful operations", end.gone.clone())
             }
             Promise::Sessions
             | Promise::Staleness

@@ -32,7 +32,7 @@ impl<S: Site> World<S> {
     /// Moves the zones apart.
     pub(super) async fn new(experiment: &Experiment, site: S) -> Result<Self, String> {
         let zones = site.zones();
-        let first = zones.first().ok_or("a cluster without zones")?;
+        let first = zones.first().ok_or("the cluster has no zones")?;
         let admin = site.client(first, ADMIN_TIME_MAX).await?.admin();
         let world = Self {
             nodes: site.nodes(),

@@ -40,7 +40,9 @@ pub(super) fn verdicts(trial: &Trial<'_>, report: &Report, samples: &[Tried]) ->
     let verdict = |promise: &Promise| {
         let said = match found {
             Some(violation) if broken == Some(*promise) => by_checker(violation),
-            Some(_) => Said::untried("the run ended at another broken promise".to_owned()),
+            Some(_) => {
+                Said::untried("the run stopped when another guarantee was broken".to_owned())
+            }
             None => seen.said(*promise),
         };
         said.of(*promise, keyspace, keyspace.asks(*promise, load))
@@ -51,7 +53,7 @@ pub(super) fn verdicts(trial: &Trial<'_>, report: &Report, samples: &[Tried]) ->
 fn by_checker(violation: &Violation) -> Said {
     let proof = std::iter::once(violation.message.clone());
     let proof = proof.chain(violation.details.iter().cloned());
-    let why = format!("found by the checker {}", violation.check);
+    let why = format!("detected by the checker `{}`", violation.check);
     Said::broken(why, proof.collect())
 }
 
@@ -70,7 +72,7 @@ impl Seen<'_> {
         match self.findings.first() {
             Some(finding) if promise == Promise::Linearizable => {
                 let lines = std::iter::once(&finding.message).chain(&finding.details);
-                let why = "found by the order of operations on one key".to_owned();
+                let why = "detected by the linearizability check of a single key".to_owned();
                 Said::broken(why, proof(lines, FOUNDED_NS))
             }
             Some(_) | None => Said::held(self.during, &self.shown(promise)),
@@ -81,23 +83,31 @@ impl Seen<'_> {
     fn shown(&self, promise: Promise) -> Shown {
         let (count, what) = match promise {
             Promise::Durable | Promise::Receipts => (self.writes(|_| true), "acknowledged writes"),
-            Promise::Siblings => (self.reads(has_found), "reads that found something"),
+            Promise::Siblings => (self.reads(has_found), "reads that returned a value"),
             Promise::Linearizable => (
                 self.reads(|one| self.is_of_register(one)),
-                "linearizable reads that found something",
+                "linearizable reads that returned a value",
             ),
             Promise::Serializable => (self.transactions(), "committed transactions"),
-            Promise::Sessions => (self.reads(is_of_session), "reads of sessions that went on"),
-            Promise::Staleness => (self.reads(is_bounded), "bounded reads"),
-            Promise::Mirrors => (self.reads(|one| self.is_of_mirror(one)), "reads of mirrors"),
-            Promise::Once => (
-                self.writes(|one| one.attempts > 1),
-                "writes that were sent again",
+            Promise::Sessions => (
+                self.reads(is_of_session),
+                "session reads that followed an earlier operation",
             ),
+            Promise::Staleness => (self.reads(is_bounded), "bounded-staleness reads"),
+            Promise::Mirrors => (
+                self.reads(|one| self.is_of_mirror(one)),
+                "reads from mirrors",
+            ),
+            Promise::Once => (self.writes(|one| one.attempts > 1), "retried writes"),
             Promise::Deleted => (self.writes(is_delete), "acknowledged deletes"),
-            Promise::Moves if self.report.stats.alters.moved == 0 => (0, "change of mode or home"),
+            Promise::Moves if self.report.stats.alters.moved == 0 => {
+                (0, "completed change of mode or home zone")
+            }
             Promise::Moves | Promise::Equal => (self.ended(true), "acknowledged writes"),
-            Promise::Recovers => (self.ended(true) + self.ended(false), "answered operations"),
+            Promise::Recovers => (
+                self.ended(true) + self.ended(false),
+                "successful operations",
+            ),
         };
         Shown { count, what }
     }

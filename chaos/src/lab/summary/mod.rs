@@ -29,6 +29,12 @@ fn list(words: &[&str], last: &str) -> String {
     }
 }
 
+/// Formats zone names as "zone a" or "zones a and b".
+fn zone_list(names: &[&str]) -> String {
+    let noun = if names.len() == 1 { "zone" } else { "zones" };
+    format!("{noun} {}", list(names, "and"))
+}
+
 /// "15 s", "1.4 s".
 fn seconds(ms: u64) -> String {
     let tenths = (ms + 50) / 100;
@@ -67,10 +73,10 @@ fn served(run: &Run) -> Vec<String> {
     let mut parts = unserved(&run.zones);
     let was_asked = run.zones.iter().any(|zone| !zone.outages.is_empty());
     if parts.is_empty() && was_asked && !is_any(run, Held::Broken) {
-        parts.push("all go on".to_owned());
+        parts.push("no zone had an outage".to_owned());
     }
     if durable(run) == Held::Held {
-        parts.push("nothing is lost".to_owned());
+        parts.push("no acknowledged write was lost".to_owned());
     }
     parts
 }
@@ -78,11 +84,16 @@ fn served(run: &Run) -> Vec<String> {
 /// What would be lost with a zone, and what there is to merge.
 fn exposed(run: &Run) -> Vec<String> {
     let alone = run.one_zone_only_ms.filter(|ms| *ms >= ONE_ZONE_MS_MIN);
-    let alone = alone.map(|ms| format!("up to {} of writes are in one zone only", seconds(ms)));
+    let alone = alone.map(|ms| {
+        format!(
+            "up to {} of writes were stored in only one zone",
+            seconds(ms)
+        )
+    });
     let conflicts = run.keys_in_conflict.filter(|count| *count > 0);
     let conflicts = conflicts.map(|count| match count {
-        1 => "1 key in conflict".to_owned(),
-        _ => format!("{count} keys in conflict"),
+        1 => "1 key had conflicting values".to_owned(),
+        _ => format!("{count} keys had conflicting values"),
     });
     alone.into_iter().chain(conflicts).collect()
 }
@@ -90,11 +101,11 @@ fn exposed(run: &Run) -> Vec<String> {
 fn untried(run: &Run) -> Vec<String> {
     if is_any(run, Held::Broken) && !is_any(run, Held::Held) {
         // The simulator ends at the first broken promise.
-        return vec!["the rest was not tried".to_owned()];
+        return vec!["the other guarantees were not tried".to_owned()];
     }
     let mut parts = Vec::new();
     if durable(run) == Held::NotTried {
-        parts.push("whether writes are lost was not tried".to_owned());
+        parts.push("durability was not tried".to_owned());
     }
     let others = run.untried().map(|one| one.promise.as_str());
     let others: Vec<&str> = others
@@ -106,10 +117,7 @@ fn untried(run: &Run) -> Vec<String> {
     let readers = run.zones.iter().filter(|zone| is_only_read(zone));
     let readers: Vec<&str> = readers.map(|zone| zone.zone.as_str()).collect();
     if !readers.is_empty() {
-        parts.push(format!(
-            "only reads were tried in {}",
-            list(&readers, "and")
-        ));
+        parts.push(format!("only reads were sent to {}", zone_list(&readers)));
     }
     parts
 }
@@ -171,7 +179,7 @@ mod tests {
         let said = of(&run(zones, Held::Held));
         assert_eq!(
             said,
-            "a can't write or read the newest for 15 s, nothing is lost."
+            "zone a could not write or read the latest value for 15 s, no acknowledged write was lost."
         );
     }
 
@@ -182,7 +190,8 @@ mod tests {
             keys_in_conflict: Some(12),
             ..run(vec![zone("a", &ALL, &[])], Held::Held)
         };
-        let said = "all go on, nothing is lost; up to 15 s of writes are in one zone only, 12 keys in conflict.";
+        let said = "no zone had an outage, no acknowledged write was lost; \
+                    up to 15 s of writes were stored in only one zone, 12 keys had conflicting values.";
         assert_eq!(of(&run), said);
     }
 
@@ -192,9 +201,9 @@ mod tests {
             vec![zone("a", &[Kind::Transactions], &[])],
             Held::NotTried,
         ));
-        assert_eq!(said, "all go on; whether writes are lost was not tried.");
+        assert_eq!(said, "no zone had an outage; durability was not tried.");
         let nothing = of(&run(vec![ZoneSeries::default()], Held::NotTried));
-        assert_eq!(nothing, "whether writes are lost was not tried.");
+        assert_eq!(nothing, "durability was not tried.");
     }
 
     #[test]
@@ -209,7 +218,7 @@ mod tests {
         };
         assert_eq!(
             of(&run),
-            "BROKEN: acknowledged writes are lost; the rest was not tried."
+            "BROKEN: acknowledged writes were lost; the other guarantees were not tried."
         );
     }
 
@@ -219,7 +228,7 @@ mod tests {
         let said = of(&run(vec![zone("a", &ALL, &[]), mirror], Held::Held));
         assert_eq!(
             said,
-            "all go on, nothing is lost; only reads were tried in b."
+            "no zone had an outage, no acknowledged write was lost; only reads were sent to zone b."
         );
     }
 }

@@ -1,6 +1,6 @@
 //! Who could not do what, and for how long: one phrase for zones that fared alike.
 
-use super::{list, seconds};
+use super::{list, seconds, zone_list};
 use crate::lab::outcome::{Gap, Kind, Outages, ZoneSeries};
 
 /// Clients have the patience for an outage that is no longer: to them it is a delay.
@@ -71,7 +71,9 @@ fn unread<'a>(
     let was_asked = |kind| zone.outages_of(kind).is_some();
     let (newest, eventual) = (long(Kind::Linearizable), long(Kind::Eventual));
     match (newest, eventual) {
-        (Some(newest), None) if was_asked(Kind::Eventual) => Some(("read the newest", newest)),
+        (Some(newest), None) if was_asked(Kind::Eventual) => {
+            Some(("read the latest value", newest))
+        }
         (Some(both), _) => Some(("read", both)),
         (None, Some(eventual)) if !was_asked(Kind::Linearizable) => Some(("read", eventual)),
         (None, _) => None,
@@ -93,13 +95,12 @@ impl Unserved<'_> {
 
     fn told(&self, zone_count: usize) -> String {
         let is_all = zone_count > 1 && self.zones.len() == zone_count;
-        let zones = list(&self.zones, "and");
+        let zones = zone_list(&self.zones);
         let what = match (self.verbs.as_slice(), is_all) {
-            ([], true) => "all wait".to_owned(),
-            ([], false) if self.zones.len() == 1 => format!("{zones} waits"),
-            ([], false) => format!("{zones} wait"),
-            (verbs, true) => format!("nobody can {}", list(verbs, "or")),
-            (verbs, false) => format!("{zones} can't {}", list(verbs, "or")),
+            ([], true) => "all zones stalled".to_owned(),
+            ([], false) => format!("{zones} stalled"),
+            (verbs, true) => format!("no zone could {}", list(verbs, "or")),
+            (verbs, false) => format!("{zones} could not {}", list(verbs, "or")),
         };
         let [shortest, longest] = [self.times_ms.0, self.times_ms.1].map(seconds);
         let up_to = if shortest == longest { "" } else { "up to " };
@@ -134,7 +135,10 @@ mod tests {
             zone("b", &[(Kind::Writes, &[1_100])]),
             zone("c", &[(Kind::Transactions, &[2_900])]),
         ];
-        let said = ["a can't write for 15 s", "b and c wait for up to 2.9 s"];
+        let said = [
+            "zone a could not write for 15 s",
+            "zones b and c stalled for up to 2.9 s",
+        ];
         assert_eq!(unserved(&zones), said);
     }
 
@@ -145,7 +149,7 @@ mod tests {
             (Kind::Linearizable, &[8_100]),
             (Kind::Eventual, &[7_600]),
         ];
-        let said = ["nobody can write or read for up to 8.2 s"];
+        let said = ["no zone could write or read for up to 8.2 s"];
         assert_eq!(unserved(&[zone("a", down), zone("b", down)]), said);
     }
 
@@ -153,20 +157,29 @@ mod tests {
     fn eventual_reads_go_on_where_only_the_newest_cannot_be_read() {
         let newest = (Kind::Linearizable, [9_000].as_slice());
         let both = [zone("a", &[newest, (Kind::Eventual, &[])])];
-        assert_eq!(unserved(&both), ["a can't read the newest for 9 s"]);
-        assert_eq!(unserved(&[zone("a", &[newest])]), ["a can't read for 9 s"]);
+        assert_eq!(
+            unserved(&both),
+            ["zone a could not read the latest value for 9 s"]
+        );
+        assert_eq!(
+            unserved(&[zone("a", &[newest])]),
+            ["zone a could not read for 9 s"]
+        );
         let eventual = (Kind::Eventual, [9_000].as_slice());
         let other = [zone("a", &[(Kind::Linearizable, &[]), eventual])];
-        assert_eq!(unserved(&other), ["a waits for 9 s"]);
+        assert_eq!(unserved(&other), ["zone a stalled for 9 s"]);
     }
 
     #[test]
     fn transactions_are_told_where_they_fail_and_single_writes_succeed() {
         let transactions = (Kind::Transactions, [9_000].as_slice());
         let zones = [zone("a", &[(Kind::Writes, &[]), transactions])];
-        assert_eq!(unserved(&zones), ["a can't run transactions for 9 s"]);
+        assert_eq!(
+            unserved(&zones),
+            ["zone a could not run transactions for 9 s"]
+        );
         let both = [zone("a", &[(Kind::Writes, &[9_100]), transactions])];
-        assert_eq!(unserved(&both), ["a can't write for 9.1 s"]);
+        assert_eq!(unserved(&both), ["zone a could not write for 9.1 s"]);
     }
 
     #[test]

@@ -34,25 +34,25 @@ const READ_TIME_MAX: Duration = Duration::from_secs(1);
 /// Reads through a cache while others write, and measures how old its answers are.
 #[derive(Clone, Debug, Args)]
 pub struct CacheArgs {
-    /// Mode of the keyspace.
+    /// Replication mode of the keyspace.
     #[arg(long, default_value = "sync", value_parser = ["sync", "async"])]
     pub mode: String,
-    /// The bound, in milliseconds.
+    /// Maximum staleness that the cache allows, in milliseconds.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=60_000))]
     pub max_age_ms: u64,
-    /// Keys.
+    /// Number of keys.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub keys: u32,
-    /// Seconds of each of five phases: more than the bound, or a cut shows nothing.
+    /// Duration of each of the five phases, in seconds. Must be longer than --max-age-ms.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=600))]
     pub seconds: u64,
-    /// Delays one way, in milliseconds: between zones 1 and 2, 2 and 3, 1 and 3.
+    /// Three one-way network delays in milliseconds: between zones 1 and 2, zones 2 and 3, and zones 1 and 3.
     #[arg(long, value_delimiter = ',', default_values_t = [30, 50, 70])]
     pub delays_ms: Vec<u64>,
-    /// Print one JSON object.
+    /// Print the results as one JSON object.
     #[arg(long)]
     pub json: bool,
-    /// The program `kv-node`; KV_NODE_BIN, or the one beside this program, when absent.
+    /// Path of the `kv-node` binary. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
     #[arg(long)]
     pub node_bin: Option<PathBuf>,
 }
@@ -89,7 +89,8 @@ async fn measure(args: &CacheArgs, folder: &Path) -> Result<Report, String> {
     );
     if time <= max_age {
         return Err(
-            "a cut that is no longer than the bound shows nothing: give more --seconds".to_owned(),
+            "each phase must last longer than --max-age-ms to test the bound; increase --seconds"
+                .to_owned(),
         );
     }
     let (mut zones, writer) = Box::pin(start(args, folder)).await?;
@@ -110,17 +111,17 @@ async fn measure(args: &CacheArgs, folder: &Path) -> Result<Report, String> {
         .nodes()
         .into_iter()
         .nth(HERE)
-        .ok_or("no third node")?;
+        .ok_or("the cluster has fewer than three nodes")?;
     let mut phases = vec![load.phase("quiet", time).await];
     zones.block(HERE).await?;
-    phases.push(load.phase("its zone is cut off", time).await);
+    phases.push(load.phase("cache's zone partitioned", time).await);
     zones.heal(HERE).await?;
     phases.push(load.phase("healed", time).await);
     zones.cluster.kill(&node.name)?;
-    phases.push(load.phase("its node is killed", time).await);
+    phases.push(load.phase("cache's node killed", time).await);
     zones.cluster.start(&node).await?;
     zones.move_apart().await?;
-    phases.push(load.phase("started again", time).await);
+    phases.push(load.phase("node restarted", time).await);
     Ok(Report::of(phases, max_age))
 }
 

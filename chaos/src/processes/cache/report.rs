@@ -55,7 +55,7 @@ impl Report {
         for phase in phases.iter().filter(|phase| phase.oldest > max_age) {
             let (oldest, bound) = (table::ms(phase.oldest), table::ms(max_age));
             wrong.broken.push(format!(
-                "{}: an answer was {oldest} old, the bound is {bound}",
+                "{}: a cached value was {oldest} out of date, which exceeds the bound of {bound}",
                 phase.name
             ));
         }
@@ -63,7 +63,7 @@ impl Report {
             let is_tried = phase.writes > 0 && phase.from_memory > phase.from_store + phase.failed;
             wrong.expect(is_tried, || {
                 format!(
-                    "{}: nothing was written, or most reads asked the store",
+                    "{}: the cache was not exercised, because no write succeeded or most reads missed the cache",
                     phase.name
                 )
             });
@@ -95,10 +95,10 @@ impl Findings for Report {
         let head = [
             "phase",
             "writes",
-            "reads from memory",
-            "from the store",
+            "cache hits",
+            "cache misses",
             "failed",
-            "greatest age",
+            "max staleness",
         ];
         table::print(head, &self.phases.iter().map(row).collect::<Vec<_>>());
     }

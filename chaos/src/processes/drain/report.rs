@@ -58,25 +58,25 @@ impl Findings for Report {
         let rows = self.runs.iter().map(row);
         print(
             [
-                "backlog in quiet, at most",
-                "after the block",
+                "max backlog before partition",
+                "backlog after partition",
                 "drained in",
-                "times as fast",
-                "puts in quiet: median / 99th percentile / most",
-                "blocked",
-                "draining",
-                "processors taken by the host: quiet / draining",
+                "drain rate / growth rate",
+                "put p50 / p99 / max: before partition",
+                "during partition",
+                "while draining",
+                "CPU steal: before / draining",
                 "errors",
             ],
             &rows.collect::<Vec<_>>(),
         );
         print(
             [
-                "maximal puts/s",
-                "taken at most",
-                "drains, times as fast",
-                "median, times that in quiet",
-                "99th percentile, times that in quiet",
+                "max replicated puts/s",
+                "max acknowledged puts/s",
+                "drain rate / growth rate",
+                "put p50, draining / before",
+                "put p99, draining / before",
             ],
             &[[
                 format!("{:.0}", self.maximal_puts_per_second),

@@ -44,43 +44,43 @@ const TIME_BESIDE: Duration = Duration::from_mins(4);
 /// Measures how long writes take between zones under half of the maximal load.
 #[derive(Clone, Debug, Args)]
 pub struct LagArgs {
-    /// Delays one way, in milliseconds: between zones 1 and 2, 2 and 3, 1 and 3.
+    /// Three one-way network delays in milliseconds: between zones 1 and 2, zones 2 and 3, and zones 1 and 3.
     #[arg(long, value_delimiter = ',', default_values_t = [30, 50, 70])]
     pub delays_ms: Vec<u64>,
-    /// Runs; the median of them counts.
+    /// Number of runs. The median is reported.
     #[arg(long, default_value_t = 5)]
     pub runs: u32,
-    /// Seconds of each run.
+    /// Duration of each run, in seconds.
     #[arg(long, default_value_t = 12)]
     pub seconds: u64,
-    /// Seconds in which the maximal rate is found.
+    /// Duration of the initial measurement of the maximum put rate, in seconds.
     #[arg(long, default_value_t = 10)]
     pub rate_seconds: u64,
-    /// The maximal rate of puts per second, all zones together; found when absent.
+    /// Maximum rate of all zones combined, in puts per second. The load is a fraction of it. Default: measured first.
     #[arg(long)]
     pub rate: Option<f64>,
-    /// Puts in flight while the maximal rate is found.
+    /// Number of concurrent puts during the measurement of the maximum rate.
     #[arg(long, default_value_t = 256)]
     pub in_flight: usize,
-    /// Samples per second and zone.
+    /// Number of lag samples per second in each zone.
     #[arg(long, default_value_t = 20)]
     pub samples: u32,
-    /// Size of a value.
+    /// Size of each value, in bytes.
     #[arg(long, default_value_t = 100)]
     pub value_bytes: usize,
     /// Number of keys.
     #[arg(long, default_value_t = 100_000)]
     pub keys: u64,
-    /// Core threads of each node.
+    /// Number of core threads (the threads that run Raft groups) per node.
     #[arg(long, default_value_t = 1)]
     pub core_threads: u32,
-    /// Decides which keys are written.
+    /// Random seed for the choice of keys.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Print one JSON object.
+    /// Print the results as one JSON object.
     #[arg(long)]
     pub json: bool,
-    /// The program `kv-node`; KV_NODE_BIN, or the one beside this program, when absent.
+    /// Path of the `kv-node` binary. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
     #[arg(long)]
     pub node_bin: Option<PathBuf>,
 }

@@ -149,7 +149,7 @@ fn judge(pair: &Pair, wrong: &mut Wrong) {
     if pair.lost > 0 {
         let (lost, samples) = (pair.lost, pair.samples);
         wrong.broken.push(format!(
-            "{from} to {to}: {lost} of {samples} puts were never seen"
+            "{from} to {to}: {lost} of {samples} puts never became visible"
         ));
     }
 }
@@ -164,21 +164,21 @@ impl Findings for Report {
             "from".to_owned(),
             "to".to_owned(),
             "delay".to_owned(),
-            "median".to_owned(),
-            "99th percentile (of the runs)".to_owned(),
-            "most".to_owned(),
-            "99th percentile since asked for".to_owned(),
+            "lag p50".to_owned(),
+            "p99 (each run)".to_owned(),
+            "max".to_owned(),
+            "p99 including the put".to_owned(),
         ];
         let rows: Vec<[String; 7]> = self.pairs.iter().map(row).collect();
         print(head.each_ref().map(String::as_str), &rows);
         print(
             [
-                "maximal puts/s",
-                "taken at most",
-                "puts in the runs",
-                "put: median",
-                "put: 99th percentile",
-                "processors taken by the host",
+                "max replicated puts/s",
+                "max acknowledged puts/s",
+                "total puts",
+                "put p50",
+                "put p99",
+                "CPU steal",
                 "errors",
             ],
             &[[

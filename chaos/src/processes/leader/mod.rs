@@ -52,25 +52,25 @@ const REST_MS: std::ops::RangeInclusive<u64> = 500..=1500;
 /// Cuts the leaders' zone of a sync keyspace off, and measures when the others go on.
 #[derive(Clone, Debug, Args)]
 pub struct LeaderArgs {
-    /// Delays one way, in milliseconds: between zones 1 and 2, 2 and 3, 1 and 3.
+    /// Three one-way network delays in milliseconds: between zones 1 and 2, zones 2 and 3, and zones 1 and 3.
     #[arg(long, value_delimiter = ',', default_values_t = [30, 50, 70])]
     pub delays_ms: Vec<u64>,
-    /// How often the zone is cut off.
+    /// Number of times to partition the zone.
     #[arg(long, default_value_t = 10)]
     pub cuts: u32,
-    /// Shards of the keyspace: each has a leader of its own.
+    /// Number of shards in the keyspace. Each shard has its own leader.
     #[arg(long, default_value_t = 8)]
     pub shards: u32,
-    /// Core threads of each node.
+    /// Number of core threads (the threads that run Raft groups) per node.
     #[arg(long, default_value_t = 1)]
     pub core_threads: u32,
-    /// Decides when the zone is cut off.
+    /// Random seed for the timing of the partitions.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Print one JSON object.
+    /// Print the results as one JSON object.
     #[arg(long)]
     pub json: bool,
-    /// The program `kv-node`; KV_NODE_BIN, or the one beside this program, when absent.
+    /// Path of the `kv-node` binary. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
     #[arg(long)]
     pub node_bin: Option<PathBuf>,
 }
@@ -188,7 +188,7 @@ async fn leaders_home(zones: &Zones, shards: u32) -> Result<(), String> {
             return Ok(());
         }
         if Instant::now() >= until {
-            return Err("the leaders do not come home in time".to_owned());
+            return Err("timed out waiting for the leaders to return to the home zone".to_owned());
         }
         tokio::time::sleep(POLL).await;
     }

@@ -107,15 +107,15 @@ impl Report {
         }
         let (median, most) = (self.median_timeouts, self.most_timeouts);
         wrong.expect(median <= WANTED, || {
-            format!("the median shard took writes again after {median:.2} election timeouts, {WANTED} are wanted")
+            format!("the median shard accepted writes again after {median:.2} election timeouts, but the target is {WANTED}")
         });
         wrong.expect(most <= AT_MOST, || {
-            format!("a shard took writes again after {most:.2} election timeouts, {AT_MOST} at most are allowed")
+            format!("the slowest shard accepted writes again after {most:.2} election timeouts, but the limit is {AT_MOST}")
         });
         for (reason, refusals) in &self.refused {
             wrong.expect(refusals.most_ms <= ms(REFUSED_WITHIN), || {
                 format!(
-                    "{reason} on the minority side took {:.0} ms",
+                    "the minority side was slow to return {reason}: {:.0} ms",
                     refusals.most_ms
                 )
             });
@@ -125,26 +125,34 @@ impl Report {
 }
 
 fn judge_cut(number: usize, cut: &Cut, wrong: &mut Wrong) {
-    let mut broken = |what: String| wrong.broken.push(format!("cut {number}: {what}"));
+    let mut broken = |what: String| wrong.broken.push(format!("partition {number}: {what}"));
     let not = cut.went_on.iter().filter(|shard| shard.is_none()).count();
     if not > 0 {
-        broken(format!("{not} shards took no writes on the majority side"));
+        broken(format!(
+            "{not} shards accepted no writes on the majority side"
+        ));
     }
     for done in &cut.asked.done {
-        broken(format!("a {done} was done on the minority side"));
+        broken(format!("a {done} succeeded on the minority side"));
     }
     let reasons = cut.asked.refused.iter().map(|(_, reason)| reason);
     for reason in reasons.filter(|reason| !REASONS.contains(&reason.as_str())) {
-        broken(format!("the minority side refused with {reason}"));
+        broken(format!(
+            "the minority side returned the unexpected error {reason}"
+        ));
     }
     for why in &cut.asked.unanswered {
-        broken(format!("an eventual get on the minority side: {why}"));
+        broken(format!(
+            "an eventual get failed on the minority side: {why}"
+        ));
     }
     if cut.asked.eventual.is_empty() || cut.asked.refused.is_empty() {
-        broken("the minority side was not asked".to_owned());
+        broken(
+            "no rejected request or no eventual get was recorded on the minority side".to_owned(),
+        );
     }
     for lost in &cut.lost {
-        broken(format!("acknowledged and not there: {lost}"));
+        broken(format!("an acknowledged write is missing: {lost}"));
     }
 }
 
@@ -161,11 +169,11 @@ impl Findings for Report {
             .collect();
         print(
             [
-                "cuts",
+                "partitions",
                 "shards",
-                "takes writes again: median",
+                "median failover time",
                 "worst",
-                "last shard of each cut",
+                "slowest shard per partition",
             ],
             &[[
                 self.cuts.to_string(),
@@ -184,17 +192,17 @@ impl Findings for Report {
         let mut rows: Vec<[String; 3]> = Vec::new();
         for (reason, refusals) in &self.refused {
             rows.push([
-                format!("strong operations: {reason}"),
+                format!("puts and linearizable gets: {reason}"),
                 refusals.count.to_string(),
                 median_and_most(refusals.times.clone()),
             ]);
         }
         rows.push([
-            "eventual gets: answered".to_owned(),
+            "eventual gets: succeeded".to_owned(),
             self.eventual_gets.to_string(),
             median_and_most(self.eventual.clone()),
         ]);
-        print(["minority side", "count", "median (most)"], &rows);
+        print(["minority side", "count", "p50 (max)"], &rows);
     }
 }
 

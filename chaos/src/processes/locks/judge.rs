@@ -83,13 +83,13 @@ impl Judge {
         self.verdict.taken += 1;
         if let Some(other) = self.holders.insert(token, holder) {
             self.verdict.find(format!(
-                "token {token} was given to contender {other} and to contender {holder}"
+                "fencing token {token} was issued to both contender {other} and contender {holder}"
             ));
         }
         let before = self.announced_before.get(&holder).copied().unwrap_or(0);
         if token <= before {
             self.verdict.find(format!(
-                "contender {holder} got token {token} after token {before} had been given"
+                "contender {holder} received fencing token {token} after token {before} had been issued"
             ));
         }
         self.announced = self.announced.max(token);
@@ -102,7 +102,7 @@ impl Judge {
     fn acted(&mut self, holder: u32, token: u64, accepted: bool) {
         if self.holders.get(&token) != Some(&holder) {
             self.verdict.find(format!(
-                "contender {holder} acted under token {token}, which it was not given"
+                "contender {holder} used fencing token {token}, which was not issued to it"
             ));
         }
         if !accepted {
@@ -113,7 +113,7 @@ impl Judge {
         if token < self.newest_accepted {
             let newest = self.newest_accepted;
             self.verdict.find(format!(
-                "an action under token {token} was accepted after one under {newest}"
+                "an action with fencing token {token} was accepted after one with the newer token {newest}"
             ));
         }
         self.newest_accepted = self.newest_accepted.max(token);
@@ -125,7 +125,7 @@ impl Judge {
             self.verdict.lost += 1;
         } else if let Some(other) = others.first() {
             self.verdict.find(format!(
-                "contender {holder} held the lease under token {token} when token {other} was given"
+                "contender {holder} still held the lease with fencing token {token} when token {other} was issued"
             ));
         }
     }

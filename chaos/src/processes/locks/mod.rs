@@ -38,28 +38,28 @@ const POLL: Duration = Duration::from_millis(50);
 /// Lets processes contend for a lease, and judges their tokens.
 #[derive(Clone, Debug, Args)]
 pub struct LocksArgs {
-    /// Decides how long the paused are paused.
+    /// Random seed for the length of the pauses.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// How often the lease is taken in all.
+    /// Total number of times to acquire the lease.
     #[arg(long, default_value_t = 1000)]
     pub acquisitions: u64,
-    /// Processes that contend for it.
+    /// Number of processes that compete for the lease.
     #[arg(long, default_value_t = 16)]
     pub contenders: u32,
-    /// How long the lease stands without being renewed, in milliseconds, or with a unit: 1s, 500ms.
+    /// TTL of the lease, in milliseconds or with a unit, such as 1s or 500ms.
     #[arg(long, default_value = "1s", value_parser = millis)]
     pub ttl: u64,
-    /// One holder in so many is paused for longer than the lease stands; 0: none.
+    /// Pause one in this many lease holders for longer than the TTL. 0 disables pauses.
     #[arg(long, default_value_t = 10)]
     pub pause_one_in: u64,
-    /// Zones and nodes of each.
+    /// Cluster size as ZONESxNODES, for example 1x3.
     #[arg(long, default_value = "1x3")]
     pub cluster: Shape,
-    /// Core threads of each node.
+    /// Number of core threads (the threads that run Raft groups) per node.
     #[arg(long, default_value_t = 1)]
     pub core_threads: u32,
-    /// The program `kv-node`; KV_NODE_BIN, or the one beside this program, when absent.
+    /// Path of the `kv-node` binary. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
     #[arg(long)]
     pub node_bin: Option<PathBuf>,
 }
@@ -87,16 +87,16 @@ impl LocksArgs {
 /// What one of the processes is told.
 #[derive(Clone, Debug, Args)]
 pub struct ContendArgs {
-    /// Nodes of the cluster.
+    /// Comma-separated node addresses, each as HOST:PORT.
     #[arg(long, value_delimiter = ',')]
     pub endpoints: Vec<String>,
-    /// Where the register listens.
+    /// Unix socket of the test resource that checks fencing tokens.
     #[arg(long)]
     pub register: PathBuf,
-    /// The lease's time in milliseconds.
+    /// TTL of the lease, in milliseconds.
     #[arg(long)]
     pub ttl_ms: u64,
-    /// Its number among the contenders.
+    /// Index of this process among the contenders.
     #[arg(long)]
     pub number: u32,
 }
@@ -107,13 +107,13 @@ fn millis(text: &str) -> Result<u64, String> {
         (None, Some(number)) => (number, 1000),
         (None, None) => (text, 1),
     };
-    let number: u64 = number
-        .parse()
-        .map_err(|_error| format!("{text:?} is not a time such as 1s or 500ms"))?;
+    let number: u64 = number.parse().map_err(|_error| {
+        format!("invalid duration {text:?}, expected a value such as 1s or 500ms")
+    })?;
     number
         .checked_mul(unit)
         .filter(|ms| *ms > 0)
-        .ok_or_else(|| format!("{text:?} is no time"))
+        .ok_or_else(|| format!("duration {text:?} is zero or too large"))
 }
 
 /// Runs the experiment: 0 every promise held, 1 one was broken, 2 it could not be made.
@@ -139,11 +139,13 @@ pub fn main(args: &LocksArgs) -> ExitCode {
     println!("{}", verdict.summary());
     let broken = !verdict.findings.is_empty();
     if broken {
-        println!("VIOLATION: {} findings", verdict.findings.len());
+        println!("VIOLATION: {} checks failed", verdict.findings.len());
         let shown = verdict.findings.iter().take(SHOWN_MAX);
         shown.for_each(|finding| println!("  {finding}"));
     } else {
-        println!("no two holders acted under the same token, and none under an older one");
+        println!(
+            "no two lease holders used the same fencing token, and no action with an outdated token was accepted"
+        );
     }
     println!("{}", args.line());
     ExitCode::from(u8::from(broken))
@@ -189,7 +191,7 @@ async fn experiment_in(
     drop(contenders);
     waited?;
     if let Some(ended) = cluster.ended().first() {
-        return Err(format!("node {ended} ended by itself"));
+        return Err(format!("node {ended} exited unexpectedly"));
     }
     Ok(judge::judge(&register.events()))
 }
@@ -232,7 +234,9 @@ impl Contenders {
                 match child.try_wait() {
                     Ok(None) => running = true,
                     Ok(Some(status)) if status.success() => {}
-                    Ok(Some(status)) => return Err(format!("a contender ended with {status}")),
+                    Ok(Some(status)) => {
+                        return Err(format!("a contender process failed with {status}"));
+                    }
                     Err(error) => return Err(error.to_string()),
                 }
             }
@@ -241,7 +245,9 @@ impl Contenders {
             }
             if Instant::now() >= until {
                 let taken = register.taken();
-                return Err(format!("the lease was taken {taken} times in {time:?}"));
+                return Err(format!(
+                    "timed out after {time:?}; the lease was acquired only {taken} times"
+                ));
             }
             tokio::time::sleep(POLL).await;
         }

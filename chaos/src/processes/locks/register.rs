@@ -152,7 +152,9 @@ impl Register {
                 self.note(contender, What::Done { token, kept });
                 Ok("ok\n")
             }
-            _ => Err(io::Error::other(format!("{question:?} is no question"))),
+            _ => Err(io::Error::other(format!(
+                "invalid request from a contender process: {question:?}"
+            ))),
         }
     }
 

@@ -30,7 +30,7 @@ pub fn unavailable() -> Option<String> {
     let device = OpenOptions::new().read(true).write(true).open("/dev/fuse");
     device
         .err()
-        .map(|error| format!("/dev/fuse cannot be opened: {error}"))
+        .map(|error| format!("cannot open /dev/fuse: {error}"))
 }
 
 /// A disk and where it is mounted.

@@ -36,7 +36,12 @@ pub(super) fn key_in(name: &str, (shard, shards): (u32, u32)) -> String {
 impl Contents {
     /// Notes a key and its value: the number, then padding.
     pub(super) fn note(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
-        let unknown = || format!("{:?} was never written", String::from_utf8_lossy(key));
+        let unknown = || {
+            format!(
+                "read key {:?} with a value that no client wrote",
+                String::from_utf8_lossy(key)
+            )
+        };
         let text = std::str::from_utf8(key).map_err(|_other| unknown())?;
         let (name, place) = text.split_once('/').ok_or_else(unknown)?;
         let place = place.split('.').next().unwrap_or_default();
@@ -61,7 +66,10 @@ impl Contents {
                 !is_batch(numbers, shards)
             };
             if wrong {
-                found.push(format!("{name} shows {:?}", run_lengths(numbers)));
+                found.push(format!(
+                    "the keys of {name} have values that never existed at the same time: {:?}",
+                    run_lengths(numbers)
+                ));
             }
         }
         found

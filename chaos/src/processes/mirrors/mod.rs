@@ -54,40 +54,40 @@ const KILL_TIME_MAX: Duration = Duration::from_secs(20);
 /// Kills a mirror while it receives, and reads whether it ever shows a mixed cut.
 #[derive(Clone, Debug, Args)]
 pub struct MirrorsArgs {
-    /// Decides when the mirror is killed.
+    /// Random seed for the timing of the kills.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// How often it is killed.
+    /// Number of times to kill the mirror's node.
     #[arg(long, default_value_t = 50)]
     pub kills: u32,
-    /// Delays one way, in milliseconds: between zones 1 and 2, 2 and 3, 1 and 3.
+    /// Three one-way network delays in milliseconds: between zones 1 and 2, zones 2 and 3, and zones 1 and 3.
     #[arg(long, value_delimiter = ',', default_values_t = [30, 50, 70])]
     pub delays_ms: Vec<u64>,
-    /// Between two cuts, in milliseconds.
+    /// Interval between snapshots, in milliseconds.
     #[arg(long, default_value_t = 200)]
     pub interval_ms: u64,
-    /// Shards of the keyspace.
+    /// Number of shards in the keyspace.
     #[arg(long, default_value_t = 8)]
     pub shards: u32,
-    /// Writers of chains.
+    /// Number of chain writers. Each updates its own keys in a fixed order, so that an inconsistent snapshot can be detected.
     #[arg(long, default_value_t = 4)]
     pub chains: usize,
-    /// Keys of a chain.
+    /// Number of keys per chain writer.
     #[arg(long, default_value_t = 48)]
     pub keys: usize,
-    /// Writers of batches.
+    /// Number of batch writers. Each runs transactions that write the same value to one key in every shard.
     #[arg(long, default_value_t = 2)]
     pub batches: usize,
-    /// Size of a value.
+    /// Size of each value, in bytes.
     #[arg(long, default_value_t = 60_000)]
     pub value_bytes: usize,
-    /// Core threads of each node.
+    /// Number of core threads (the threads that run Raft groups) per node.
     #[arg(long, default_value_t = 2)]
     pub core_threads: u32,
-    /// Print one JSON object.
+    /// Print the results as one JSON object.
     #[arg(long)]
     pub json: bool,
-    /// The program `kv-node`; KV_NODE_BIN, or the one beside this program, when absent.
+    /// Path of the `kv-node` binary. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
     #[arg(long)]
     pub node_bin: Option<PathBuf>,
 }
@@ -145,7 +145,10 @@ async fn measure(args: &MirrorsArgs, folder: &Path) -> Result<Report, String> {
     let shards = usize::try_from(args.shards.max(1)).map_err(text)?;
     Box::pin(zones.create(KEYSPACE, args.shards.max(1), policy)).await?;
     let clients = zones.clients(KEYSPACE).await?;
-    let writers = Writers::begin(args, clients.get(HOME).ok_or("no home zone")?);
+    let writers = Writers::begin(
+        args,
+        clients.get(HOME).ok_or("the cluster has no home zone")?,
+    );
     let sizes = (args.keys.max(1), shards);
     let readers = Readers::begin(&zones.names, &clients, (HOME, sizes));
     let begun = Instant::now();
@@ -171,7 +174,7 @@ async fn disturb(args: &MirrorsArgs, zones: &mut Zones) -> Result<Kills, String>
     let name = zones.name(KILLED)?;
     let nodes = zones.cluster.plan.nodes();
     let node = nodes.into_iter().find(|node| node.zone == name);
-    let node = node.ok_or("a zone without nodes")?;
+    let node = node.ok_or("the mirror's zone has no nodes")?;
     let mut rng = SmallRng::seed_from_u64(args.seed);
     let mut kills = Kills::default();
     for _ in 0..args.kills {
@@ -240,7 +243,9 @@ async fn receives(zones: &Zones, zone: &str) -> Result<(), String> {
             }
         }
         if Instant::now() >= until {
-            return Err(format!("{zone} receives nothing in time"));
+            return Err(format!(
+                "timed out waiting for a snapshot transfer to {zone} to start"
+            ));
         }
         tokio::time::sleep(POLL).await;
     }
@@ -261,7 +266,9 @@ async fn shows_all(zones: &Zones, readers: &Readers, written: &Written) -> Resul
     now.await.map_err(text)?;
     while !readers.show(&written.last) {
         if Instant::now() >= until {
-            return Err("a mirror does not show in the end what home holds".to_owned());
+            return Err(
+                "a mirror did not catch up with the home zone after the writes stopped".to_owned(),
+            );
         }
         tokio::time::sleep(POLL).await;
     }

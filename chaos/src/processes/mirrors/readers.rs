@@ -37,10 +37,10 @@ impl Seen {
         let mut found = contents.mixed(keys, shards);
         if let Some((last, shown)) = &self.last {
             if generation < *last {
-                found.push(format!("generation {generation} after {last}"));
+                found.push(format!("the mirror went back to generation {generation} after serving generation {last}"));
             }
             if generation == *last && contents != *shown {
-                found.push("it shows other contents than before".to_owned());
+                found.push("two reads of the same generation returned different data".to_owned());
             }
         }
         self.generations += u64::from(
@@ -170,11 +170,11 @@ async fn shown(client: &Client) -> Result<Option<(u64, Contents)>, Unread> {
         for entry in page.entries {
             let generation = entry.mirror.as_ref().map(|stamp| stamp.generation);
             let generation = generation.ok_or_else(|| {
-                Unread::Strange("a mirror's answer without a generation".to_owned())
+                Unread::Strange("a response from a mirror has no generation number".to_owned())
             })?;
             if *of.get_or_insert(generation) != generation {
                 return Err(Unread::Strange(
-                    "pages of one scan show two generations".to_owned(),
+                    "the pages of one scan came from two different generations".to_owned(),
                 ));
             }
             let value = entry.value().cloned().unwrap_or_default();

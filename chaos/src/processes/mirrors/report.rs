@@ -39,7 +39,9 @@ impl Report {
         let mut mirrors = Vec::new();
         for seen in read {
             if seen.reads == 0 {
-                wrong.broken.push(format!("{} was never read", seen.zone));
+                wrong
+                    .broken
+                    .push(format!("no read of the mirror in {} succeeded", seen.zone));
             }
             wrong.broken.extend(seen.found);
             mirrors.push(Mirror {
@@ -70,9 +72,9 @@ impl Findings for Report {
         print(
             [
                 "kills of zone-2",
-                "while it received",
+                "kills during a transfer",
                 "time",
-                "puts at home",
+                "puts in the home zone",
                 "transactions over all shards",
             ],
             &[[
@@ -85,7 +87,12 @@ impl Findings for Report {
         );
         let rows: Vec<[String; 4]> = self.mirrors.iter().map(row).collect();
         print(
-            ["mirror", "read whole", "generations seen", "not answered"],
+            [
+                "mirror",
+                "complete reads",
+                "generations seen",
+                "failed reads",
+            ],
             &rows,
         );
     }

@@ -26,16 +26,16 @@ use phases::Bench;
 /// Measures the modes on real processes with slow links.
 #[derive(Clone, Debug, Args)]
 pub struct ModesArgs {
-    /// Delays one way, in milliseconds: between zones 1 and 2, 2 and 3, 1 and 3.
+    /// Three one-way network delays in milliseconds: between zones 1 and 2, zones 2 and 3, and zones 1 and 3.
     #[arg(long, value_delimiter = ',', default_values_t = [30, 50, 70])]
     pub delays_ms: Vec<u64>,
-    /// Operations of each kind in quiet.
+    /// Number of operations of each kind to measure on the idle cluster.
     #[arg(long, default_value_t = 40)]
     pub operations: usize,
-    /// Seconds of writing before a zone is lost.
+    /// Time to write before a zone is lost, in seconds.
     #[arg(long, default_value_t = 3)]
     pub seconds: u64,
-    /// The program `kv-node`; KV_NODE_BIN, or the one beside this program, when absent.
+    /// Path of the `kv-node` binary. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
     #[arg(long)]
     pub node_bin: Option<PathBuf>,
 }
@@ -84,7 +84,7 @@ async fn experiment_in(args: &ModesArgs, folder: &Path) -> Result<Vec<String>, S
     let mut bench = Bench::new(zones.await?);
     Box::pin(bench.create_keyspaces()).await?;
     let [near, middle, far] = delays_ms;
-    println!("delays one way: zones 1-2 {near} ms, 2-3 {middle} ms, 1-3 {far} ms\n");
+    println!("one-way delays: zones 1-2 {near} ms, 2-3 {middle} ms, 1-3 {far} ms\n");
     bench.quiet(args.operations).await?;
     bench.cut_off().await?;
     bench.lose(Duration::from_secs(args.seconds)).await?;

@@ -102,8 +102,8 @@ impl Bench {
         }
         let head = [
             "keyspace",
-            "client in zone",
-            "put: median (most)",
+            "client zone",
+            "put p50 (max)",
             "linearizable get",
             "eventual get",
         ];
@@ -142,7 +142,7 @@ impl Bench {
         let head = [
             "keyspace",
             "majority side: put",
-            "cut off: put",
+            "partitioned zone: put",
             "linearizable get",
             "eventual get",
         ];
@@ -161,7 +161,7 @@ impl Bench {
             match &put.1 {
                 Ok(_) => {
                     return Ok(format!(
-                        "{}, {} after asking began",
+                        "{}, {} after the first attempt",
                         told(&put),
                         ms(begun.elapsed())
                     ));
@@ -182,20 +182,26 @@ impl Bench {
         let mut broken = |what: String| self.broken.push(format!("{keyspace}: {what}"));
         if eventual.1.is_err() {
             broken(format!(
-                "an eventual get in the zone cut off: {}",
+                "an eventual get failed in the partitioned zone: {}",
                 told(eventual)
             ));
         }
         let goes_on = matches!(keyspace, "async" | "snapshot");
         if goes_on && put.1.is_err() {
-            broken(format!("a put in the zone cut off: {}", told(put)));
+            broken(format!(
+                "a put failed in the partitioned zone: {}",
+                told(put)
+            ));
         }
         if !goes_on && put.1.is_ok() {
             broken("a put was acknowledged on the minority side".to_owned());
         }
         for (what, time) in [("put", put.0), ("linearizable get", get.0)] {
             if time > REFUSED_WITHIN {
-                broken(format!("a {what} in the zone cut off took {}", ms(time)));
+                broken(format!(
+                    "a {what} in the partitioned zone took too long: {}",
+                    ms(time)
+                ));
             }
         }
     }
@@ -220,7 +226,7 @@ impl Bench {
             let (missing, note) = self.missing(keyspace, count).await?;
             if keyspace.starts_with("sync") && missing > 0 {
                 self.broken.push(format!(
-                    "{keyspace}: {missing} acknowledged writes are lost"
+                    "{keyspace}: {missing} acknowledged writes were lost"
                 ));
             }
             rows.push([
@@ -232,9 +238,9 @@ impl Bench {
         }
         let head = [
             "keyspace",
-            "acknowledged in the zone",
-            "missing once it is lost",
-            "what is missing",
+            "writes acknowledged in the zone",
+            "missing after losing the zone",
+            "missing writes",
         ];
         print(head, &rows);
         Ok(())

@@ -25,7 +25,7 @@ pub(super) fn check(operations: &[Operation], values: &BTreeMap<String, i64>) ->
         let taken = operation.source().map_or(times, |source| -value(&source));
         if taken != times {
             violations.push(format!(
-                "{kind:?} {id} took {taken} from one key, and added {times} to the other"
+                "{kind:?} {id} subtracted {taken} from one key, but added {times} to the other"
             ));
         }
         shared += if *kind == Kind::SharedScript {
@@ -37,7 +37,7 @@ pub(super) fn check(operations: &[Operation], values: &BTreeMap<String, i64>) ->
     let counted = value(SHARED_KEY);
     if counted != shared {
         violations.push(format!(
-            "{shared} scripts incremented the shared key, which is {counted}"
+            "{shared} scripts incremented the shared key, but its value is {counted}"
         ));
     }
     violations

@@ -56,25 +56,25 @@ const READ_KEYS_MAX: usize = 500;
 /// The arguments of `kv-chaos redis`.
 #[derive(Clone, Debug, Args)]
 pub struct RedisArgs {
-    /// How often a node that leads a shard is killed.
+    /// Number of times to kill a shard leader.
     #[arg(long, default_value_t = 50)]
     pub kills: u32,
-    /// How often the zone of such a node is partitioned from the others.
+    /// Number of times to partition a shard leader's zone from the other zones.
     #[arg(long, default_value_t = 20)]
     pub partitions: u32,
-    /// Connections, spread over the three zones.
+    /// Number of client connections, spread over the three zones.
     #[arg(long, default_value_t = 48)]
     pub clients: u32,
     /// The one-way delay between zones, in milliseconds.
     #[arg(long, default_value_t = 40)]
     pub delay_ms: u64,
-    /// Selects the operations, and the order and times of the faults.
+    /// Random seed for the operations and for the order and timing of the faults.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Print one JSON object.
+    /// Print the results as one JSON object.
     #[arg(long)]
     pub json: bool,
-    /// The program `kv-node`; KV_NODE_BIN, or the one beside this program, when absent.
+    /// Path of the `kv-node` binary. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
     #[arg(long)]
     pub node_bin: Option<PathBuf>,
 }
@@ -175,7 +175,7 @@ async fn run(args: &RedisArgs, folder: &Path) -> Result<Report, String> {
     report
         .wrong
         .broken
-        .extend(ended.map(|node| format!("node {node} exited by itself")));
+        .extend(ended.map(|node| format!("node {node} exited unexpectedly")));
     for operation in &operations {
         *report.operations.entry(operation.outcome()).or_default() += 1;
     }
@@ -231,7 +231,7 @@ async fn leader_of(zones: &Zones, key: &str) -> Result<(usize, Node), String> {
     let mut nodes = zones.cluster.plan.nodes().into_iter().enumerate();
     nodes
         .find(|(_, node)| node.name == leader)
-        .ok_or_else(|| format!("the leader {leader:?} is not a node"))
+        .ok_or_else(|| format!("the reported leader {leader:?} is not a node of the cluster"))
 }
 
 /// Reads the keys of all operations, and returns those that exist.
@@ -251,7 +251,7 @@ async fn read_values(
             let elements = connection.call(&command).await.map_err(text)?;
             let is_valid = |element: &String| element == "$-1" || element.parse::<i64>().is_ok();
             if elements.len() != keys.len() || !elements.iter().all(is_valid) {
-                return Err(format!("MGET returned {elements:?}"));
+                return Err(format!("unexpected reply to MGET: {elements:?}"));
             }
             Ok(elements)
         });

@@ -47,22 +47,22 @@ const PREFIX: &str = "watched-";
 /// Shows a million changes to a watcher through changes of leaders, and checks their exact sequence.
 #[derive(Clone, Debug, Args)]
 pub struct WatchArgs {
-    /// Writes that must be acknowledged.
+    /// Number of acknowledged writes to make.
     #[arg(long, default_value_t = 1_000_000)]
     changes: u64,
-    /// How often a node that leads is killed.
+    /// Number of times to kill a shard leader.
     #[arg(long, default_value_t = 20)]
     leader_changes: u64,
-    /// How often the watcher is dropped in the middle of a batch, to go on from its last revision.
+    /// Number of times to close the watch in the middle of a batch and resume it from its last revision.
     #[arg(long, default_value_t = 40)]
     drops: u64,
-    /// Writers, each with one write in flight.
+    /// Number of writers, each with one write in flight.
     #[arg(long, default_value_t = 128)]
     writers: u32,
-    /// Core threads of each node.
+    /// Number of core threads (the threads that run Raft groups) per node.
     #[arg(long, default_value_t = 1)]
     core_threads: u32,
-    /// The program `kv-node`; KV_NODE_BIN, or the one beside this program, when absent.
+    /// Path of the `kv-node` binary. Default: `$KV_NODE_BIN`, or `kv-node` in this program's directory.
     #[arg(long)]
     node_bin: Option<PathBuf>,
 }
@@ -79,11 +79,11 @@ pub fn main(args: &WatchArgs) -> ExitCode {
     };
     match outcome {
         Ok(wrong) if wrong.is_empty() => {
-            println!("exact: every acknowledged write was shown once, in order");
+            println!("the watch delivered every acknowledged write exactly once and in order");
             ExitCode::SUCCESS
         }
         Ok(wrong) => {
-            println!("VIOLATION: {} findings", wrong.len());
+            println!("VIOLATION: {} checks failed", wrong.len());
             let shown = wrong.iter().take(SHOWN_MAX);
             shown.for_each(|finding| println!("  {finding}"));
             ExitCode::FAILURE
@@ -128,7 +128,7 @@ async fn experiment_in(args: &WatchArgs, folder: &Path) -> Result<Vec<String>, S
     let changes = change_leaders(&mut cluster, args, &progress).await?;
     let written = join(writers).await?;
     println!(
-        "{} writes acknowledged in {:.0} s through {changes} changes of leaders",
+        "{} writes acknowledged in {:.0} s, with {changes} leader changes",
         progress.acknowledged(),
         begun.elapsed().as_secs_f64()
     );
@@ -180,11 +180,13 @@ async fn change_leaders(
         let shard = u32::try_from(number % 4).unwrap_or(0);
         let leader = leader(&client, shard, None).await?;
         let Some(node) = nodes.iter().find(|node| node.name == leader) else {
-            return Err(format!("{leader} leads and is not of the cluster"));
+            return Err(format!(
+                "the reported leader {leader} is not a node of the cluster"
+            ));
         };
         let next = replace(cluster, &client, shard, node).await?;
         println!(
-            "change {number} at {} writes: shard {shard} from {leader} to {next}",
+            "leader change {number} after {} writes: shard {shard} moved from {leader} to {next}",
             progress.acknowledged()
         );
     }
@@ -225,7 +227,9 @@ async fn leader(client: &Client, shard: u32, former: Option<&str>) -> Result<Str
         }
         tokio::time::sleep(POLL).await;
     }
-    Err(format!("nobody leads shard {shard} in time"))
+    Err(format!(
+        "timed out waiting for shard {shard} to elect a leader"
+    ))
 }
 
 /// The watcher.
@@ -277,8 +281,8 @@ impl Watcher {
         wrong.extend(self.sequence.invented());
         let (acknowledged, unknown) = self.sequence.written();
         let told = format!(
-            "{} changes shown of {acknowledged} acknowledged and {unknown} of unknown outcome; \
-             the watch was dropped {} times and went to another node {} times",
+            "the watch delivered {} changes for {acknowledged} acknowledged writes and {unknown} with unknown outcome; it \
+             was restarted {} times and switched nodes {} times",
             self.sequence.seen(),
             self.drops,
             self.moves
@@ -306,7 +310,7 @@ impl Watcher {
                 self.end.mark_changed();
                 return Ok(());
             }
-            () = tokio::time::sleep(STALL_TIME_MAX) => return Err("nothing was shown for long".to_owned()),
+            () = tokio::time::sleep(STALL_TIME_MAX) => return Err("timed out waiting for the next watch event".to_owned()),
         };
         if batch.served_by.node != self.by {
             self.by = batch.served_by.node;
@@ -316,8 +320,8 @@ impl Watcher {
             let key = String::from_utf8_lossy(&event.key);
             let value = event.value.unwrap_or_default();
             let number = String::from_utf8_lossy(&value).parse::<u64>();
-            let number =
-                number.map_err(|error| format!("{key}: {value:?} is no number: {error}"))?;
+            let number = number
+                .map_err(|error| format!("{key}: value {value:?} is not a number: {error}"))?;
             self.sequence.see(&key, number)?;
             if self.sequence.seen().is_multiple_of(self.drop_every) {
                 self.go_on_after(event.revision);

@@ -29,7 +29,9 @@ impl Sequence {
         let of = self.keys.entry(key.to_owned()).or_default();
         let expected = of.seen.saturating_add(1);
         if number != expected {
-            return Err(format!("{key}: {number} was shown, {expected} is next"));
+            return Err(format!(
+                "{key}: the watch delivered value {number}, expected {expected}"
+            ));
         }
         of.seen = number;
         self.seen = self.seen.saturating_add(1);
@@ -61,7 +63,7 @@ impl Sequence {
         missing
             .map(|(key, of)| {
                 format!(
-                    "{key}: shown up to {}, {} written",
+                    "{key}: the watch delivered values only up to {}, but {} were acknowledged",
                     of.seen, of.acknowledged
                 )
             })
@@ -73,7 +75,13 @@ impl Sequence {
         let most = |of: &Of| of.acknowledged.saturating_add(u64::from(of.unknown));
         let invented = self.keys.iter().filter(|(_, of)| of.seen > most(of));
         invented
-            .map(|(key, of)| format!("{key}: shown up to {}, {} written", of.seen, most(of)))
+            .map(|(key, of)| {
+                format!(
+                    "{key}: the watch delivered values up to {}, but at most {} were written",
+                    of.seen,
+                    most(of)
+                )
+            })
             .collect()
     }
 }

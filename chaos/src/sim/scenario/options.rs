@@ -71,6 +71,6 @@ impl std::str::FromStr for Alters {
     fn from_str(text: &str) -> Result<Self, String> {
         let all = [Self::BySeed, Self::Always, Self::Never];
         let found = all.into_iter().find(|one| one.name() == text);
-        found.ok_or_else(|| format!("{text:?} is none of by-seed, always, never"))
+        found.ok_or_else(|| format!("unknown value {text:?}, expected by-seed, always or never"))
     }
 }

@@ -74,7 +74,9 @@ impl std::str::FromStr for Topology {
             "3x3" => Ok(Self::THREE_BY_THREE),
             "1x3" => Ok(Self::ONE_BY_THREE),
             "1x5" => Ok(Self::ONE_BY_FIVE),
-            other => Err(format!("topology {other:?} is none of 3x1, 3x3, 1x3, 1x5")),
+            other => Err(format!(
+                "unknown topology {other:?}, expected 3x1, 3x3, 1x3 or 1x5"
+            )),
         }
     }
 }

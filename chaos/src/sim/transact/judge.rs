@@ -191,7 +191,10 @@ fn single_versions(records: &[&Record]) -> Checked {
             let versions = found.set.live_versions();
             if versions > 1 {
                 let at = record.complete_ns.unwrap_or(record.invoke_ns);
-                let message = format!("{:?} shows {versions} versions inside its zone", found.key);
+                let message = format!(
+                    "a transaction read key {:?} with {versions} conflicting values written in the same zone",
+                    found.key
+                );
                 return Err(Violation::new("siblings", at, message));
             }
         }
@@ -250,7 +253,7 @@ fn claims(records: &[&Record]) -> Checked {
                 .map(|found| String::from_utf8_lossy(&found.key).into_owned())
                 .collect();
             let message = format!(
-                "phantom: group {group} of zone {} is held by several: {}",
+                "phantom read: key group {group} in zone {} must contain at most one key, but contains {}",
                 record.zone + 1,
                 names.join(", ")
             );

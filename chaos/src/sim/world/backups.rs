@@ -154,7 +154,7 @@ impl World {
         let is_done = backups.has_last && backups.client.is_idle();
         (!is_done).then(|| {
             format!(
-                "no backup since all is healed; to be asked: {}",
+                "no backup has completed since the faults ended; pending requests: {}",
                 backups.client.to_ask()
             )
         })

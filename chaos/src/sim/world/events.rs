@@ -123,7 +123,7 @@ impl World {
             Violation::new(
                 "open",
                 now,
-                format!("node {} does not start again: {error}", machine.id),
+                format!("node {} failed to restart: {error}", machine.id),
             )
         })?;
         let (boot, cores, tick) = (machine.boot, machine.cores(), machine.tick_ns());

@@ -182,14 +182,15 @@ impl World {
             return None;
         }
         let moving = self.newest.members.moving.iter().next();
-        let moving =
-            moving.map(|(group, gone)| format!("the members of group {group} change: {gone:?}"));
+        let moving = moving.map(|(group, gone)| {
+            format!("the membership change of group {group} has not finished: {gone:?}")
+        });
         let mut mirrors = self.newest.members.mirrors.iter();
         let mirror = mirrors.find_map(|((keyspace, zone), mirror)| {
             let next = mirror.next.as_ref()?;
             let from = &mirror.nodes;
             Some(format!(
-                "the mirror of {keyspace} in zone {zone} moves from {from:?}: {next:?}"
+                "the mirror of keyspace {keyspace} in zone {zone} is still moving from {from:?} to {next:?}"
             ))
         });
         let moving = moving.or(mirror);

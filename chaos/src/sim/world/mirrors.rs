@@ -47,7 +47,8 @@ impl World {
             let has = part.is_some_and(|part| part.have.iter().any(|one| one.generation == shown));
             if !has {
                 let message = format!(
-                    "the mirror of {keyspace} in zone {zone} has moved, and node {node} has nothing of shard {} in generation {shown}, which is shown",
+                    "the mirror of keyspace {keyspace} in zone {zone} has moved, but node {node} has no data for shard {} of \
+                     the current generation {shown}",
                     shard.0
                 );
                 return Err(Violation::new("mirrors", self.queue.now(), message));

@@ -325,7 +325,7 @@ impl World {
                 return Err(Violation::new(
                     "liveness",
                     self.queue.now(),
-                    "nothing is left to happen".to_string(),
+                    "the simulator ran out of events before the run finished".to_string(),
                 ));
             };
             self.stats.events += 1;

@@ -167,7 +167,7 @@ impl World {
             return Ok(());
         };
         let message = format!(
-            "n{} serves a read from an old disk, and n{} could have told it",
+            "n{} served a read from an outdated copy of its disk, although its peer n{} knew of a newer one",
             node + 1,
             witness + 1
         );

@@ -241,19 +241,25 @@ impl World {
             }
             Notice::Damaged { detail } => {
                 let message = format!(
-                    "n{} found damage, and nothing was damaged: {detail}",
+                    "n{} reported data corruption, but none was injected: {detail}",
                     node + 1
                 );
                 return Err(Violation::new("damage", self.queue.now(), message));
             }
             Notice::StoreFailed if self.nodes.get(node).is_some_and(SimNode::has_failed) => {}
             Notice::StoreFailed => {
-                let message = format!("n{} does not read, and its disk does", node + 1);
+                let message = format!(
+                    "n{} reported a storage failure, but none was injected",
+                    node + 1
+                );
                 return Err(Violation::new("damage", self.queue.now(), message));
             }
             Notice::Wiped if self.wiped.contains(&node) => {}
             Notice::Wiped => {
-                let message = format!("n{} was taken for wiped, and it was not", node + 1);
+                let message = format!(
+                    "n{} reported that its disk was wiped, but it was not",
+                    node + 1
+                );
                 return Err(Violation::new("damage", self.queue.now(), message));
             }
             Notice::Leader { .. } | Notice::Admitted | Notice::SeedDiffers { .. } => {}

@@ -125,7 +125,7 @@ impl World {
             let catalog = machine.catalog()?;
             if catalog.level < Level::NEWEST {
                 let level = catalog.level;
-                return Some(format!("n{} is at feature level {level}", node + 1));
+                return Some(format!("n{} is still at feature level {level}", node + 1));
             }
             let groups = catalog
                 .open_keyspaces()
@@ -135,7 +135,10 @@ impl World {
                 let meta = meta.ok().flatten();
                 if let Some(meta) = meta.filter(|meta| meta.level < Level::NEWEST) {
                     let (id, level) = (group.id, meta.level);
-                    return Some(format!("n{}: {id} is at feature level {level}", node + 1));
+                    return Some(format!(
+                        "n{}: group {id} is still at feature level {level}",
+                        node + 1
+                    ));
                 }
             }
         }

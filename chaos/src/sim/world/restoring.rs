@@ -88,7 +88,10 @@ impl World {
         }
         let waited_ns = now - restoring.begun_at;
         if waited_ns > self.scenario.settle_ns {
-            let message = format!("no backup is restored after {} s", waited_ns / SEC);
+            let message = format!(
+                "the restore of the latest backup has not finished after {} s",
+                waited_ns / SEC
+            );
             return Err(Violation::new("liveness", now, message).with(refused));
         }
         self.ask_of_restore(&mut restoring)?;
@@ -142,7 +145,7 @@ impl Restoring {
                 None if now < at + TIMEOUT_NS => {
                     self.asked.insert(id, (question, at));
                 }
-                None => refused.push(format!("{question:?}: no answer")),
+                None => refused.push(format!("{question:?}: no response")),
             }
         }
         refused

@@ -142,13 +142,18 @@ impl World {
         let states = &self.newest.zone_states.retiring;
         if !self.is_retired(retires.zone) {
             return Some(format!(
-                "zone {} is not retired: {states:?}",
+                "zone {} is not retired yet: {states:?}",
                 retires.zone + 1
             ));
         }
         let left = self.nodes_in(retires.zone);
         let left = left.first().copied();
-        left.map(|node| format!("n{} has not heard that it was removed", node + 1))
+        left.map(|node| {
+            format!(
+                "n{} has not detected that it was removed from the cluster",
+                node + 1
+            )
+        })
     }
 
     /// What clients were told, without what the lost zone has promised, and without what its clients were told since: others serve them, and

@@ -56,11 +56,15 @@ enum Question {
 impl std::fmt::Display for Question {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Groups { node, core } => write!(f, "the groups of n{} core {core}", node + 1),
-            Self::Lag { zone, shard } => write!(f, "the lag of zone {} shard {shard}", zone + 1),
-            Self::Read { zone, shard } => write!(f, "a read of zone {} shard {shard}", zone + 1),
+            Self::Groups { node, core } => {
+                write!(f, "the group status request to n{} core {core}", node + 1)
+            }
+            Self::Lag { zone, shard } => {
+                write!(f, "the lag request for zone {} shard {shard}", zone + 1)
+            }
+            Self::Read { zone, shard } => write!(f, "a read in zone {} shard {shard}", zone + 1),
             Self::Write { place, .. } => {
-                write!(f, "a write of zone {} shard {}", place.0 + 1, place.1)
+                write!(f, "a write in zone {} shard {}", place.0 + 1, place.1)
             }
         }
     }
@@ -123,7 +127,7 @@ impl World {
         if now - self.settle.begun_at > CLOCKS_WAIT_NS {
             self.mend_clocks();
         }
-        let changed = || "something was applied since it was asked for".to_owned();
+        let changed = || "log entries were still being applied during the final check".to_owned();
         let is_same = self.settle.applied == self.applied();
         let unsettled = self.look().or_else(|| (!is_same).then(changed));
         if self.settle.phase == Phase::Forgetting && self.settle.is_any_remembered() {
@@ -152,7 +156,7 @@ impl World {
         }
         if now - self.settle.begun_at > self.scenario.settle_ns {
             let message = format!(
-                "not settled {} s after everything was healed: {reason}",
+                "the cluster has not recovered {} s after all faults ended: {reason}",
                 self.scenario.settle_ns / SEC
             );
             return Err(Violation::new("liveness", now, message).with(self.last_groups()));
@@ -175,16 +179,22 @@ impl World {
     /// Why the world is not settled, by the answers to the last questions.
     fn look(&mut self) -> Option<String> {
         if let Some(client) = self.clients.iter().find(|client| client.running.is_some()) {
-            return Some(format!("client {} waits", client.index));
+            return Some(format!(
+                "client {} is still waiting for a response",
+                client.index
+            ));
         }
         if let Some(client) = self.transactors.iter().find(|one| one.running.is_some()) {
-            return Some(format!("transactional client {} waits", client.index));
+            return Some(format!(
+                "transaction client {} is still waiting for a response",
+                client.index
+            ));
         }
         if self.counting.is_under_way() {
-            return Some("a client that counts waits".to_owned());
+            return Some("a counter client is still waiting for a response".to_owned());
         }
         if self.locking.is_under_way() {
-            return Some("a client waits for a lock".to_owned());
+            return Some("a client is still waiting for a lock".to_owned());
         }
         let changes = self.still_altering().or_else(|| self.still_rising());
         let changes = changes.or_else(|| self.still_retiring());
@@ -194,7 +204,7 @@ impl World {
             return Some(reason);
         }
         if self.settle.questions.is_empty() {
-            return Some("nothing was asked yet".to_string());
+            return Some("the final checks have not started".to_string());
         }
         let mut groups: BTreeMap<GroupId, (usize, GroupStatus)> = BTreeMap::new();
         let (questions, answers) = (&self.settle.questions, &self.settle.answers);
@@ -202,14 +212,14 @@ impl World {
         let mut reason = None;
         for (id, question) in questions {
             let found = match (question, answers.get(id)) {
-                (_, None) => Some(format!("no answer to {question}")),
+                (_, None) => Some(format!("no response to {question}")),
                 (question, Some(Err(error))) => {
                     if let (Question::Write { place, .. }, Error::OutcomeUnknown { .. }) =
                         (question, error)
                     {
                         forgotten.push(*place);
                     }
-                    Some(format!("{question} is answered: {error}"))
+                    Some(format!("{question} failed: {error}"))
                 }
                 (Question::Groups { node, core }, Some(Ok(Response::Groups(found)))) => {
                     self.check_groups((*node, *core), found, &mut groups)
@@ -217,19 +227,21 @@ impl World {
                 (Question::Lag { zone, shard }, Some(Ok(Response::Lag(lags)))) => {
                     lags.iter().find(|lag| lag.entries > 0).map(|lag| {
                         format!(
-                            "zone {} shard {shard} has not shipped to: {lag:?}",
+                            "zone {} shard {shard} still has a replication backlog: {lag:?}",
                             zone + 1
                         )
                     })
                 }
                 (Question::Write { operation, .. }, Some(Ok(Response::Written(receipt)))) => {
                     written.push((*operation, receipt.clone()));
-                    Some("a last write was just taken".to_string())
+                    Some("a final test write was only just acknowledged".to_string())
                 }
                 (Question::Read { zone, shard }, Some(Ok(Response::Read(answer)))) => {
                     self.unlike_home(*zone, *shard, answer)
                 }
-                (_, Some(Ok(other))) => Some(format!("{question} is answered {other:?}")),
+                (_, Some(Ok(other))) => {
+                    Some(format!("{question} got the unexpected response {other:?}"))
+                }
             };
             reason = reason.or(found);
         }
@@ -251,10 +263,10 @@ impl World {
     fn still_altering(&mut self) -> Option<String> {
         if let Some(alter) = self.observer.lineage().under_way().cloned() {
             self.give_up_if_lost();
-            return Some(format!("an alter is under way: {alter:?}"));
+            return Some(format!("a mode change is still in progress: {alter:?}"));
         }
         if let Some((deposed, alter)) = self.observer.lineage().deposed() {
-            let told = "is deposed and has not gone";
+            let told = "was replaced by a promoted mirror but has not been removed";
             return Some(format!("keyspace {} {told}: {alter:?}", deposed.0));
         }
         let serving = self.observer.lineage().serving();
@@ -265,8 +277,8 @@ impl World {
         };
         let mut there = (0..self.nodes.len()).filter(|node| self.is_there(*node));
         let node = there.find(|node| !knows(node))?;
-        let told = "does not know which keyspace serves";
-        Some(format!("n{} {told}: it is {}", node + 1, serving.0))
+        let told = "does not know the id of the current keyspace";
+        Some(format!("n{} {told}, which is {}", node + 1, serving.0))
     }
 
     /// A zone of several nodes whose disks were all lost has lost the groups of the successor that stood in it; and a node that lost
@@ -313,7 +325,7 @@ impl World {
                 None
             }
             (answer, home) => Some(format!(
-                "zone {} shard {shard} shows {answer:?}, home {home:?}",
+                "the mirror in zone {} shard {shard} returns {answer:?}, but the home zone returns {home:?}",
                 zone + 1
             )),
         }
@@ -341,7 +353,9 @@ impl World {
         };
         let mut nodes = (1..).zip(&self.nodes);
         let (node, first) = nodes.find_map(|(node, machine)| Some((node, expires(machine)?)))?;
-        Some(format!("n{node} holds versions that expire: {first}"))
+        Some(format!(
+            "n{node} still stores values that are due to expire: {first}"
+        ))
     }
 
     fn check_groups(
@@ -377,14 +391,17 @@ impl World {
                 return Some(format!("n{}: {status:?}", node + 1));
             }
             if self.settle.phase == Phase::Forgetting && status.op_ids > 0 {
-                return Some(format!("n{} remembers op ids: {status:?}", node + 1));
+                return Some(format!(
+                    "n{} has not discarded its expired op ids: {status:?}",
+                    node + 1
+                ));
             }
             let (first, seen) = groups
                 .entry(status.group)
                 .or_insert_with(|| (node, status.clone()));
             if seen.applied != status.applied {
                 return Some(format!(
-                    "n{}: {status:?}, but n{}: {seen:?}",
+                    "replicas have applied different log indexes: n{} has {status:?}, but n{} has {seen:?}",
                     node + 1,
                     *first + 1
                 ));

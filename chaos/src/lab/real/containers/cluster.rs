@@ -48,7 +48,12 @@ pub(super) fn folder() -> Result<PathBuf, String> {
     let state = match (set("XDG_STATE_HOME"), set("HOME")) {
         (Some(state), _) => PathBuf::from(state),
         (None, Some(home)) => PathBuf::from(home).join(".local/state"),
-        (None, None) => return Err("neither XDG_STATE_HOME nor HOME is set".to_owned()),
+        (None, None) => {
+            return Err(
+                "cannot locate the container cluster's files: set XDG_STATE_HOME or HOME"
+                    .to_owned(),
+            );
+        }
     };
     Ok(state.join("meridian/containers"))
 }
@@ -57,7 +62,7 @@ impl Cluster {
     /// The cluster, whatever state it is in.
     pub(super) fn find() -> Result<Self, String> {
         let folder = folder()?;
-        let none = "no cluster runs on containers; `make up` starts one";
+        let none = "no container cluster is running; start one with `make up`";
         let file = std::fs::read_to_string(folder.join("config/cluster.toml"));
         let zones =
             zones(&file.map_err(|error| format!("{none} ({}: {error})", folder.display()))?)?;
@@ -92,7 +97,7 @@ impl Cluster {
         match nodes.find(|node| !is_whole(node)) {
             None => Ok(()),
             Some(node) => Err(format!(
-                "node {node} does not run, is paused, or is cut off: an experiment begins with a whole cluster, as `make up` leaves it"
+                "node {node} is stopped, paused or disconnected, but an experiment needs a healthy cluster; repair it with `make up`"
             )),
         }
     }
@@ -132,8 +137,8 @@ impl Cluster {
         let asked = self.builder(std::iter::once(container), CALL_TIME_MAX);
         match asked.is_alive().await {
             Ok(true) => Ok(()),
-            Ok(false) => Err(format!("node {} is ending", container.node)),
-            Err(error) => Err(format!("node {} does not answer: {error}", container.node)),
+            Ok(false) => Err(format!("node {} is shutting down", container.node)),
+            Err(error) => Err(format!("node {} does not respond: {error}", container.node)),
         }
     }
 }

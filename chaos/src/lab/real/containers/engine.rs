@@ -121,7 +121,7 @@ pub(super) fn containers(compose_file: &Path) -> Result<Vec<Container>, String> 
 
 fn read(inspected: &str) -> Result<Vec<Container>, String> {
     let inspected: Vec<Inspected> = serde_json::from_str(inspected)
-        .map_err(|error| format!("docker inspect says what is not known: {error}"))?;
+        .map_err(|error| format!("cannot parse the output of `docker inspect`: {error}"))?;
     Ok(inspected.iter().filter_map(Inspected::container).collect())
 }
 
@@ -146,7 +146,11 @@ pub(super) fn docker(args: &[&str]) -> Result<String, String> {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!("docker {}: {}", args.join(" "), said.trim()))
+    Err(format!(
+        "`docker {}` failed: {}",
+        args.join(" "),
+        said.trim()
+    ))
 }
 
 /// What a container has logged since a time in seconds.
@@ -161,7 +165,7 @@ pub(super) fn log(container: &str, since_s: u64) -> String {
 /// In a process group of its own: an interruption at the terminal is for this program alone.
 fn run(args: &[&str]) -> Result<Output, String> {
     let output = Command::new("docker").args(args).process_group(0).output();
-    output.map_err(|error| format!("docker cannot be run: {error}"))
+    output.map_err(|error| format!("cannot run docker: {error}"))
 }
 
 #[cfg(test)]
@@ -190,7 +194,7 @@ mod tests {
 
     #[test]
     fn what_is_no_answer_of_the_engine_is_refused_and_what_is_no_node_left_out() {
-        assert!(read("{}").unwrap_err().contains("not known"));
+        assert!(read("{}").unwrap_err().contains("cannot parse"));
         let stranger = INSPECTED.replace("7400/tcp", "80/tcp");
         assert_eq!(read(&stranger).unwrap(), Vec::new());
     }

@@ -14,7 +14,7 @@ fn fitted_to(cluster: &Cluster, experiment: &Experiment) -> Result<Experiment, S
     let is_lost = |deed: &Deed| matches!(deed, Deed::LoseDisk(_));
     if experiment.faults.iter().any(|fault| is_lost(&fault.deed)) {
         return Err(
-            "lost disks are for the simulator and for this machine: --on sim, --on local"
+            "the fault lose-disk is not supported on containers; use --on sim or --on local"
                 .to_owned(),
         );
     }
@@ -22,7 +22,7 @@ fn fitted_to(cluster: &Cluster, experiment: &Experiment) -> Result<Experiment, S
     if place.zones.len() > zones {
         let wanted = place.zones.len();
         return Err(format!(
-            "the experiment has {wanted} zones and the cluster {zones}: leave zones out, or take --on local"
+            "the experiment needs {wanted} zones, but the cluster has {zones}; remove zones from the experiment or use --on local"
         ));
     }
     let nodes = cluster.zones.iter().map(|zone| zone.nodes.len()).min();
@@ -30,12 +30,15 @@ fn fitted_to(cluster: &Cluster, experiment: &Experiment) -> Result<Experiment, S
     if place.nodes > nodes {
         let wanted = place.nodes;
         return Err(format!(
-            "the experiment has {wanted} nodes in each zone and the cluster {nodes}: take --on local, or start another cluster \
-             with `make down WIPE=1` and `make up NODES={wanted}`"
+            "the experiment needs {wanted} nodes per zone, but the cluster has {nodes}; use --on local, or delete the \
+             cluster and its data with `make down WIPE=1` and start a new one with `make up NODES={wanted}`"
         ));
     }
-    with_nodes(experiment, nodes)
-        .map_err(|bad| format!("with {nodes} nodes in each zone, as the cluster has them: {bad}"))
+    with_nodes(experiment, nodes).map_err(|bad| {
+        format!(
+            "the experiment is not valid for this cluster, which has {nodes} nodes per zone: {bad}"
+        )
+    })
 }
 
 /// Whether something is to go wrong that only the nodes can do to their own links.
@@ -102,7 +105,7 @@ mod tests {
         refused(
             "zones = [\"a\", \"b\", \"c\", \"d\"]",
             cut,
-            "leave zones out",
+            "remove zones from the experiment",
         );
         refused("nodes = 3", cut, "make up NODES=3");
         refused("", "lose-disk = \"a1\"", "--on local");

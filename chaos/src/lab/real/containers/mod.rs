@@ -43,7 +43,7 @@ impl Trial<'_> {
         notes.keep(&cluster.folder)?;
         let made = until_interrupted(self.run_there(cluster.clone(), notes, steps));
         if let Err(why) = undo::undo_left() {
-            self.say(&format!("{why}; `kv-chaos heal` tries again"));
+            self.say(&format!("{why}; run `kv-chaos heal` to retry"));
         }
         made
     }
@@ -54,9 +54,9 @@ impl Trial<'_> {
         notes: Notes,
         steps: Vec<(u64, Step)>,
     ) -> Result<Run, String> {
-        self.say("on the containers");
+        self.say("running on the container cluster");
         if notes.faults.is_none() {
-            self.say("zones are as near as they are: these nodes take no delays");
+            self.say("delays between zones are not applied, because the nodes run without --allow-fault-injection");
         }
         let since = SystemTime::now().duration_since(UNIX_EPOCH).map_err(text)?;
         let site = Containers {
@@ -91,8 +91,8 @@ async fn noted(cluster: &Cluster, needs_faults: bool) -> Result<Notes, String> {
     let admin = cluster.client(0, CALL_TIME_MAX).await?.admin();
     if retried(|| undo::has_keyspace(&admin)).await? {
         return Err(format!(
-            "the cluster has a keyspace {KEYSPACE:?} that no experiment has made, and experiments need the name; \
-             `kv keyspace delete {KEYSPACE}` if nobody needs what is in it"
+            "experiments need the keyspace name {KEYSPACE:?}, but the cluster has such a keyspace that kv-chaos did not \
+             create; if its data is not needed, run `kv keyspace delete {KEYSPACE}`"
         ));
     }
     let listed =
@@ -104,8 +104,8 @@ async fn noted(cluster: &Cluster, needs_faults: bool) -> Result<Notes, String> {
     };
     if needs_faults && faults.is_none() {
         return Err(
-            "this experiment disturbs links between single zones, which only the nodes can do, and these run without \
-             --allow-fault-injection; `make up WAN=1` starts them with it"
+            "this experiment injects faults into individual links between zones, which requires nodes that run with \
+             --allow-fault-injection; start the cluster with `make up WAN=1`"
                 .to_owned(),
         );
     }

@@ -23,7 +23,7 @@ pub(in crate::lab) fn undo_left() -> Result<bool, String> {
     let owner = notes.owner;
     if owner != std::process::id() && left::runs(&owner.to_string()) {
         return Err(format!(
-            "another experiment is made on these containers, by process {owner}"
+            "another experiment (process {owner}) is running on these containers; wait until it finishes"
         ));
     }
     let undone = Cluster::find().and_then(|cluster| {
@@ -32,8 +32,7 @@ pub(in crate::lab) fn undo_left() -> Result<bool, String> {
         }
         until_interrupted(undo(&cluster, &notes))
     });
-    undone
-        .map_err(|why| format!("what an experiment did to the containers is not undone: {why}"))?;
+    undone.map_err(|why| format!("cannot restore the containers after an experiment: {why}"))?;
     Notes::remove(&folder)?;
     Ok(true)
 }
@@ -63,11 +62,13 @@ async fn undo_once(cluster: &Cluster, notes: &Notes) -> Result<(), String> {
     if let Some(faults) = &notes.faults {
         let links = links(cluster, faults);
         for (node, told) in admin.each_node(|node| tell(node, &links)).await {
-            told.map_err(|error| format!("links of node {}: {error}", node.node))?;
+            told.map_err(|error| {
+                format!("cannot restore the links of node {}: {error}", node.node)
+            })?;
         }
     }
     let deleted = delete(cluster, &admin, notes.owner).await;
-    deleted.map_err(|why| format!("keyspace {KEYSPACE}: {why}"))
+    deleted.map_err(|why| format!("cannot delete keyspace {KEYSPACE}: {why}"))
 }
 
 /// All links between zones, as they were.
@@ -135,14 +136,16 @@ pub(super) async fn has_keyspace(admin: &Admin) -> Result<bool, String> {
     let ask = |node: NodeAdmin| async move { node.topology(admin::TopologyRequest {}).await };
     let mut known = BTreeSet::new();
     for (node, topology) in admin.each_node(ask).await {
-        let topology = topology.map_err(|error| format!("node {}: {error}", node.node))?;
+        let topology = topology.map_err(|error| {
+            format!("cannot read the topology from node {}: {error}", node.node)
+        })?;
         let mut keyspaces = topology.keyspaces.iter();
         let found = keyspaces.find(|one| one.name == KEYSPACE);
         known.insert(found.map(|one| one.id));
     }
     match known.len() {
         1 => Ok(known.iter().any(Option::is_some)),
-        _ => Err("nodes know of different ones".to_owned()),
+        _ => Err("the nodes disagree on the keyspace's current state".to_owned()),
     }
 }
 
