@@ -179,19 +179,13 @@ impl World {
     /// Why the world is not settled, by the answers to the last questions.
     fn look(&mut self) -> Option<String> {
         if let Some(client) = self.clients.iter().find(|client| client.running.is_some()) {
-            return Some(format!(
-                "client {} is still waiting for a response",
-                client.index
-            ));
+            return Some(format!("client {} has a pending request", client.index));
         }
         if let Some(client) = self.transactors.iter().find(|one| one.running.is_some()) {
-            return Some(format!(
-                "transaction client {} is still waiting for a response",
-                client.index
-            ));
+            return Some(format!("client {} has an open transaction", client.index));
         }
         if self.counting.is_under_way() {
-            return Some("a counter client is still waiting for a response".to_owned());
+            return Some("a counter client has a pending request".to_owned());
         }
         if self.locking.is_under_way() {
             return Some("a client is still waiting for a lock".to_owned());
@@ -239,9 +233,7 @@ impl World {
                 (Question::Read { zone, shard }, Some(Ok(Response::Read(answer)))) => {
                     self.unlike_home(*zone, *shard, answer)
                 }
-                (_, Some(Ok(other))) => {
-                    Some(format!("{question} got the unexpected response {other:?}"))
-                }
+                (_, Some(Ok(other))) => Some(format!("{question} returned {other:?}")),
             };
             reason = reason.or(found);
         }
