@@ -87,7 +87,9 @@ impl<'a> App<'a> {
     ) -> Result<ReadOptions, Failure> {
         let level = level.unwrap_or(ReadLevel::OfKeyspace);
         if level == ReadLevel::Session && self.settings.session.is_none() {
-            return Err(Failure::usage("--level session needs --session FILE|TOKEN"));
+            return Err(Failure::usage(
+                "--level session requires a session: add --session FILE or --session TOKEN",
+            ));
         }
         Ok(ReadOptions {
             level,
@@ -116,9 +118,13 @@ impl Session {
         let path = PathBuf::from(given);
         if path.exists() {
             let text = std::fs::read_to_string(&path);
-            let text = text.map_err(|error| Failure::other(format!("{given}: {error}")))?;
+            let text = text.map_err(|error| {
+                Failure::other(format!("cannot read session file {given}: {error}"))
+            })?;
             let token = parse_token(text.trim()).map_err(|error| {
-                Failure::usage(format!("{given} holds no session token: {error}"))
+                Failure::usage(format!(
+                    "session file {given} does not contain a valid session token: {error}"
+                ))
             })?;
             return Ok(Self {
                 token,
@@ -142,7 +148,7 @@ impl Session {
         std::fs::write(file, format!("{token}\n")).map_err(|error| {
             let file = file.display();
             Failure::other(format!(
-                "{file}: {error}: the command was carried out, and the session lacks it"
+                "cannot update session file {file}: {error}. The command took effect, but the session token does not include it"
             ))
         })
     }
@@ -175,7 +181,9 @@ pub(crate) fn key_of(key: &std::ffi::OsStr, base64: bool) -> Result<Bytes, Failu
     }
     match STANDARD.decode(&bytes) {
         Ok(key) => Ok(key.into()),
-        Err(error) => Err(Failure::usage(format!("key: {error}"))),
+        Err(error) => Err(Failure::usage(format!(
+            "the key is not valid base64: {error}"
+        ))),
     }
 }
 

@@ -47,10 +47,10 @@ fn ends(valid: Duration) -> Result<SystemTime, Failure> {
     let ends = SystemTime::now().checked_add(valid);
     let last = SystemTime::UNIX_EPOCH + LAST_END;
     match ends.filter(|ends| *ends <= last) {
-        Some(_) if valid < VALID_MIN => Err(Failure::usage("--valid is less than a second")),
+        Some(_) if valid < VALID_MIN => Err(Failure::usage("--valid must be at least 1s")),
         Some(ends) => Ok(ends),
         None => Err(Failure::usage(
-            "--valid is too long: nothing lasts longer than the year 9999",
+            "--valid is too long: a certificate cannot expire after the year 9999",
         )),
     }
 }
@@ -62,7 +62,7 @@ fn ends_within(ca: SystemTime, made: &MadeArgs, out: &mut Out) -> Result<SystemT
     let ended = ended.split('T').next().unwrap_or_default();
     if left < VALID_MIN {
         return Err(Failure::other(format!(
-            "the CA has ended on {ended}: docs/operations/tls.md tells how to change it"
+            "the CA certificate expired on {ended}. To replace the CA, see docs/operations/tls.md"
         )));
     }
     let ends = ends(made.valid.unwrap_or(YEAR))?;
@@ -70,7 +70,8 @@ fn ends_within(ca: SystemTime, made: &MadeArgs, out: &mut Out) -> Result<SystemT
         return Ok(ends);
     }
     out.hint(&format!(
-        "the CA ends on {ended}, and this with it: docs/operations/tls.md tells how to change it"
+        "note: the CA certificate expires on {ended}, so the new certificate expires then too. To replace the CA, see \
+         docs/operations/tls.md"
     ));
     Ok(ca)
 }
@@ -78,13 +79,17 @@ fn ends_within(ca: SystemTime, made: &MadeArgs, out: &mut Out) -> Result<SystemT
 fn init(cluster: &str, made: &MadeArgs, out: &mut Out) -> Outcome {
     if cluster.contains('.') || Identity::new(cluster, Role::Node, "any").is_none() {
         return Err(Failure::usage(
-            "a cluster is named as in its cluster file: 1 to 63 letters, digits, '-' or '_'",
+            "invalid cluster name: use the name from the cluster file (1 to 63 letters, digits, '-' or '_')",
         ));
     }
     let ends = ends(made.valid.unwrap_or(10 * YEAR))?;
     let folder = &made.folder.dir;
-    fs::create_dir_all(folder)
-        .map_err(|error| Failure::other(format!("{}: {error}", folder.display())))?;
+    fs::create_dir_all(folder).map_err(|error| {
+        Failure::other(format!(
+            "cannot create directory {}: {error}",
+            folder.display()
+        ))
+    })?;
     Authority::create(folder, cluster, ends)?;
     tell(&[folder.join("ca.crt")], out)
 }
@@ -123,7 +128,7 @@ fn before(path: &Path, identity: &Identity) -> Result<Before, Failure> {
     }
     let found = Description::read(path).map_err(|error| {
         Failure::other(format!(
-            "{error}; once it is removed, name its hosts by --host again"
+            "cannot renew the existing certificate: {error}. Remove the file and retry, specifying its hosts with --host again"
         ))
     })?;
     match &found.identity {
@@ -134,12 +139,17 @@ fn before(path: &Path, identity: &Identity) -> Result<Before, Failure> {
         Some(other) => {
             let path = path.display();
             let way = match (identity.role(), other.role()) {
-                (Role::User, Role::Operator) => ": --admin renews it",
+                (Role::User, Role::Operator) => ". Add --admin to renew it",
                 _ => "",
             };
-            Err(Failure::other(format!("{path} is the one of {other}{way}")))
+            Err(Failure::other(format!(
+                "{path} already exists and is the certificate of {other}{way}"
+            )))
         }
-        None => Err(Failure::other(format!("{} is a CA", path.display()))),
+        None => Err(Failure::other(format!(
+            "{} is a CA certificate and cannot be overwritten: choose another name",
+            path.display()
+        ))),
     }
 }
 
@@ -153,18 +163,23 @@ fn identity(cluster: &str, role: Role, name: &str) -> Result<Identity, Failure> 
             first
         };
         return Err(Failure::usage(format!(
-            "a node is named as in the cluster file, without dots: kv certs node {node} --host {name}"
+            "invalid node name {name:?}: use the name from the cluster file, which has no dots, and pass host names with --host: kv \
+             certs node {node} --host {name}"
         )));
     }
     let identity = Identity::new(cluster, role, name).filter(|_| name != "ca");
     identity.ok_or_else(|| {
-        Failure::usage("a name is 1 to 63 letters, digits, '-', '_' or '.', and not ca")
+        Failure::usage("invalid certificate name: use 1 to 63 letters, digits, '-', '_' or '.' (the name \"ca\" is reserved)")
     })
 }
 
 fn show(folder: &Path, out: &mut Out) -> Outcome {
-    let entries = fs::read_dir(folder)
-        .map_err(|error| Failure::other(format!("{}: {error}", folder.display())))?;
+    let entries = fs::read_dir(folder).map_err(|error| {
+        Failure::other(format!(
+            "cannot read directory {}: {error}",
+            folder.display()
+        ))
+    })?;
     let paths = entries.filter_map(|entry| entry.ok().map(|entry| entry.path()));
     let mut paths: Vec<PathBuf> = paths
         .filter(|path| path.extension().is_some_and(|extension| extension == "crt"))
@@ -199,10 +214,10 @@ fn tell_one(path: &Path, found: &Description, out: &mut Out) -> Result<(), Failu
     } else {
         cluster
     };
-    let until = if has_ended { "ENDED" } else { "until" }.to_owned() + " " + &until;
+    let until = if has_ended { "EXPIRED" } else { "valid until" }.to_owned() + " " + &until;
     let reached = match hosts.join(", ") {
         hosts if hosts.is_empty() => hosts,
-        hosts => format!(", reached at {hosts}"),
+        hosts => format!(", hosts {hosts}"),
     };
     out.line(&format!("{path}: {who} of {of}, {until}{reached}"))?;
     Ok(())
@@ -276,7 +291,9 @@ mod tests {
         assert_eq!(hosts("node n1"), both);
         assert_eq!(hosts("node n1 --host n1"), ["n1"]);
         std::fs::write(folder.path().join("n1.crt"), "").unwrap();
-        assert!(refused(folder.path(), "node n1").contains("name its hosts by --host again"));
+        assert!(
+            refused(folder.path(), "node n1").contains("specifying its hosts with --host again")
+        );
     }
 
     #[test]

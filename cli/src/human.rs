@@ -177,13 +177,13 @@ pub(crate) fn versions(versions: &Entry) -> String {
 pub(crate) fn explained(entry: &Entry) -> String {
     let key = text(&entry.key);
     let count = match entry.siblings.len() {
-        0 => "nothing".to_owned(),
+        0 => "no versions".to_owned(),
         1 => "one version".to_owned(),
         some => format!("{some} versions"),
     };
     let asked = match entry.zones.as_slice() {
         [] => String::new(),
-        zones => format!(", as {} say", zones.join(", ")),
+        zones => format!(" (zones read: {})", zones.join(", ")),
     };
     let lines = [format!("{key}: {count}{asked}")].into_iter();
     lines.chain(siblings(entry)).collect::<Vec<_>>().join("\n")
@@ -245,7 +245,8 @@ pub(crate) fn reason(failed: &Failure) -> String {
 /// What to type instead, where that is always the same.
 fn way_out(error: &Error) -> &'static str {
     if error.reason() == reason::NOT_HOME_ZONE {
-        "\n--level eventual reads what is mirrored here, seconds old; --forward asks the home zone, for writes too"
+        "\nadd --level eventual to read this zone's mirror, which may be a few seconds old, or --forward to send reads and writes to \
+         the home zone"
     } else {
         ""
     }
@@ -294,21 +295,24 @@ pub(crate) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> St
 pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
     let shown = match (zone.generation, zone.heard) {
         // Whoever leads the home has just begun to, or the zone is cut off.
-        (0, false) => "not known what it shows".to_owned(),
-        (0, true) => "shows nothing yet".to_owned(),
+        (0, false) => "mirror state unknown".to_owned(),
+        (0, true) => "no snapshot received yet".to_owned(),
         (generation, _) => format!(
-            "generation {generation}, {} ms old, {} keys and {} bytes shipped for it",
+            "generation {generation}, {} ms old, {} keys and {} bytes transferred",
             zone.age_ms, zone.keys, zone.bytes
         ),
     };
     let receiving = if zone.receiving {
-        format!("; receiving, {} bytes so far", zone.received_bytes)
+        format!(
+            "; receiving the next snapshot ({} bytes so far)",
+            zone.received_bytes
+        )
     } else {
         String::new()
     };
     let heard = match Duration::from_millis(zone.heard_ms) {
-        _ if !zone.heard => "; not heard of".to_owned(),
-        ago if ago > HEARD_LATELY => format!("; last heard {} ago", age(ago)),
+        _ if !zone.heard => "; no contact with the home zone's current leader".to_owned(),
+        ago if ago > HEARD_LATELY => format!("; last contact {} ago", age(ago)),
         _ => String::new(),
     };
     format!("{keyspace} in {}: {shown}{receiving}{heard}", zone.zone)
@@ -317,22 +321,24 @@ pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
 /// What a promoted mirror lacked.
 pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> String {
     let heard = match divergence.heard_time_ms {
-        0 => "not heard of since its mirror's node has started".to_owned(),
-        heard => format!("last heard at {}", json::time(heard)),
+        0 => "had not been reachable since the mirror's node started".to_owned(),
+        heard => format!("was last reachable at {}", json::time(heard)),
     };
     let lacking = match divergence.lacking_keys {
         0 => String::new(),
         keys => {
-            format!("; {keys} keys of a later cut, which was not whole, are known to be lacking")
+            format!(
+                " At least {keys} changed keys were missing at promotion, because a later snapshot arrived only in part."
+            )
         }
     };
     let returned = match divergence.returned.as_str() {
-        "whole" => "all it wrote has come back",
-        "given_up" => "what it wrote later is given up",
-        _ => "what it wrote later is awaited",
+        "whole" => "All writes that it accepted after the snapshot have been recovered.",
+        "given_up" => "Recovery of the writes that it accepted after the snapshot was abandoned.",
+        _ => "Writes that it accepted after the snapshot will be recovered when it reconnects.",
     };
     format!(
-        "{keyspace} was made of generation {}, cut at {}; the old home {} was {heard}{lacking}; {returned}",
+        "Keyspace {keyspace} was promoted from snapshot generation {}, taken at {}.{lacking}\nThe old home zone {} {heard}. {returned}",
         divergence.generation,
         json::time(divergence.cut_time_ms),
         divergence.old_home,
@@ -342,7 +348,7 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Stri
 /// How much has come back to a shard.
 pub(crate) fn returned_counts(shard: u32, page: &admin::ReturnedResponse) -> String {
     format!(
-        "shard {shard}: {} writes after the cut, {} versions came back, to {} keys",
+        "shard {shard}: the old home zone accepted {} writes after the snapshot; recovered {} versions of {} keys",
         page.writes, page.versions, page.keys
     )
 }
@@ -351,7 +357,7 @@ pub(crate) fn returned_counts(shard: u32, page: &admin::ReturnedResponse) -> Str
 pub(crate) fn returned(row: &admin::ReturnedKey) -> String {
     let writes = row.writes.iter();
     let writes: Vec<String> = writes
-        .map(|write| format!("{} of {}:{}", write.became, write.zone, write.counter))
+        .map(|write| format!("{} (write {}:{})", write.became, write.zone, write.counter))
         .collect();
     format!("  {}  {}", short(&row.key), writes.join(", "))
 }
@@ -425,12 +431,12 @@ mod tests {
         };
         assert_eq!(
             mirror("k", &zone),
-            "k in b: not known what it shows; not heard of"
+            "k in b: mirror state unknown; no contact with the home zone's current leader"
         );
         zone.heard = true;
-        assert_eq!(mirror("k", &zone), "k in b: shows nothing yet");
+        assert_eq!(mirror("k", &zone), "k in b: no snapshot received yet");
         zone.heard_ms = 60_000;
-        assert!(mirror("k", &zone).ends_with("; last heard 1 min ago"));
+        assert!(mirror("k", &zone).ends_with("; last contact 1 min ago"));
     }
 
     #[test]

@@ -64,7 +64,9 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
             runtime.shutdown_background();
             outcome
         }
-        Err(error) => Err(Failure::other(format!("cannot start: {error}"))),
+        Err(error) => Err(Failure::other(format!(
+            "cannot start the async runtime: {error}"
+        ))),
     };
     let code = match &outcome {
         Ok(done) => done.code(),

@@ -18,7 +18,12 @@ pub(crate) fn write(folder: &Path) -> Outcome {
     let mut kv = Cli::command().disable_help_subcommand(true);
     kv.build();
     let written = write_pages(&kv, folder);
-    written.map_err(|error| Failure::other(format!("{}: {error}", folder.display())))?;
+    written.map_err(|error| {
+        Failure::other(format!(
+            "cannot write the manual pages to {}: {error}",
+            folder.display()
+        ))
+    })?;
     Ok(Done::AsAsked)
 }
 

@@ -88,7 +88,12 @@ impl Out {
         }
         let written = self.results.write_all(bytes);
         let written = written.and_then(|()| self.results.flush());
-        written.map_err(|error| io::Error::new(error.kind(), format!("standard output: {error}")))
+        written.map_err(|error| {
+            io::Error::new(
+                error.kind(),
+                format!("cannot write to standard output: {error}"),
+            )
+        })
     }
 
     /// One line of results.

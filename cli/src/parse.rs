@@ -9,7 +9,7 @@ use encoding_rs::Encoding;
 use meridian_client::{LeaseRef, OnBehind, ReadLevel, WriteLevel};
 
 /// What `"$name"` gives where a script has not set it.
-const EMPTY: &str = "it is empty: is a variable not set?";
+const EMPTY: &str = "the value is empty (check for an unset shell variable)";
 
 /// A name. An empty one would stand for something else, or for all.
 pub(crate) fn name(text: &str) -> Result<String, &'static str> {
@@ -36,7 +36,7 @@ where
 {
     parser.try_map(move |value| {
         if value.as_ref().is_empty() {
-            return Err(format!("{EMPTY} {instead}"));
+            return Err(format!("{EMPTY}; {instead}"));
         }
         Ok(value)
     })
@@ -45,13 +45,13 @@ where
 /// `5s`, `500ms`, `10m`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text)
-        .map_err(|error| format!("{error}; durations look like 500ms, 5s or 10m"))
+        .map_err(|error| format!("{error}; expected a duration such as 500ms, 5s or 10m"))
 }
 
 /// A duration that is not nothing.
 pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
     match duration(text)? {
-        Duration::ZERO => Err("must be longer than 0".to_owned()),
+        Duration::ZERO => Err("the duration must be greater than 0".to_owned()),
         timeout => Ok(timeout),
     }
 }
@@ -64,7 +64,7 @@ pub(crate) fn read_level(text: &str) -> Result<ReadLevel, String> {
         None if text == "eventual" => Ok(ReadLevel::Eventual),
         Some(("bounded", age)) => Ok(ReadLevel::Bounded(duration(age)?)),
         Some(("zones", zones)) => Ok(ReadLevel::Zones(zone_count(zones)?)),
-        _ => Err("levels are linearizable, session, bounded:500ms, eventual, zones:N".to_owned()),
+        _ => Err("expected a read level: linearizable, session, bounded:AGE (such as bounded:500ms), eventual or zones:N".to_owned()),
     }
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn on_behind(text: &str) -> Result<OnBehind, String> {
         "wait" => Ok(OnBehind::Wait),
         "redirect" => Ok(OnBehind::Redirect),
         "fail" => Ok(OnBehind::Fail),
-        _ => Err("one of wait, redirect, fail".to_owned()),
+        _ => Err("expected wait, redirect or fail".to_owned()),
     }
 }
 
@@ -84,13 +84,15 @@ pub(crate) fn write_level(text: &str) -> Result<WriteLevel, String> {
         None if text == "zone" => Ok(WriteLevel::Zone),
         None if text == "all" => Ok(WriteLevel::All),
         Some(("zones", zones)) => Ok(WriteLevel::Zones(zone_count(zones)?)),
-        _ => Err("levels are zone, zones:N, all".to_owned()),
+        _ => Err("expected a write level: zone, zones:N or all".to_owned()),
     }
 }
 
 fn zone_count(text: &str) -> Result<u32, String> {
     match text.parse() {
-        Ok(0) | Err(_) => Err(format!("{text:?} is not a number of zones")),
+        Ok(0) | Err(_) => Err(format!(
+            "the number of zones must be a positive integer, not {text:?}"
+        )),
         Ok(zones) => Ok(zones),
     }
 }
@@ -100,7 +102,7 @@ pub(crate) fn yes_or_no(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "yes" | "true" | "1" | "on" => Ok(true),
         "no" | "false" | "0" | "off" => Ok(false),
-        _ => Err("either yes or no".to_owned()),
+        _ => Err("expected yes or no".to_owned()),
     }
 }
 
@@ -109,14 +111,17 @@ pub(crate) fn delimiter(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
         [one] => Ok(*one),
         b"tab" | b"\\t" => Ok(b'\t'),
-        _ => Err("one character, or tab".to_owned()),
+        _ => Err("expected a single ASCII character or the word tab".to_owned()),
     }
 }
 
 /// A name as web pages use it.
 pub(crate) fn encoding(text: &str) -> Result<&'static Encoding, String> {
     let found = Encoding::for_label(text.as_bytes());
-    found.ok_or_else(|| "no encoding of that name; there are utf-8, utf-16le, windows-1252, shift_jis and others".to_owned())
+    found.ok_or_else(|| {
+        "unknown encoding: expected a name such as utf-8, utf-16le, windows-1252 or shift_jis"
+            .to_owned()
+    })
 }
 
 /// How far a zone is ahead: `UTC`, `+02`, `-0330`, `+02:00`.
@@ -135,7 +140,7 @@ pub(crate) fn utc_offset_ms(text: &str) -> Result<i64, String> {
     match (sign, number.map(|it| (it / 100 * 60 + it % 100) * 60_000)) {
         ("+", Some(ms)) => Ok(ms),
         ("-", Some(ms)) => Ok(-ms),
-        _ => Err("a zone is UTC, or as +02:00".to_owned()),
+        _ => Err("expected UTC or a time zone offset such as +02:00".to_owned()),
     }
 }
 
@@ -143,7 +148,7 @@ pub(crate) fn utc_offset_ms(text: &str) -> Result<i64, String> {
 pub(crate) fn probability(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(chance) if (0.0..=1.0).contains(&chance) => Ok(chance),
-        _ => Err("a probability is between 0 and 1".to_owned()),
+        _ => Err("expected a probability between 0 and 1".to_owned()),
     }
 }
 
@@ -153,7 +158,9 @@ pub(crate) fn lease(text: &str) -> Result<LeaseRef, String> {
         .rsplit_once(':')
         .filter(|(name, _)| !name.is_empty())
         .and_then(|(name, token)| Some((name, token.parse().ok()?)));
-    let (name, token) = parts.ok_or("a lease is NAME:TOKEN, and the token a number")?;
+    let (name, token) = parts.ok_or(
+        "expected a lease as NAME:TOKEN, where TOKEN is the number printed by kv lease acquire",
+    )?;
     Ok(LeaseRef {
         name: Bytes::copy_from_slice(name.as_bytes()),
         token,

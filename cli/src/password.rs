@@ -9,7 +9,7 @@ use crate::exit::Failure;
 pub(crate) fn of_user(user: &str, file: Option<&Path>) -> Result<String, Failure> {
     match file {
         Some(file) => from_file(file),
-        None => asked(&format!("Password of {user}: ")),
+        None => asked(&format!("Password for {user}: ")),
     }
 }
 
@@ -21,14 +21,14 @@ pub(crate) fn new(file: Option<&Path>) -> Result<String, Failure> {
     let password = asked("New password: ")?;
     if password.is_empty() {
         return Err(Failure::usage(
-            "the password is empty: kv user password NAME --remove takes it away",
+            "the password must not be empty. To remove a password, run: kv user password NAME --remove",
         ));
     }
-    if asked("Again: ")? == password {
+    if asked("Repeat the password: ")? == password {
         Ok(password)
     } else {
         Err(Failure::usage(
-            "these are two different ones: nothing was changed",
+            "the passwords do not match: nothing was changed",
         ))
     }
 }
@@ -36,14 +36,20 @@ pub(crate) fn new(file: Option<&Path>) -> Result<String, Failure> {
 fn asked(prompt: &str) -> Result<String, Failure> {
     rpassword::prompt_password(prompt).map_err(|error| {
         Failure::usage(format!(
-            "no terminal to ask for a password at ({error}): give it in a file"
+            "cannot prompt for a password without a terminal ({error}). Use --password-file FILE to log in, or --from FILE to set a \
+             new password"
         ))
     })
 }
 
 /// The first line: editors end files with a line break.
 fn from_file(file: &Path) -> Result<String, Failure> {
-    let at = |error: io::Error| Failure::other(format!("{}: {error}", file.display()));
+    let at = |error: io::Error| {
+        Failure::other(format!(
+            "cannot read password file {}: {error}",
+            file.display()
+        ))
+    };
     let mut line = String::new();
     if file == Path::new("-") {
         io::stdin().lock().read_line(&mut line).map_err(at)?;
@@ -56,7 +62,7 @@ fn from_file(file: &Path) -> Result<String, Failure> {
     let password = line.trim_end_matches(['\r', '\n']);
     if password.is_empty() {
         return Err(Failure::usage(format!(
-            "{}: its first line is empty",
+            "password file {} must have the password on its first line, which is empty",
             file.display()
         )));
     }

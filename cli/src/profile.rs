@@ -51,10 +51,14 @@ impl Profiles {
             return Ok(Profile::default());
         };
         let kept = self.profile.get(name).cloned();
-        let kept = kept.ok_or_else(|| Failure::other(format!("no profile {name:?}")))?;
+        let kept = kept.ok_or_else(|| {
+            Failure::other(format!(
+                "profile {name:?} does not exist. List the profiles with: kv profile list"
+            ))
+        })?;
         kept.try_into().map_err(|error: toml::de::Error| {
             let what = without_content(error.message());
-            Failure::other(format!("profile {name:?}: {what}"))
+            Failure::other(format!("profile {name:?} is invalid: {what}"))
         })
     }
 
@@ -79,8 +83,9 @@ impl Profiles {
     }
 
     fn save(&self) -> Result<(), Failure> {
-        let path =
-            path().ok_or_else(|| Failure::other("neither XDG_CONFIG_HOME nor HOME is set"))?;
+        let path = path().ok_or_else(|| {
+            Failure::other("cannot save the profile: neither XDG_CONFIG_HOME nor HOME is set")
+        })?;
         self.save_to(&path)
     }
 
@@ -108,9 +113,17 @@ fn path() -> Option<PathBuf> {
 /// Where profiles are looked for, and whether there are any: for whoever wonders why none is used.
 pub(crate) fn whereabouts() -> String {
     match path() {
-        None => "none is read, as neither XDG_CONFIG_HOME nor HOME is set".to_owned(),
-        Some(path) if path.exists() => format!("kv profile use NAME; {}", path.display()),
-        Some(path) => format!("kv profile set NAME; {} is not there", path.display()),
+        None => {
+            "profiles are unavailable, because neither XDG_CONFIG_HOME nor HOME is set".to_owned()
+        }
+        Some(path) if path.exists() => format!(
+            "select one from {} with: kv profile use NAME",
+            path.display()
+        ),
+        Some(path) => format!(
+            "{} does not exist yet, create it with: kv profile set NAME --endpoints HOST:PORT",
+            path.display()
+        ),
     }
 }
 
@@ -148,7 +161,9 @@ fn known(profiles: &Profiles, name: &str) -> Result<(), Failure> {
     if profiles.profile.contains_key(name) {
         Ok(())
     } else {
-        Err(Failure::other(format!("no profile {name:?}")))
+        Err(Failure::other(format!(
+            "profile {name:?} does not exist. List the profiles with: kv profile list"
+        )))
     }
 }
 

@@ -71,7 +71,9 @@ impl Settings {
     pub(crate) fn from_process(global: &Global) -> Result<Self, Failure> {
         for name in VARIABLES {
             if let Err(VarError::NotUnicode(_)) = std::env::var(name) {
-                return Err(Failure::usage(format!("{name} is not in UTF-8")));
+                return Err(Failure::usage(format!(
+                    "environment variable {name} is not valid UTF-8"
+                )));
             }
         }
         let environment = |name: &str| std::env::var(name).ok();
@@ -88,12 +90,12 @@ impl Settings {
     pub(crate) fn for_demo(global: &Global) -> Result<Self, Failure> {
         if global.user.is_some() {
             return Err(Failure::usage(
-                "a demo asks nobody for a name: leave out --user",
+                "the demo cluster does not use authentication: omit --user",
             ));
         }
         if global.cert.is_some() || global.ca.is_some() {
             return Err(Failure::usage(
-                "a demo speaks plain text: leave out --cert and --ca",
+                "the demo cluster does not use TLS: omit --cert and --ca",
             ));
         }
         Self::resolve(global, |_| None, Profile::default())
@@ -113,8 +115,11 @@ impl Settings {
             vec![ENDPOINT_WITHOUT_SETTINGS.to_owned()],
         ];
         let timeout = match environment("KV_TIMEOUT").or(profile.timeout) {
-            Some(text) => parse::timeout(&text)
-                .map_err(|error| Failure::usage(format!("timeout {text:?}: {error}")))?,
+            Some(text) => parse::timeout(&text).map_err(|error| {
+                Failure::usage(format!(
+                    "invalid timeout {text:?} in KV_TIMEOUT or the profile: {error}"
+                ))
+            })?,
             None => TIMEOUT_WITHOUT_SETTINGS,
         };
         let file = |flag: &Option<PathBuf>, name, profile| {
@@ -157,12 +162,12 @@ impl Settings {
             [only] if only == ENDPOINT_WITHOUT_SETTINGS => {
                 let profile = profile::whereabouts();
                 format!(
-                    "no other address was named: set KV_ENDPOINTS=HOST:PORT, in a crontab or unit too, give --endpoints HOST:PORT, or use \
-                     a profile ({profile})"
+                    "only the default endpoint was tried. Set KV_ENDPOINTS=HOST:PORT (cron jobs and systemd units need their own \
+                     setting), pass --endpoints HOST:PORT, or use a profile ({profile})"
                 )
             }
             [_] => return error.into(),
-            several => format!("tried: {}", several.join(", ")),
+            several => format!("endpoints tried: {}", several.join(", ")),
         };
         Failure::Unreached { error, advice }
     }
@@ -212,7 +217,9 @@ impl Settings {
 fn login(user: Option<String>, file: Option<PathBuf>) -> Result<Option<Login>, Failure> {
     match (user, file) {
         (None, None) => Ok(None),
-        (None, Some(_)) => Err(Failure::usage("a password, and nobody's name: give --user")),
+        (None, Some(_)) => Err(Failure::usage(
+            "a password file was specified without a user name: add --user NAME or set KV_USER",
+        )),
         (Some(user), file) => {
             let password = password::of_user(&user, file.as_deref())?;
             Ok(Some(Login { user, password }))

@@ -6,7 +6,7 @@ use meridian_proto::admin::v1 as pb;
 
 use crate::finding::Finding;
 use crate::survey::Survey;
-use crate::words::{DAY_MS, doing, listed, moment};
+use crate::words::{DAY_MS, listed, moment};
 
 /// What has waited for longer is told, whoever hears whom.
 const LAG_MS: u64 = 5_000;
@@ -55,18 +55,18 @@ pub(crate) fn not_serving(survey: &Survey<'_>) -> Option<Finding> {
     let Some(status) = survey.statuses().find(|status| !status.serving) else {
         let waits = || {
             Finding::bad(
-                "The cluster is not founded yet".to_owned(),
-                "Start all of its nodes.",
+                "The cluster has not finished bootstrapping".to_owned(),
+                "Start every node that is listed in the cluster file.",
             )
         };
         return survey.nodes.is_empty().then(waits);
     };
     let what = format!(
-        "{} does not serve all clients ({})",
+        "Node {} is rejecting some or all requests ({})",
         status.node, status.reason
     );
     Some(
-        Finding::bad(what, "Each node names its reason:")
+        Finding::bad(what, "To see the state of each node and the reason:")
             .by("kv health")
             .at(&status.node),
     )
@@ -74,25 +74,30 @@ pub(crate) fn not_serving(survey: &Survey<'_>) -> Option<Finding> {
 
 fn retiring(zone: &pb::Zone) -> Option<Finding> {
     let name = zone.retiring.as_ref().map(|_| &zone.name)?;
-    let advice = "It goes on by itself. To see what it waits for:";
+    let advice = "The retirement continues automatically. To follow its progress:";
     Some(
-        Finding::warn(format!("{name} is being retired"), advice)
+        Finding::warn(format!("Zone {name} is being retired"), advice)
             .by(format!("kv zone retire {name}")),
     )
 }
 
 fn disk(status: &pb::StatusResponse) -> Option<Finding> {
     let (how, advice) = match &*status.disk {
-        "low" => ("nearly full", "Delete something, or add room."),
-        "full" => ("full", "Add room: until then the node only reads."),
+        "low" => ("nearly full", "Delete keys or add disk space."),
+        "full" => (
+            "full",
+            "Add disk space. Until then the node serves only reads.",
+        ),
         _ => return None,
     };
-    Some(Finding::bad(format!("The disk of {} is {how}", status.node), advice).at(&status.node))
+    Some(
+        Finding::bad(format!("The disk of node {} is {how}", status.node), advice).at(&status.node),
+    )
 }
 
 fn damage(status: &pb::StatusResponse) -> Option<Finding> {
-    let what = format!("The store of {} holds damaged values", status.node);
-    let advice = "Its log names the keys. Overwrite or delete them, or replace the node's disk.";
+    let what = format!("Node {} has damaged values on disk", status.node);
+    let advice = "The node's log lists the affected keys. Overwrite or delete those keys, or replace the node's disk.";
     (status.damaged_records > 0).then(|| Finding::warn(what, advice).at(&status.node))
 }
 
@@ -101,13 +106,13 @@ fn certificate(status: &pb::StatusResponse, now_ms: u64) -> Option<Finding> {
     let what = match &*status.certificate_trouble {
         "" if ends_ms == 0 || ends_ms > now_ms + CERTIFICATE_MS => return None,
         "" => format!(
-            "The certificate of {node} ends at {}",
+            "The TLS certificate of node {node} expires at {}",
             moment(ends_ms, now_ms)
         ),
-        trouble => format!("The certificate of {node} is of no use ({trouble})"),
+        trouble => format!("The TLS certificate file of node {node} is unusable ({trouble})"),
     };
     Some(
-        Finding::warn(what, "Make a new one, and put it in its place:")
+        Finding::warn(what, "Issue a new certificate and copy it to the node:")
             .by(format!("kv certs node {node}")),
     )
 }
@@ -119,19 +124,22 @@ fn clock(clock: &pb::ClockStatus) -> Finding {
         "ahead of"
     };
     Finding::warn(
-        format!("The clock of {} is {way} the others", clock.node),
-        "Look at its time synchronisation.",
+        format!(
+            "The clock of node {} is {way} the other nodes' clocks",
+            clock.node
+        ),
+        "Check time synchronization (NTP) on that node.",
     )
 }
 
 fn unreachable(status: &pb::StatusResponse, only: &pb::OnlyHere) -> Finding {
     let what = format!(
-        "No other machine reaches {} of {}",
+        "The {} of node {} resolves to a loopback address, which other machines cannot reach",
         only.setting, status.node
     );
     Finding::warn(
         what,
-        "Name an address in its configuration that others reach.",
+        "In the node's configuration, set a listen address that other machines can reach.",
     )
 }
 
@@ -141,35 +149,40 @@ fn keyspace(status: &pb::KeyspaceStatus, zone: &str, now_ms: u64) -> Option<Find
         if mode != "snapshot" {
             return Some(
                 Finding::bad(
-                    format!("{lost} has lost its disks"),
-                    "Its data comes back from the other zones, once it hears each of them:",
+                    format!("Zone {lost} has lost the data on its disks"),
+                    "The zone copies its data back from the other zones once it can reach all of them. To wait for the recovery:",
                 )
                 .by("kv node settle")
                 .at(lost),
             );
         }
-        let what = format!("{lost}, the home of {name}, has lost its disks");
+        let what = format!(
+            "Zone {lost}, the home zone of keyspace {name}, has lost the data on its disks"
+        );
         return Some(
-            Finding::bad(what, "Promote a mirror:")
-                .by(format!("kv promote {name} --zone ZONE --force"))
-                .at(lost),
+            Finding::bad(
+                what,
+                "Make a zone that mirrors the keyspace its new home zone:",
+            )
+            .by(format!("kv promote {name} --zone ZONE --force"))
+            .at(lost),
         );
     }
     if !status.degraded_zones.is_empty() {
         let what = format!(
-            "{name} acknowledges writes without {}",
+            "Keyspace {name} is degraded: it acknowledges writes without waiting for {}",
             status.degraded_zones.join(", ")
         );
         return Some(Finding::warn(
             what,
-            "That ends when all zones have caught up.",
+            "Writes wait for all zones again once every zone has caught up.",
         ));
     }
     if status.breach_lag_ms > 0 {
         return Some(
             Finding::warn(
-                format!("{name} is past its bound on lag"),
-                "Writers are held back. To see for whom:",
+                format!("The replication lag of keyspace {name} exceeds its --max-lag limit"),
+                "Writes are throttled or rejected until the lag falls. To see which zone is behind:",
             )
             .by("kv lag"),
         );
@@ -180,10 +193,13 @@ fn keyspace(status: &pb::KeyspaceStatus, zone: &str, now_ms: u64) -> Option<Find
     } else {
         format!(" --zone {zone}")
     };
-    let advice = "Somebody may hold one from before disks were lost. If nobody does:";
+    let advice = "A client may still hold a lock that was granted before the zone lost its disks. If you are sure that no client does:";
     Some(
-        Finding::warn(format!("{name} gives no locks until {until}"), advice)
-            .by(format!("kv keyspace unlock {name}{of_zone}")),
+        Finding::warn(
+            format!("Keyspace {name} grants no locks until {until}"),
+            advice,
+        )
+        .by(format!("kv keyspace unlock {name}{of_zone}")),
     )
 }
 
@@ -210,11 +226,15 @@ fn behind(survey: &Survey<'_>) -> Option<Finding> {
         waiting.lag_ms > usual_ms && survey.cut(from, &waiting.zone).is_none()
     });
     let (from, worst) = slow.max_by_key(|(_, waiting)| waiting.lag_ms)?;
-    let what = format!("{} is {} s behind {from}", worst.zone, worst.lag_ms / 1000);
+    let what = format!(
+        "Replication from zone {from} to zone {} is {} s behind",
+        worst.zone,
+        worst.lag_ms / 1000
+    );
     Some(
         Finding::warn(
             what,
-            "It catches up, or the link is too slow for what is written:",
+            "Either the zone is catching up, or the link is too slow for the write rate. To see whether the lag falls:",
         )
         .by("kv lag"),
     )
@@ -229,9 +249,17 @@ fn copies(survey: &Survey<'_>) -> Option<Finding> {
     let places = survey.places(|node| {
         node.is_known() && lacking.contains(node.name) && survey.isolation(node.zone).is_none()
     });
-    let what = format!("{} copies of shards", doing(&places, "lacks", "lack"));
-    (!places.is_empty())
-        .then(|| Finding::warn(what, "Replace no disk until this has ended:").by("kv node settle"))
+    let what = format!(
+        "Some shard replicas on {} are missing or incomplete",
+        listed(&places)
+    );
+    (!places.is_empty()).then(|| {
+        Finding::warn(
+            what,
+            "Do not replace any disk until these replicas have caught up. To wait for them:",
+        )
+        .by("kv node settle")
+    })
 }
 
 /// Before it counts as a refusal.
@@ -244,6 +272,7 @@ fn leaderless(survey: &Survey<'_>) -> Option<Finding> {
         .filter(|one| one.with_leader < one.groups)
         .flat_map(|one| &one.keyspace);
     let names: Vec<&str> = Vec::from_iter(without.map(|one| &*one.name).collect::<BTreeSet<_>>());
-    let what = format!("Shards of {} elect a leader", listed(&names));
-    (!names.is_empty()).then(|| Finding::warn(what, "That takes a second or two."))
+    let what = format!("Some shards of {} are electing a leader", listed(&names));
+    (!names.is_empty())
+        .then(|| Finding::warn(what, "An election normally takes one or two seconds."))
 }

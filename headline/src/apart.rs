@@ -2,9 +2,10 @@
 
 use crate::finding::Finding;
 use crate::survey::{Node, Survey};
-use crate::words::{doing, listed};
+use crate::words::listed;
 
-const MEND: &str = "Look at the network. What waits is sent when the link is back.";
+const MEND: &str =
+    "Check the network. Pending writes are replicated when the connection is restored.";
 
 pub(crate) fn findings(survey: &Survey<'_>) -> Vec<Finding> {
     let mut found = zones(survey);
@@ -38,17 +39,24 @@ fn zones(survey: &Survey<'_>) -> Vec<Finding> {
 fn isolated(survey: &Survey<'_>, zone: &str, ms: u64) -> Finding {
     let since = survey.since(ms);
     if survey.answers(zone) {
-        return Finding::bad(format!("{zone} is cut off {since}"), MEND);
+        return Finding::bad(
+            format!("Zone {zone} has been partitioned from the other zones {since}"),
+            MEND,
+        );
     }
-    let advice = "If it will be back, wait: what it alone has is safe. If it is lost for good (docs/operations/disaster-recovery.md):";
-    Finding::bad(format!("{zone} is cut off or down {since}"), advice)
-        .by(format!("kv zone retire {zone}"))
+    let advice = "If the zone will come back, wait: its unreplicated writes are safe on its disks. If it is permanently lost, see \
+        docs/operations/disaster-recovery.md before you retire it with:";
+    Finding::bad(
+        format!("Zone {zone} has been down or partitioned {since}"),
+        advice,
+    )
+    .by(format!("kv zone retire {zone}"))
 }
 
 fn pair(survey: &Survey<'_>, (one, other): (&str, &str)) -> Option<Finding> {
     let since = survey.since(survey.cut(one, other)?);
     Some(Finding::bad(
-        format!("The link between {one} and {other} is cut {since}"),
+        format!("The network link between zones {one} and {other} has been down {since}"),
         MEND,
     ))
 }
@@ -59,12 +67,14 @@ fn absent<'a>(survey: &Survey<'a>, node: &Node<'a>) -> Option<Finding> {
         .filter(|_| survey.isolation(node.zone).is_none())?;
     let (name, zone, since) = (node.name, node.zone, survey.since(ms));
     let found = if node.status.is_some() {
-        Finding::bad(format!("{name} in {zone} is cut off {since}"), MEND)
-    } else {
-        let advice =
-            "Start it, with an empty disk if its own is lost, and wait until it has its copies:";
         Finding::bad(
-            format!("{name} in {zone} is cut off or down {since}"),
+            format!("Node {name} in zone {zone} has been partitioned from the other nodes {since}"),
+            MEND,
+        )
+    } else {
+        let advice = "Start the node, with an empty data directory if its disk is lost. Then wait until its replicas have caught up:";
+        Finding::bad(
+            format!("Node {name} in zone {zone} has been down or partitioned {since}"),
             advice,
         )
         .by("kv node settle")
@@ -74,7 +84,8 @@ fn absent<'a>(survey: &Survey<'a>, node: &Node<'a>) -> Option<Finding> {
 
 /// Who does not answer, or whose sign of life is overdue, without being missed yet.
 fn late<'a>(survey: &Survey<'a>) -> Option<Finding> {
-    let advice = "Slow, cut off or down: what is not heard for 5 s is named as such.";
+    let advice = "The cause may be overload, a network partition or a crash. A node is reported as unreachable after 5 s without \
+        contact.";
     let is_open = |node: &Node<'a>| {
         let is_behind_cut =
             !survey.answers(node.zone) && survey.cut(&survey.topology.zone, node.zone).is_some();
@@ -83,7 +94,10 @@ fn late<'a>(survey: &Survey<'a>) -> Option<Finding> {
     let places = survey.places(is_open);
     if !places.is_empty() {
         return Some(Finding::warn(
-            format!("{} not answer in time", doing(&places, "does", "do")),
+            format!(
+                "The status request to {} failed or timed out",
+                listed(&places)
+            ),
             advice,
         ));
     }
@@ -98,7 +112,7 @@ fn late<'a>(survey: &Survey<'a>) -> Option<Finding> {
     });
     (!places.is_empty()).then(|| {
         Finding::warn(
-            format!("Messages from {} are late", listed(&places)),
+            format!("Heartbeats from {} are late", listed(&places)),
             advice,
         )
     })
@@ -124,8 +138,8 @@ fn unheard_by_some<'a>(survey: &Survey<'a>) -> Option<Finding> {
     let (name, missed) = all.max_by_key(|(_, missed)| missed.len())?;
     (!missed.is_empty()).then(|| {
         Finding::warn(
-            format!("{name} does not hear {}", listed(&missed)),
-            "Look at its network.",
+            format!("Node {name} receives no messages from {}", listed(&missed)),
+            "Check the network connections between these nodes.",
         )
     })
 }

@@ -6,15 +6,15 @@ use meridian_proto::admin::v1 as pb;
 
 use crate::finding::Finding;
 use crate::survey::{Node, Survey};
-use crate::words::{counted, doing, listed};
+use crate::words::{counted, keyspaces_doing, listed};
 
 /// The rest of the headline, after its first finding.
 pub(crate) fn of(survey: &Survey<'_>, first: &Finding) -> String {
-    let mut clauses = refusals(survey, first);
+    let mut clauses = refusals(survey);
     // A refusal is reported after some seconds.
     let has_no_room = |status: &pb::StatusResponse| matches!(&*status.disk, "low" | "full");
     if clauses.is_empty() && survey.statuses().any(has_no_room) {
-        clauses.push("puts may be refused".to_owned());
+        clauses.push("Puts may be rejected".to_owned());
     }
     let is_named = |node: &Node<'_>| {
         first
@@ -36,22 +36,22 @@ pub(crate) fn of(survey: &Survey<'_>, first: &Finding) -> String {
         .iter()
         .all(|node| node.status.is_some_and(|status| status.serving));
     clauses.push(if !unknown.is_empty() {
-        format!("what clients meet in {} is not known", listed(&unknown))
+        format!("The effect on clients of {} is unknown", listed(&unknown))
     } else if survey.nodes.is_empty() || survey.statuses().any(is_open) {
-        "some requests may have to wait".to_owned()
+        "Some requests may be delayed".to_owned()
     } else if clauses.is_empty() && all_serve {
-        "reads and writes go on".to_owned()
+        "Reads and writes are served normally".to_owned()
     } else {
-        "all else goes on".to_owned()
+        "Other requests are served normally".to_owned()
     });
     format!(
         "{}.{}",
-        clauses.join("; "),
+        clauses.join(". "),
         waiting(survey).unwrap_or_default()
     )
 }
 
-fn refusals(survey: &Survey<'_>, first: &Finding) -> Vec<String> {
+fn refusals(survey: &Survey<'_>) -> Vec<String> {
     let mut by_places: BTreeMap<(Vec<&str>, &str), Vec<&str>> = BTreeMap::new();
     let gone = gone_zones(survey);
     for keyspace in &survey.topology.keyspaces {
@@ -67,12 +67,13 @@ fn refusals(survey: &Survey<'_>, first: &Finding) -> Vec<String> {
     }
     by_places.retain(|(places, _), _| !places.is_empty());
     let clause = |((places, requests), names): ((Vec<&str>, &str), Vec<&str>)| {
-        let place = match places[..] {
-            [only] if first.place.as_deref() == Some(only) => "there".to_owned(),
-            _ if places == survey.zones() => "everywhere".to_owned(),
-            _ => format!("in {}", listed(&places)),
+        let place = if places == survey.zones() {
+            "all zones".to_owned()
+        } else {
+            listed(&places)
         };
-        format!("{} {requests} {place}", doing(&names, "refuses", "refuse"))
+        let subject = keyspaces_doing(&names, "rejects", "reject");
+        format!("{subject} {requests} in {place}")
     };
     let mut clauses: Vec<String> = by_places.into_iter().map(clause).collect();
     clauses.extend(mirrored(survey, &gone));
@@ -145,15 +146,28 @@ fn mirrored(survey: &Survey<'_>, gone: &[&str]) -> impl Iterator<Item = String> 
             stale.push(name);
         }
     }
-    let homeless = (!homeless.is_empty()).then(|| {
-        format!(
-            "{} cannot be written elsewhere without kv promote",
-            listed(&homeless)
-        )
+    let homeless = (!homeless.is_empty()).then(|| promotion_needed(&homeless));
+    let stale = (!stale.is_empty()).then(|| {
+        let subject = keyspaces_doing(&stale, "serves", "serve");
+        format!("{subject} stale data from the mirrors that cannot reach the home zone")
     });
-    let stale = (!stale.is_empty())
-        .then(|| format!("{} mirrors that stand still", doing(&stale, "has", "have")));
     homeless.into_iter().chain(stale)
+}
+
+/// The sentence for snapshot keyspaces whose home zone is unreachable.
+fn promotion_needed(names: &[&str]) -> String {
+    let subject = keyspaces_doing(
+        names,
+        "has an unreachable home zone and accepts",
+        "have unreachable home zones and accept",
+    );
+    let name = match names {
+        [only] => *only,
+        _ => "KEYSPACE",
+    };
+    format!(
+        "{subject} no writes in other zones unless you promote a mirror (kv promote {name} --zone ZONE --force)"
+    )
 }
 
 /// Writes that have not crossed a cut, each once.
@@ -179,5 +193,8 @@ fn waiting(survey: &Survey<'_>) -> Option<String> {
         .filter_map(|by_zone| by_zone.values().max())
         .sum();
     let least = if is_all { "" } else { "At least " };
-    (writes > 0).then(|| format!(" {least}{}.", counted(writes, "write waits", "writes wait")))
+    (writes > 0).then(|| {
+        let count = counted(writes, "write is", "writes are");
+        format!(" {least}{count} waiting to be replicated.")
+    })
 }

@@ -25,7 +25,7 @@ pub struct Finding {
     pub advice: String,
     /// What to type for it.
     pub command: Option<String>,
-    /// The zone or node that "there" means.
+    /// The zone or node that the finding is about.
     #[serde(skip)]
     pub(crate) place: Option<String>,
 }

@@ -54,7 +54,7 @@ impl Headline {
         let (severity, text) = match findings.first() {
             Some(first) => (
                 first.severity,
-                format!("{}: {}", first.what, effect::of(&survey, first)),
+                format!("{}. {}", first.what, effect::of(&survey, first)),
             ),
             None => (Severity::Well, all_well(&survey)),
         };
@@ -69,8 +69,8 @@ impl Headline {
 fn all_well(survey: &Survey<'_>) -> String {
     let (nodes, zones) = (survey.nodes.len(), survey.zones().len());
     format!(
-        "All is well: {} in {}.",
-        counted(nodes, "node serves", "nodes serve"),
+        "The cluster is healthy: {} in {}.",
+        counted(nodes, "node is serving", "nodes are serving"),
         counted(zones, "zone", "zones")
     )
 }

@@ -136,24 +136,30 @@ fn a_is_cut_off() -> Cluster {
 fn all_is_well_only_where_all_have_said_so() {
     assert!(
         Cluster::well()
-            .says("All is well: 6 nodes serve in 3 zones.")
+            .says("The cluster is healthy: 6 nodes are serving in 3 zones.")
             .findings
             .is_empty()
     );
     Cluster::well()
         .with("b1", |one| one.cores_silent = true)
-        .says("b1 does not answer in time: what clients meet in b1 is not known.");
+        .says(
+            "The status request to b1 failed or timed out. The effect on clients of b1 is unknown.",
+        );
 }
 
 #[test]
 fn a_zone_that_is_cut_off_is_named_once_with_what_it_refuses_and_what_waits() {
-    let headline = a_is_cut_off().says("a is cut off since 14:02 UTC: orders refuses writes there; all else goes on. 24 writes wait.");
+    let headline = a_is_cut_off().says(
+        "Zone a has been partitioned from the other zones since 14:02 UTC. Keyspace orders rejects \
+        writes in a. Other requests are served normally. 24 writes are waiting to be replicated.",
+    );
     assert_eq!(headline.findings.len(), 1);
 }
 
 #[test]
 fn a_zone_that_nobody_reaches_may_be_lost() {
-    let headline = a_is_cut_off().without("a").says("a is cut off or down since 14:02 UTC: orders refuses writes there; all else goes on. At least 1 write waits.");
+    let headline = a_is_cut_off().without("a").says("Zone a has been down or partitioned since 14:02 UTC. Keyspace orders rejects \
+        writes in a. Other requests are served normally. At least 1 write is waiting to be replicated.");
     assert_eq!(
         headline.findings[0].command.as_deref(),
         Some("kv zone retire a")
@@ -162,32 +168,34 @@ fn a_zone_that_nobody_reaches_may_be_lost() {
 
 #[test]
 fn who_is_cut_off_says_nothing_of_the_others_and_retires_none() {
-    let headline = a_is_cut_off().without("b").without("c").says("a is cut off since 14:02 UTC: orders refuses writes there; what clients meet in b and c is not known. At least 23 writes wait.");
+    let headline = a_is_cut_off().without("b").without("c").says("Zone a has been partitioned from the other zones since 14:02 UTC. \
+        Keyspace orders rejects writes in a. The effect on clients of b and c is unknown. At least 23 writes are waiting to be \
+        replicated.");
     assert!(headline.findings.iter().all(|one| one.command.is_none()));
 }
 
 #[test]
 fn what_is_slow_is_not_cut() {
-    Cluster::well()
-        .without("c")
-        .says("c does not answer in time: what clients meet in c is not known.");
+    Cluster::well().without("c").says(
+        "The status request to c failed or timed out. The effect on clients of c is unknown.",
+    );
     Cluster::well()
         .with("a1", |one| one.peers[1].overdue = true)
-        .says("Messages from b1 are late: some requests may have to wait.");
+        .says("Heartbeats from b1 are late. Some requests may be delayed.");
 }
 
 #[test]
 fn less_than_a_zone_is_named_as_what_it_is() {
     Cluster::well()
         .cut("a", &["c"])
-        .says("The link between a and c is cut since 14:02 UTC: reads and writes go on.");
+        .says("The network link between zones a and c has been down since 14:02 UTC. Reads and writes are served normally.");
     Cluster::well()
         .cut("b2", &[""])
         .without("b2")
-        .says("b2 in b is cut off or down since 14:02 UTC: all else goes on.");
+        .says("Node b2 in zone b has been down or partitioned since 14:02 UTC. Other requests are served normally.");
     Cluster::well()
         .cut("a1", &["b", "c"])
-        .says("a1 does not hear b1, b2, c1 and c2: reads and writes go on.");
+        .says("Node a1 receives no messages from b1, b2, c1 and c2. Reads and writes are served normally.");
 }
 
 #[test]
@@ -201,7 +209,8 @@ fn an_unavailable_mirror_rejects_reads_and_an_unavailable_home_rejects_writes() 
             });
         });
         let zone = zone_of(down);
-        cluster.says(&format!("{down} in {zone} is cut off or down since 14:02 UTC: prices refuses {effect}; all else goes on."));
+        cluster.says(&format!("Node {down} in zone {zone} has been down or partitioned since 14:02 UTC. Keyspace prices rejects \
+            {effect}. Other requests are served normally."));
     }
 }
 
@@ -214,10 +223,12 @@ fn the_worst_comes_first() {
     let cluster = Cluster::well()
         .with("", |one| one.clocks_apart.push(clock.clone()))
         .with("c1", |one| one.disk = "full".into());
-    cluster.says("The disk of c1 is full: puts may be refused; all else goes on.");
+    cluster.says(
+        "The disk of node c1 is full. Puts may be rejected. Other requests are served normally.",
+    );
     let headline = cluster
         .refusing("")
-        .says("The disk of c1 is full: orders refuses writes everywhere; all else goes on.");
+        .says("The disk of node c1 is full. Keyspace orders rejects writes in all zones. Other requests are served normally.");
     assert_eq!(headline.findings.len(), 2);
 }
 
@@ -230,6 +241,7 @@ fn another_day_has_its_date_and_many_names_their_number() {
 #[test]
 fn a_node_with_damaged_values_is_named() {
     let cluster = Cluster::well().with("b2", |one| one.damaged_records = 2);
-    let headline = cluster.says("The store of b2 holds damaged values: reads and writes go on.");
+    let headline =
+        cluster.says("Node b2 has damaged values on disk. Reads and writes are served normally.");
     assert_eq!(headline.findings.len(), 1);
 }

@@ -28,6 +28,16 @@ pub(crate) fn doing(names: &[&str], one: &str, several: &str) -> String {
     )
 }
 
+/// The start of a sentence about keyspaces: `Keyspace a rejects`, `Keyspaces a and b reject`.
+pub(crate) fn keyspaces_doing(names: &[&str], one: &str, several: &str) -> String {
+    let noun = if names.len() == 1 {
+        "Keyspace"
+    } else {
+        "Keyspaces"
+    };
+    format!("{noun} {}", doing(names, one, several))
+}
+
 pub(crate) fn counted<N: Display + PartialEq + From<u8>>(
     count: N,
     one: &str,

@@ -35,7 +35,7 @@ pub(super) async fn run(app: &mut App<'_>, admin: &Admin, alter: AlterArgs) -> O
     let mut warnings = weaker::promises(&before, &after.clone().unwrap_or_default());
     // Before the wait: the alter can still be cancelled, and continues even if the wait fails.
     for line in &warnings {
-        app.out.hint(&format!("warning: from now on {line}"));
+        app.out.hint(&format!("warning: after this change, {line}"));
     }
     let is_moving = altering.is_some() && !alter.cancel;
     if let Some(line) = weaker::without_handover(survey.level()).filter(|_| is_moving) {
@@ -162,23 +162,23 @@ async fn completed(
 
 fn given_up(name: &str) -> Failure {
     Failure::Other(format!(
-        "keyspace {name} stays as it was: somebody has cancelled this, or, if it is a promotion, the zone's mirror shows nothing of \
-         the keyspace yet (kv mirror status)"
+        "keyspace {name} was not changed: either the change was canceled, or the mirror to be promoted has no snapshot of the \
+         keyspace yet. Check with: kv mirror status {name}"
     ))
 }
 
 fn not_done(name: &str, keyspace: &wire::Keyspace) -> String {
     let waits = keyspace.altering.as_ref().map(|altering| {
         let stage = if altering.sealing {
-            "sealing"
+            "switching over"
         } else {
-            "filling"
+            "copying data"
         };
-        format!(" ({stage}; waits for {})", altering.waits_for.join(", "))
+        format!(" ({stage}, waiting for {})", altering.waits_for.join(", "))
     });
     format!(
-        "keyspace {name} is not altered yet{}: it goes on in the background; keyspace show tells how far it is, --cancel \
-         gives it up",
+        "timed out waiting for the change to keyspace {name}{}. The change continues in the background. Follow it with `kv keyspace \
+         show {name}`, or cancel it with `kv keyspace alter {name} --cancel`",
         waits.unwrap_or_default()
     )
 }
@@ -220,9 +220,9 @@ fn advance(bar: &ProgressBar, keyspace: &wire::Keyspace) {
     if let Some(altering) = &keyspace.altering {
         bar.set_position(stage_of(keyspace));
         bar.set_message(if altering.sealing {
-            "sealing"
+            "switching over"
         } else {
-            "filling"
+            "copying data"
         });
     }
 }

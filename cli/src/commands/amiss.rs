@@ -66,10 +66,10 @@ pub(super) fn refusals(node: &str, status: &wire::StatusResponse) -> Vec<String>
     let mut lines = Vec::new();
     match status.disk.as_str() {
         "low" => lines.push(format!(
-            "\n{node}: the disk is nearly full, puts are for other nodes to take; delete something or add room"
+            "\n{node}: the disk is nearly full, so the node rejects puts to the shards that it leads. Delete keys or add disk space"
         )),
         "full" => lines.push(format!(
-            "\n{node}: the disk is full, the node only reads; add room"
+            "\n{node}: the disk is full, so the node serves only reads. Add disk space"
         )),
         _ => {}
     }
@@ -82,7 +82,7 @@ pub(super) fn refusals(node: &str, status: &wire::StatusResponse) -> Vec<String>
         let (keyspace, shards) = (&refusal.keyspace, ranges(&refusal.shards));
         let why = in_words(&refusal.reason);
         lines.push(format!(
-            "\n{node}: {keyspace} refuses {what} in shards {shards}: {why}"
+            "\n{node}: keyspace {keyspace} rejects {what} in shards {shards}: {why}"
         ));
     }
     lines
@@ -90,13 +90,21 @@ pub(super) fn refusals(node: &str, status: &wire::StatusResponse) -> Vec<String>
 
 fn in_words(reason: &str) -> String {
     let words = match reason {
-        "NO_QUORUM" => "no majority of the replicas is within reach",
-        "DISK_FULL" => "too few disks have room; deletes are taken while any is left",
-        "KEYSPACE_MOVING" => "the keyspace is being altered",
-        "DISK_LOST" => "the zone lost its disks, and does not have its data back",
-        "QUARANTINED" => "the store is an old copy, and waits to be taken in anew",
-        "ZONES_SHORT" => "a write needs all zones, and not all are within reach",
-        "RATE_LIMITED" => "another zone is further behind than the keyspace's --max-lag allows",
+        "NO_QUORUM" => "a quorum of replicas is not reachable",
+        "DISK_FULL" => {
+            "too few replicas have free disk space; deletes are still accepted while some space remains"
+        }
+        "KEYSPACE_MOVING" => "kv keyspace alter is moving the keyspace to new replicas",
+        "DISK_LOST" => "the zone lost its disks and has not recovered its data yet",
+        "QUARANTINED" => {
+            "the shard was restored from an outdated copy of its data directory and is waiting to rejoin replication"
+        }
+        "ZONES_SHORT" => {
+            "writes must be acknowledged by all zones, and at least one zone is unreachable"
+        }
+        "RATE_LIMITED" => {
+            "the replication lag to another zone exceeds the keyspace's --max-lag limit"
+        }
         _ => return reason.to_owned(),
     };
     format!("{words} ({reason})")
@@ -138,7 +146,7 @@ pub(super) fn wrong_clocks<'a>(all: impl Iterator<Item = &'a wire::StatusRespons
     let line = |(node, ahead_ms): (&str, i64)| {
         let by = human::age(Duration::from_millis(ahead_ms.unsigned_abs()));
         let way = if ahead_ms < 0 { "behind" } else { "ahead of" };
-        format!("\n{node}: its clock is {by} {way} the others")
+        format!("\n{node}: its clock is {by} {way} the other nodes' clocks")
     };
     by_node.into_iter().map(line).collect()
 }
@@ -156,23 +164,28 @@ pub(super) fn warnings((node, zone): (&str, &str), status: &wire::KeyspaceStatus
     let (name, zones) = (&keyspace.name, status.degraded_zones.join(", "));
     let mut warnings = Vec::new();
     if !zones.is_empty() {
-        warnings.push(format!("\n{node}: {name} is degraded, without {zones}"));
+        warnings.push(format!(
+            "\n{node}: keyspace {name} is degraded: it acknowledges writes without waiting for {zones}"
+        ));
     }
     if status.breach_lag_ms > 0 {
         let lag = human::age(Duration::from_millis(status.breach_lag_ms));
         warnings.push(format!(
-            "\n{node}: {name} is past its bound on lag, some zone is {lag} behind"
+            "\n{node}: keyspace {name} exceeds its --max-lag limit: the slowest zone is {lag} behind (see kv lag)"
         ));
     }
     if !status.disk_lost_zones.is_empty() {
         let zones = status.disk_lost_zones.join(", ");
         let way = if keyspace.mode == "snapshot" {
-            format!("promote a mirror (kv promote {name} --zone ZONE --force)")
+            format!(
+                "Make a zone that mirrors the keyspace its new home zone: kv promote {name} --zone ZONE --force"
+            )
         } else {
-            "what it had comes from the other zones, and it waits to hear each of them (one that is lost for good: kv zone retire ZONE)".to_owned()
+            "The data is copied back once all other zones are reachable. If one of them is permanently lost: kv zone \
+             retire ZONE".to_owned()
         };
         warnings.push(format!(
-            "\n{node}: {zones} lost its disks with {name}: {way}"
+            "\n{node}: zone {zones} lost its disks and with them its replicas of keyspace {name}. {way}"
         ));
     }
     if status.locks_from_ms > 0 {
@@ -185,8 +198,8 @@ pub(super) fn warnings((node, zone): (&str, &str), status: &wire::KeyspaceStatus
             format!(" --zone {zone}")
         };
         warnings.push(format!(
-            "\n{node}: {name} gives no locks until {until}: somebody may hold one from before disks were lost. If nobody does: \
-             kv keyspace unlock {name}{of_zone}"
+            "\n{node}: keyspace {name} grants no locks until {until}, because a client may still hold a lock from before the disks \
+             were lost. If you are sure that no client does: kv keyspace unlock {name}{of_zone}"
         ));
     }
     warnings
@@ -211,7 +224,7 @@ mod tests {
         let said = refusals("n1", &status).concat();
         assert!(said.contains("n1: the disk is nearly full"), "{said}");
         assert!(
-            said.contains("k refuses writes in shards 0-2, 7: "),
+            said.contains("k rejects writes in shards 0-2, 7: "),
             "{said}"
         );
         assert!(said.contains("(DISK_FULL)"), "{said}");
@@ -243,8 +256,12 @@ mod tests {
         ];
         let lines = wrong_clocks(all.iter());
         assert_eq!(lines.len(), 2, "{lines:?}");
-        assert!(lines[0].contains("n2: its clock is") && lines[0].contains("ahead of the others"));
-        assert!(lines[1].contains("n3: its clock is") && lines[1].contains("behind the others"));
+        assert!(
+            lines[0].contains("n2: its clock is") && lines[0].contains("ahead of the other nodes")
+        );
+        assert!(
+            lines[1].contains("n3: its clock is") && lines[1].contains("behind the other nodes")
+        );
         assert_eq!(
             clocks_apart(&all[0]),
             [json!({"node": "n2", "ahead_ms": 86_400_000})]
@@ -269,10 +286,13 @@ mod tests {
             ..well
         };
         let said = warnings(("n1", "b"), &ill).concat();
-        assert!(said.contains("k is degraded, without a"), "{said}");
-        assert!(said.contains("k is past its bound on lag"), "{said}");
+        assert!(
+            said.contains("k is degraded: it acknowledges writes without waiting for a"),
+            "{said}"
+        );
+        assert!(said.contains("k exceeds its --max-lag limit"), "{said}");
         assert!(said.contains("b lost its disks"), "{said}");
-        let locks = "k gives no locks until 2027-01-15T08:00:00Z";
+        let locks = "k grants no locks until 2027-01-15T08:00:00Z";
         assert!(
             said.contains(locks) && said.contains("kv keyspace unlock k --zone b"),
             "{said}"

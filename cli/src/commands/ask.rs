@@ -41,11 +41,13 @@ pub(super) fn is_due(app: &App<'_>, args: AskArgs) -> bool {
 
 /// Asks whether that is to be.
 pub(super) async fn agree(app: &mut App<'_>, what: &str) -> Result<(), Failure> {
-    app.out.note(&format!("{what}. Go on? [y/N]"));
+    app.out.note(&format!("{what}. Continue? [y/N]"));
     if matches!(answer().await?.trim(), "y" | "Y" | "yes") {
         return Ok(());
     }
-    Err(Failure::other("nothing was done"))
+    Err(Failure::other(
+        "canceled at the prompt: nothing was changed",
+    ))
 }
 
 /// The next line. Who interrupts the question waits for none: what is typed then is for the prompt that follows.

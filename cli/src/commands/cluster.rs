@@ -145,7 +145,13 @@ fn as_text(topology: &wire::TopologyResponse, nodes: &[Answered]) -> String {
     let seen = seen(nodes);
     let rows: Vec<_> = nodes.iter().map(|node| row(node, &seen)).collect();
     let head = [
-        "zone", "node", "address", "state", "leads", "store", "up for",
+        "zone",
+        "node",
+        "address",
+        "state",
+        "leader of",
+        "data size",
+        "uptime",
     ];
     let keyspaces: Vec<_> = topology
         .keyspaces
@@ -155,7 +161,7 @@ fn as_text(topology: &wire::TopologyResponse, nodes: &[Answered]) -> String {
             let policy = keyspace.policy.clone().unwrap_or_default();
             let read_level = match human::read_level(&policy) {
                 level if level == "linearizable" => String::new(),
-                level => format!(", reads {level}"),
+                level => format!(", read level {level}"),
             };
             format!("  {name} ({mode}, {shards} shards{read_level})")
         })
@@ -209,7 +215,7 @@ fn seen(nodes: &[Answered]) -> Vec<Seen<'_>> {
 }
 
 /// What nobody has told.
-const UNKNOWN: &str = "not known";
+const UNKNOWN: &str = "unknown";
 
 fn row((node, answer): &Answered, seen: &[Seen<'_>]) -> [String; 7] {
     let place = [node.zone.clone(), node.node.clone(), node.addr.clone()];
@@ -219,10 +225,10 @@ fn row((node, answer): &Answered, seen: &[Seen<'_>]) -> [String; 7] {
             let state = match (status.serving, without) {
                 (false, _) => format!("not serving: {}", status.reason),
                 (true, 0) if cut_off::is_cut_off(status) => {
-                    "serving, hears no other zone".to_owned()
+                    "serving, partitioned from all other zones".to_owned()
                 }
                 (true, 0) => "serving".to_owned(),
-                (true, without) => format!("{without} groups without a leader"),
+                (true, without) => format!("Raft groups without a leader: {without}"),
             };
             let uptime = std::time::Duration::from_millis(status.uptime_ms);
             let store = match status.store_bytes {
@@ -239,8 +245,8 @@ fn row((node, answer): &Answered, seen: &[Seen<'_>]) -> [String; 7] {
         Err(_error) => {
             let heard_by = cut_off::heard_by(seen, &node.node);
             let state = heard_by.map_or_else(
-                || "does not answer: down, or cut off from here".to_owned(),
-                |other| format!("not reached from here, {other} is in contact"),
+                || "unreachable (down or partitioned)".to_owned(),
+                |other| format!("unreachable from this client, but connected to {other}"),
             );
             [state, String::new(), String::new(), String::new()]
         }
@@ -339,7 +345,7 @@ pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
 const SERVING: &str = "serving";
 
 /// The reason shown for a node that serves although its store is damaged. The exit code stays 0: it gates restarts, and a repair may need one.
-const DAMAGED: &str = "its store holds damaged values; its log names the keys";
+const DAMAGED: &str = "the node has damaged values on disk, and its log lists the affected keys";
 
 /// How a node is, and why it does not serve if it does not. One that refuses some of its clients is not well, whatever its health service
 /// tells load balancers.

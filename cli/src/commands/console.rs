@@ -12,8 +12,7 @@ pub(crate) async fn run(app: &mut App<'_>) -> Outcome {
         .any_node(|node| async move { node.console_open(wire::ConsoleOpenRequest {}).await })
         .await?;
     if opened.link.is_empty() {
-        let message =
-            "the node has no console: console_addr in its node.toml says where it is served";
+        let message = "the web console is disabled on this node: set console_addr in its node.toml and restart the node";
         return Err(Failure::other(message));
     }
     if app.out.json {
@@ -21,7 +20,8 @@ pub(crate) async fn run(app: &mut App<'_>) -> Outcome {
     } else {
         app.out.line(&opened.link)?;
         app.out.hint(
-            "it opens the console once, as you, within 10 minutes, on the node's own machine",
+            "open this link within 10 minutes in a browser on the node's machine. It works once and logs you in to the console with \
+             your current identity",
         );
     }
     Ok(Done::AsAsked)

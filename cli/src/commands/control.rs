@@ -236,13 +236,14 @@ impl Lagging {
     fn report(&self, app: &mut App<'_>) {
         if !self.behind.is_empty() {
             app.out.hint(&format!(
-                "note: the majority has this change, but these nodes lag and act on the previous state until they catch up: {}",
+                "note: the change is committed, but these nodes have not applied it and use the previous configuration until they \
+                 catch up: {}",
                 self.behind.join(", ")
             ));
         }
         if !self.unresponsive.is_empty() {
             app.out.hint(&format!(
-                "note: these nodes did not respond, and may not have this change yet: {}",
+                "note: these nodes did not respond and may not have this change yet: {}",
                 self.unresponsive.join(", ")
             ));
         }

@@ -123,7 +123,8 @@ impl Copies {
         let count = self.fragile;
         (count > 0).then(|| {
             format!(
-                "shards that another lost disk would stop for good: {count}; until the upgrade is finished (kv upgrade finish) replace no disk"
+                "shards that would be permanently unavailable after one more disk loss: {count}. Do not replace a disk before you \
+                 have run kv upgrade finish"
             )
         })
     }
@@ -154,18 +155,21 @@ impl Copies {
     pub(super) fn reasons(&self) -> Vec<String> {
         let silent = self.silent.iter().map(|node| {
             format!(
-                "{node} does not answer: start it, or an empty one under its name (kv-node --join)"
+                "node {node} is unreachable. Start it, with an empty data directory if its disk is lost (kv-node --join PEER_ADDRESS \
+                 --node {node} --data DIRECTORY)"
             )
         });
         let strangers = self.strangers.iter();
-        let strangers = strangers.map(|node| format!("{node} is not a member yet"));
+        let strangers = strangers.map(|node| format!("node {node} has not joined the cluster yet"));
         silent.chain(strangers).chain(self.lacking()).collect()
     }
 
     /// What is missing though its node answers.
     pub(super) fn lacking(&self) -> Vec<String> {
         let late = self.late.iter();
-        let late = late.map(|node| format!("{node} has not heard of the newest catalog"));
+        let late = late.map(|node| {
+            format!("node {node} has not received the latest cluster metadata (the catalog)")
+        });
         let nodes: BTreeMap<&str, u32> = self
             .missing
             .keys()
@@ -173,13 +177,17 @@ impl Copies {
             .collect();
         let missing = nodes.into_iter().map(|(node, copies)| {
             if self.unheard.contains(node) {
-                format!("copies of shards that {node} may lack, as their leaders do not hear it: {copies}")
+                format!("shard replicas on node {node} that may be out of date because their leaders cannot reach it: {copies}")
             } else {
                 lacks(node, copies)
             }
         });
-        let leaderless = (self.leaderless > 0)
-            .then(|| format!("shards without a leader: {} (kv status)", self.leaderless));
+        let leaderless = (self.leaderless > 0).then(|| {
+            format!(
+                "shards without a leader: {} (see kv status)",
+                self.leaderless
+            )
+        });
         missing.chain(leaderless).chain(late).collect()
     }
 
@@ -188,7 +196,8 @@ impl Copies {
         let nodes = self.untold.join(", ");
         (!nodes.is_empty()).then(|| {
             format!(
-                "{nodes}: not known whether its copies of shards are whole: its release does not tell, or a core of it does not answer"
+                "{nodes}: cannot verify that the shard replicas are complete. The node runs an older release that does not report \
+                 this, or one of its core threads did not respond"
             )
         })
     }
@@ -207,7 +216,7 @@ fn unheard_of(status: &wire::StatusResponse) -> impl Iterator<Item = String> {
 }
 
 fn lacks(node: &str, copies: u32) -> String {
-    format!("copies of shards that {node} lacks: {copies}")
+    format!("missing or incomplete shard replicas on node {node}: {copies}")
 }
 
 #[cfg(test)]
@@ -244,17 +253,23 @@ mod tests {
         let copies = judge(&[well(), well(), Some(status(7, 0, &[]))]);
         assert!(copies.are_there() && copies.reasons().is_empty());
         let late = judge(&[well(), well(), Some(status(6, 0, &[]))]);
-        assert_eq!(late.reasons(), ["n3 has not heard of the newest catalog"]);
+        assert_eq!(
+            late.reasons(),
+            ["node n3 has not received the latest cluster metadata (the catalog)"]
+        );
     }
 
     #[test]
     fn an_empty_node_is_named_before_and_after_it_is_let_in() {
         let well = || Some(status(7, 2, &[]));
         let new = judge(&[well(), well(), Some(status(0, 0, &[]))]);
-        assert_eq!(new.reasons(), ["n3 is not a member yet"]);
+        assert_eq!(new.reasons(), ["node n3 has not joined the cluster yet"]);
         let filling = judge(&[Some(status(7, 4, &[("n3", 4)])), Some(status(7, 0, &[]))]);
         assert_eq!(filling.missing_on("n3"), 4);
-        assert_eq!(filling.reasons(), ["copies of shards that n3 lacks: 4"]);
+        assert_eq!(
+            filling.reasons(),
+            ["missing or incomplete shard replicas on node n3: 4"]
+        );
     }
 
     #[test]
@@ -270,7 +285,9 @@ mod tests {
         assert_eq!(copies.missing_on("n2"), 4);
         assert_eq!(
             copies.reasons(),
-            ["copies of shards that n2 may lack, as their leaders do not hear it: 4"]
+            [
+                "shard replicas on node n2 that may be out of date because their leaders cannot reach it: 4"
+            ]
         );
     }
 
@@ -281,7 +298,7 @@ mod tests {
         let leaderless = judge(&[well(), Some(status(7, 0, &[]))]);
         assert_eq!(
             leaderless.reasons(),
-            ["shards without a leader: 2 (kv status)"]
+            ["shards without a leader: 2 (see kv status)"]
         );
     }
 

@@ -98,7 +98,8 @@ fn lost_zones<'a>(nodes: &[Seen<'a>], cuts: &[Pair<'a>]) -> impl Iterator<Item =
 
 fn way_out(zone: &str) -> String {
     format!(
-        "\nzone {zone} may be lost: if it will be back, wait, and what it alone has is safe; if it is lost for good: kv zone retire {zone}"
+        "\nzone {zone} may be lost. If it will come back, wait: its unreplicated writes are safe on its disks. If it is permanently \
+         lost, run: kv zone retire {zone}"
     )
 }
 
@@ -171,13 +172,13 @@ fn gathered<'a>(pairs: &[Pair<'a>]) -> Vec<Silence<'a>> {
 
 impl Silence<'_> {
     fn line(&self, what: &str) -> String {
-        let (ending, does) = match self.listeners.len() {
-            1 => ("", "does"),
-            _ => ("s", "do"),
+        let (ending, has) = match self.listeners.len() {
+            1 => ("", "has"),
+            _ => ("s", "have"),
         };
         let (listeners, silent) = (self.listeners.join(", "), self.silent.join(", "));
         let age = human::age(Duration::from_millis(self.ms));
-        format!("\n{what}{ending} {listeners} {does} not hear {silent}, for {age} now")
+        format!("\n{what}{ending} {listeners} {has} received no messages from {silent} for {age}")
     }
 }
 
@@ -196,14 +197,15 @@ fn waiting(nodes: &[Seen<'_>], are_cut: impl Fn(&str, &str) -> bool) -> Vec<Stri
         let untold: u32 = waits.iter().map(|waiting| waiting.untold_shards).sum();
         if untold > 0 {
             lines.push(format!(
-                "\nwhat {to} lacks of {from} is not known in all shards: for {untold} of them it has not told yet what it has"
+                "\nthe replication backlog from {from} to {to} is unknown for {untold} of the shards: {to} has not reported its \
+                 position to their leaders yet"
             ));
         }
         if entries > 0 && (are_cut(from, to) || lag_ms > LONG_MS) {
             let age = human::age(Duration::from_millis(lag_ms));
             let ending = if entries == 1 { "y" } else { "ies" };
             lines.push(format!(
-                "\n{to} lacks {entries} entr{ending} of {from} ({bytes} bytes), the oldest for {age}"
+                "\nreplication backlog from {from} to {to}: {entries} entr{ending} ({bytes} bytes), oldest written {age} ago"
             ));
         }
     }
@@ -296,7 +298,7 @@ mod tests {
         let misses = |zone| Some(status(zone, &["n4"], &[]));
         let lost = told(&[misses("a"), misses("a"), misses("b"), None]);
         assert!(
-            lost.ends_with("if it is lost for good: kv zone retire c"),
+            lost.ends_with("If it is permanently lost, run: kv zone retire c"),
             "{lost}"
         );
         // A zone that hears it will pass on what it has.
@@ -314,10 +316,10 @@ mod tests {
         ]);
         let expected = [
             "",
-            "zones a, b do not hear c, for 2 min now",
-            "zone c does not hear a, b, for 2 min now",
-            "c lacks 7 entries of a (200 bytes), the oldest for 0 ms",
-            "a lacks 1 entry of c (100 bytes), the oldest for 0 ms",
+            "zones a, b have received no messages from c for 2 min",
+            "zone c has received no messages from a, b for 2 min",
+            "replication backlog from a to c: 7 entries (200 bytes), oldest written 0 ms ago",
+            "replication backlog from c to a: 1 entry (100 bytes), oldest written 0 ms ago",
         ];
         assert_eq!(said, expected.join("\n"));
     }
@@ -330,7 +332,7 @@ mod tests {
         let said = told(&all);
         assert_eq!(
             said,
-            "\nwhat b lacks of a is not known in all shards: for 4 of them it has not told yet what it has"
+            "\nthe replication backlog from a to b is unknown for 4 of the shards: b has not reported its position to their leaders yet"
         );
     }
 
@@ -342,7 +344,7 @@ mod tests {
             Some(status("b", &["n1", "n2"], &[])),
             Some(status("c", &[], &[])),
         ]);
-        assert_eq!(said, "\nzone b does not hear a, for 2 min now");
+        assert_eq!(said, "\nzone b has received no messages from a for 2 min");
     }
 
     #[test]
@@ -353,13 +355,13 @@ mod tests {
         for (zone, place) in others {
             all[place] = Some(status(zone, &["n2"], &[]));
         }
-        let missed = "\nnodes n1, n3, n4 do not hear n2, for 2 min now";
+        let missed = "\nnodes n1, n3, n4 have received no messages from n2 for 2 min";
         assert_eq!(told(&all), missed);
         all[1] = Some(status("a", &deaf, &[]));
         let said = told(&all);
         assert!(said.contains(missed), "{said}");
         assert!(
-            said.contains("node n2 does not hear n1, n3, n4, for"),
+            said.contains("node n2 has received no messages from n1, n3, n4 for"),
             "{said}"
         );
     }

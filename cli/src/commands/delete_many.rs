@@ -18,7 +18,9 @@ const IN_FLIGHT: usize = 256;
 
 pub(super) async fn run(app: &mut App<'_>, args: &DeleteArgs) -> Outcome {
     if !args.yes && !ask::is_somebody_there() {
-        return Err(Failure::usage("nobody is there to ask: give --yes"));
+        return Err(Failure::usage(
+            "deleting multiple keys needs confirmation, and there is no terminal to prompt on: add --yes",
+        ));
     }
     let session = Session::of(&app.settings)?;
     let read = app.read_options(None, &session)?;
@@ -27,11 +29,11 @@ pub(super) async fn run(app: &mut App<'_>, args: &DeleteArgs) -> Outcome {
     if !args.yes {
         let count = ask::count(&client, prefix.clone()).await;
         let begin = match &args.prefix {
-            Some(_) => format!(" that begin with {:?}", human::text(&prefix)),
+            Some(_) => format!(" with the prefix {:?}", human::text(&prefix)),
             None => String::new(),
         };
         let keyspace = app.settings.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
-        let what = format!("This deletes {count} of keyspace {keyspace}, all{begin}");
+        let what = format!("This deletes all keys{begin} from keyspace {keyspace} ({count})");
         ask::agree(app, &what).await?;
     }
     let scan = client.scan(ScanQuery {

@@ -91,11 +91,14 @@ impl<'a> Compared<'a> {
         let (same, different) = (self.where_same(Some(true)), self.differing());
         let mut lines = Vec::new();
         if !different.is_empty() {
-            lines.push(format!("zones differ in {}", different.join(", ")));
+            lines.push(format!(
+                "the zones hold different data in these keyspaces: {}",
+                different.join(", ")
+            ));
         } else if !same.is_empty() && self.missing.is_empty() {
-            lines.push("all zones hold the same".to_owned());
+            lines.push("all zones hold the same data".to_owned());
         } else if !same.is_empty() {
-            lines.push("the zones that were compared hold the same".to_owned());
+            lines.push("the zones that were compared hold the same data".to_owned());
         }
         let alone = self.where_same(None);
         let alone: Vec<_> = alone
@@ -104,12 +107,15 @@ impl<'a> Compared<'a> {
             .collect();
         if !alone.is_empty() {
             lines.push(format!(
-                "in one zone alone, with nothing to compare: {}",
+                "keyspaces that are stored in only one zone and were not compared: {}",
                 alone.join(", ")
             ));
         }
         for (zone, keyspaces) in self.missing_by_zone() {
-            lines.push(format!("not compared: {zone} ({})", keyspaces.join(", ")));
+            lines.push(format!(
+                "zone {zone} returned no digest and was not compared for these keyspaces: {}",
+                keyspaces.join(", ")
+            ));
         }
         lines
     }
@@ -194,14 +200,17 @@ mod tests {
             ("a", "l", two),
             ("b", "l", two),
         ];
-        assert_eq!(verdict(&all), ["all zones hold the same"]);
+        assert_eq!(verdict(&all), ["all zones hold the same data"]);
         let different = [
             ("a", "k", one),
             ("b", "k", two),
             ("a", "l", two),
             ("b", "l", two),
         ];
-        assert_eq!(verdict(&different), ["zones differ in k"]);
+        assert_eq!(
+            verdict(&different),
+            ["the zones hold different data in these keyspaces: k"]
+        );
     }
 
     #[test]
@@ -209,12 +218,15 @@ mod tests {
         let one = Some("1");
         let told = [("a", "k", one), ("b", "k", one), ("c", "k", None)];
         let said = [
-            "the zones that were compared hold the same",
-            "not compared: c (k)",
+            "the zones that were compared hold the same data",
+            "zone c returned no digest and was not compared for these keyspaces: k",
         ];
         assert_eq!(verdict(&told), said);
         let left = [("a", "k", one), ("b", "k", None), ("b", "l", None)];
-        assert_eq!(verdict(&left), ["not compared: b (k, l)"]);
+        assert_eq!(
+            verdict(&left),
+            ["zone b returned no digest and was not compared for these keyspaces: k, l"]
+        );
     }
 
     #[test]
@@ -225,8 +237,8 @@ mod tests {
             ("a", "own", Some("2")),
         ];
         let said = [
-            "all zones hold the same",
-            "in one zone alone, with nothing to compare: own",
+            "all zones hold the same data",
+            "keyspaces that are stored in only one zone and were not compared: own",
         ];
         assert_eq!(verdict(&told), said);
     }

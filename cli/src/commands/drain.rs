@@ -67,9 +67,9 @@ pub(super) async fn run(app: &mut App<'_>, admin: &Admin, args: DrainArgs) -> Ou
         wait_for(app, admin, args.wait, held).await?;
     }
     let done = if args.no_wait {
-        "drains"
+        "is draining. Follow the progress with: kv node list"
     } else {
-        "holds nothing"
+        "is drained and holds no replicas"
     };
     told(app, &name, &format!("node {name} {done}"))
 }
@@ -83,8 +83,8 @@ fn fewer_copies(topology: &wire::TopologyResponse, name: &str) -> Option<String>
     let zone = &node.zone;
     goes.then(|| {
         format!(
-            "zone {zone} has {} nodes without {name}: it keeps one copy of each shard instead of three. To keep three, add a node \
-             first; to take this back: kv node resume {name}",
+            "zone {zone} has only {} nodes without {name}, so it will keep one replica of each shard instead of three. To keep three, \
+             add a node first. To cancel the drain: kv node resume {name}",
             before - 1
         )
     })
@@ -108,7 +108,11 @@ pub(super) async fn settle(
 /// Has a node hand over what others can lead, once they can do without it.
 async fn rest(app: &mut App<'_>, admin: &Admin, (name, wait): (&str, Duration)) -> Outcome {
     let node = admin.nodes().into_iter().find(|node| node.node == name);
-    let node = node.ok_or_else(|| Failure::usage(format!("no node {name:?}")))?;
+    let node = node.ok_or_else(|| {
+        Failure::usage(format!(
+            "node {name:?} does not exist. List the nodes with: kv node list"
+        ))
+    })?;
     let needed = |topology: &wire::TopologyResponse, copies: &Copies| {
         let sync = topology
             .keyspaces
@@ -126,8 +130,12 @@ async fn rest(app: &mut App<'_>, admin: &Admin, (name, wait): (&str, Duration)) 
         led = node.node_rest(wire::NodeRestRequest {}).await?.led;
     }
     let line = match led {
-        0 => format!("node {name} leads nothing until it is started anew: restart it now"),
-        _ => format!("node {name} still leads {led} shards: no other node can take them"),
+        0 => format!(
+            "node {name} has transferred leadership of all its shards and will not lead any until it restarts. Restart it now"
+        ),
+        _ => format!(
+            "node {name} still leads {led} shards, because no other node can take over their leadership"
+        ),
     };
     if app.out.json {
         app.out.object(&json!({"node": name, "leads": led}))?;
@@ -171,7 +179,7 @@ async fn wait_for(
         } else if left > 0 && !seen.2 && seen.1.elapsed() >= STUCK_AFTER {
             seen.2 = true;
             app.out
-                .hint(&format!("waits for: {}", waits_for(&seen.0.1)));
+                .hint(&format!("still waiting: {}", waits_for(&seen.0.1)));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -179,14 +187,14 @@ async fn wait_for(
 
 fn unfinished((left, reasons): &Look, wait: Duration) -> Failure {
     Failure::Other(format!(
-        "not done after {wait:?}, left: {left}; waits for: {}",
+        "timed out after {wait:?} with {left} replicas or nodes still pending: {}",
         waits_for(reasons)
     ))
 }
 
 fn waits_for(reasons: &[String]) -> String {
     if reasons.is_empty() {
-        return "shards that move (kv node list)".to_owned();
+        return "shard replicas are being moved between nodes (see kv node list)".to_owned();
     }
     reasons.join("; ")
 }
@@ -222,7 +230,7 @@ mod tests {
     fn it_is_told_when_a_drain_leaves_one_copy_of_three() {
         let told = fewer_copies(&zone_of(3), "n2").unwrap_or_default();
         assert!(
-            told.contains("one copy of each shard instead of three"),
+            told.contains("one replica of each shard instead of three"),
             "{told}"
         );
         assert!(told.contains("kv node resume n2"), "{told}");

@@ -135,13 +135,14 @@ fn alone(topology: &wire::TopologyResponse) -> Vec<Alone> {
 fn names(of: &[&Alone]) -> String {
     let names = of
         .iter()
-        .map(|one| format!("{} in {}", one.keyspace, one.zone));
+        .map(|one| format!("keyspace {} in zone {}", one.keyspace, one.zone));
     names.collect::<Vec<_>>().join(", ")
 }
 
 fn unfinished(left: &[&Alone], wait: Duration) -> Failure {
     Failure::Other(format!(
-        "not done after {wait:?}: one disk alone has the last writes of {}; no other zone takes them (kv lag, kv mirror status)",
+        "timed out after {wait:?}: the latest writes to {} are stored on a single disk and have not reached another zone. Check \
+         replication with `kv lag`, or with `kv mirror status KEYSPACE` for a snapshot keyspace",
         names(left)
     ))
 }
@@ -153,7 +154,8 @@ fn note(all: &[Alone]) -> Option<String> {
     zones.dedup();
     (!zones.is_empty()).then(|| {
         format!(
-            "one copy of each shard in {}: before a disk there is replaced, have its clients write elsewhere, and repeat this: what they write from now on may go with it",
+            "each shard has only one replica in {}: new writes there are lost with the disk until they reach another zone. Before you \
+             replace a disk there, send its clients to another zone and run kv node settle again",
             zones.join(", ")
         )
     })

@@ -99,11 +99,15 @@ fn check(admin: &Admin, pair: &PairArgs) -> Result<(), Failure> {
     let nodes = admin.nodes();
     for zone in [&pair.a, &pair.b] {
         if !nodes.iter().any(|node| node.zone == *zone) {
-            return Err(Failure::usage(format!("no zone {zone:?}")));
+            return Err(Failure::usage(format!(
+                "zone {zone:?} does not exist or has no nodes. List the zones with: kv status"
+            )));
         }
     }
     if pair.a == pair.b {
-        return Err(Failure::usage("two different zones are needed"));
+        return Err(Failure::usage(
+            "a fault applies to the link between two zones: specify two different zones",
+        ));
     }
     Ok(())
 }
@@ -117,7 +121,7 @@ fn report(app: &mut App<'_>, answers: &Answers) -> Outcome {
             Ok(()) => told += 1,
             Err(error) if is_down(error) => {
                 app.out.hint(&format!(
-                    "note: {} was not told: {}",
+                    "note: the fault settings of node {} were not changed, because it is unreachable: {}",
                     node.node,
                     error.message()
                 ));
@@ -128,7 +132,7 @@ fn report(app: &mut App<'_>, answers: &Answers) -> Outcome {
     if told == 0 {
         return Err(Failure::incomplete());
     }
-    app.out.hint(&format!("ok, {told} nodes told"));
+    app.out.hint(&format!("ok, applied on {told} nodes"));
     Ok(Done::AsAsked)
 }
 
@@ -186,7 +190,7 @@ fn ending(fault: String, left_ms: u64) -> String {
         return fault;
     }
     let left = human::age(Duration::from_millis(left_ms));
-    format!("{fault}, {left} more")
+    format!("{fault} (ends in {left})")
 }
 
 fn show(app: &mut App<'_>, faults: &[wire::Fault]) -> std::io::Result<()> {
@@ -244,7 +248,7 @@ mod tests {
 
     #[test]
     fn a_fault_that_ends_by_itself_says_when() {
-        assert_eq!(ending("80 ms".to_owned(), 30_000), "80 ms, 30.0 s more");
+        assert_eq!(ending("80 ms".to_owned(), 30_000), "80 ms (ends in 30.0 s)");
         assert_eq!(ending("80 ms".to_owned(), 0), "80 ms");
     }
 }

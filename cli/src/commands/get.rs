@@ -23,7 +23,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: GetArgs) -> Outcome {
     if app.out.json {
         app.out.object(&json::versions(&entry))?;
     } else {
-        show(app.out, &entry, args.raw)?;
+        show(app.out, &entry, args.raw, app.settings.keyspace.as_deref())?;
     }
     Ok(match (entry.in_conflict(), entry.found) {
         (true, _) => Done::Conflict,
@@ -32,9 +32,9 @@ pub(crate) async fn run(app: &mut App<'_>, args: GetArgs) -> Outcome {
     })
 }
 
-fn show(out: &mut Out, entry: &Entry, raw: bool) -> io::Result<()> {
+fn show(out: &mut Out, entry: &Entry, raw: bool, keyspace: Option<&str>) -> io::Result<()> {
     let Some(value) = entry.value() else {
-        return explain(out, entry, raw);
+        return explain(out, entry, raw, keyspace);
     };
     let text = std::str::from_utf8(value).ok();
     if raw || (text.is_none() && !out.is_terminal) {
@@ -47,7 +47,7 @@ fn show(out: &mut Out, entry: &Entry, raw: bool) -> io::Result<()> {
 }
 
 /// Why there is no one value.
-fn explain(out: &mut Out, entry: &Entry, raw: bool) -> io::Result<()> {
+fn explain(out: &mut Out, entry: &Entry, raw: bool, keyspace: Option<&str>) -> io::Result<()> {
     let why = human::versions(entry);
     if out.is_terminal && !raw {
         out.line(&why)?;
@@ -55,9 +55,13 @@ fn explain(out: &mut Out, entry: &Entry, raw: bool) -> io::Result<()> {
         out.note(&why);
     }
     if entry.in_conflict() {
-        let key = human::text(&entry.key);
+        let key = std::str::from_utf8(&entry.key).ok();
+        let key = key.and_then(|key| shlex::try_quote(key).ok());
+        let key = key.as_deref().unwrap_or("KEY");
+        let option = keyspace.map_or_else(String::new, |name| format!(" -k {name}"));
         out.hint(&format!(
-            "resolve it: kv resolve {key} --choose DOT, or --with COMMAND"
+            "to keep one sibling, run `kv resolve {key}{option} --choose DOT`, where DOT is its id in brackets above. To merge the \
+             siblings, use --with COMMAND instead"
         ));
     }
     Ok(())

@@ -71,24 +71,28 @@ async fn value_of(args: &PutArgs) -> Result<Bytes, Failure> {
         (Some(file), _) => read_file(file).await,
         (None, Some(value)) if value == "-" => read_all(tokio::io::stdin(), "standard input").await,
         (None, Some(value)) => Ok(bytes_of(value)),
-        (None, None) => Err(Failure::usage("a value is needed")),
+        (None, None) => Err(Failure::usage(
+            "missing value: use kv put KEY VALUE, or kv put KEY --file FILE",
+        )),
     }
 }
 
 async fn read_file(path: &Path) -> Result<Bytes, Failure> {
     let name = path.display().to_string();
     let file = tokio::fs::File::open(path).await;
-    let file = file.map_err(|error| Failure::other(format!("{name}: {error}")))?;
+    let file = file
+        .map_err(|error| Failure::other(format!("cannot read the value from {name}: {error}")))?;
     read_all(file, &name).await
 }
 
 async fn read_all(from: impl tokio::io::AsyncRead + Unpin, name: &str) -> Result<Bytes, Failure> {
     let mut value = Vec::new();
     let reading = from.take(VALUE_BYTES_MAX + 1).read_to_end(&mut value).await;
-    let read = reading.map_err(|error| Failure::other(format!("{name}: {error}")))?;
+    let read = reading
+        .map_err(|error| Failure::other(format!("cannot read the value from {name}: {error}")))?;
     if u64::try_from(read).is_ok_and(|read| read > VALUE_BYTES_MAX) {
         return Err(Failure::usage(format!(
-            "{name} holds more than {VALUE_BYTES_MAX} bytes"
+            "the value in {name} is too large: it exceeds {VALUE_BYTES_MAX} bytes"
         )));
     }
     Ok(value.into())

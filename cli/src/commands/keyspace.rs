@@ -64,7 +64,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome 
             });
             deleted.await?;
             control::await_propagation(app, &admin).await;
-            app.out.hint("deleted");
+            app.out.hint(&format!("keyspace {} deleted", request.name));
             Vec::new()
         }
     };
@@ -81,7 +81,8 @@ async fn unlock(
 ) -> Outcome {
     if ask::is_due(app, ask) {
         let what = format!(
-            "This says that nobody holds a lock of {name} from before disks were lost: whoever does goes on beside the next holder"
+            "This lets keyspace {name} grant locks again. If a client still holds a lock from before the disks were lost, two clients \
+             can hold that lock at the same time"
         );
         ask::agree(app, &what).await?;
     }
@@ -100,11 +101,14 @@ async fn unlock(
     if app.out.json {
         app.out.object(&json::unlocked(name, &zones))?;
     } else if zones.is_empty() {
-        app.out.hint(&format!("no lock of {name} was waited for"));
+        app.out.hint(&format!(
+            "keyspace {name} already grants locks: nothing was changed"
+        ));
     } else {
         let zones = zones.join(", ");
         app.out.line(&format!(
-            "{name} gives locks again in {zones}: whoever held one there before the disks were lost counts for nobody"
+            "keyspace {name} grants locks again in {zones}. Locks that were granted there before the disks were lost are no longer \
+             honored"
         ))?;
     }
     Ok(Done::AsAsked)
@@ -118,7 +122,10 @@ fn which_zone(failure: Failure, request: &wire::KeyspaceUnlockRequest) -> Failur
     if !request.zone.is_empty() || error.kind() != ErrorKind::InvalidArgument {
         return error.into();
     }
-    let advice = format!("kv keyspace unlock {} --zone ZONE", request.name);
+    let advice = format!(
+        "specify the zone: kv keyspace unlock {} --zone ZONE",
+        request.name
+    );
     Failure::Unreached { error, advice }
 }
 
@@ -132,7 +139,7 @@ async fn loss(app: &mut App<'_>, admin: &Admin, name: &str) -> Result<String, Fa
         zones => zones.join(", "),
     };
     Ok(format!(
-        "This deletes keyspace {name} with {count}, in {zones}, for good"
+        "This permanently deletes keyspace {name} with {count} from {zones}"
     ))
 }
 
@@ -157,8 +164,10 @@ pub(super) fn show(app: &mut App<'_>, keyspaces: &[wire::Keyspace]) -> std::io::
             ]
         })
         .collect();
-    app.out
-        .line(&human::table(["keyspace", "mode", "shards", ""], &rows))
+    app.out.line(&human::table(
+        ["keyspace", "mode", "shards", "options"],
+        &rows,
+    ))
 }
 
 /// Moves a keyspace's home: an alter that names nothing else.
@@ -209,7 +218,8 @@ fn details(keyspace: &wire::Keyspace) -> String {
     if let Some(altering) = &keyspace.altering {
         let to = altering.to.clone().unwrap_or_default().mode;
         said.push(format!(
-            "(becomes {to}: {} of {} groups filled, {} of {} sealed, {} ready; waits for {})",
+            "(changing to {to}: {} of {} new Raft groups have copied the data, {} of {} old groups have stopped writes, {} new groups \
+             are ready; waiting for {})",
             altering.filled,
             altering.successor_groups,
             altering.sealed,
@@ -243,5 +253,6 @@ pub(crate) async fn wait_until_known(app: &mut App<'_>, admin: &Admin, name: &st
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    app.out.hint("note: not every node knows the keyspace yet");
+    app.out
+        .hint("note: the new keyspace has not reached every node yet");
 }

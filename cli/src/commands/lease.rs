@@ -24,7 +24,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: LeaseCommand) -> Outcome {
         }
         LeaseCommand::End { lease } => {
             client.lease_end(&lease).await?;
-            app.out.hint("ended");
+            app.out.hint("lease released");
             Ok(Done::AsAsked)
         }
         LeaseCommand::Show { name } => show(app, client.lease_show(bytes_of(&name)).await?),
@@ -33,7 +33,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: LeaseCommand) -> Outcome {
 
 fn show(app: &mut App<'_>, shown: Option<LeaseShown>) -> Outcome {
     let Some(shown) = shown else {
-        app.out.hint("nobody holds it");
+        app.out.hint("the lease is not held");
         return Ok(Done::NotFound);
     };
     print(app, &shown.lease, shown.ttl, Some(shown.acquired_at_ms))
@@ -60,7 +60,7 @@ fn print(
         let name = human::text(&lease.name);
         let ttl = humantime::format_duration(ttl);
         let lease = format!("{name}:{}", lease.token);
-        app.out.result(&lease, &format!("   for {ttl}"))?;
+        app.out.result(&lease, &format!("   TTL {ttl}"))?;
     }
     Ok(Done::AsAsked)
 }

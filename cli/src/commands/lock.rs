@@ -61,7 +61,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: LockArgs) -> Outcome {
     job.end(args.hold.ttl / 10).await?;
     let name = human::text(&name);
     app.out.note(&format!(
-        "error: the lease {name} was lost, and the command killed"
+        "error: the lease on lock {name} was lost, so the command was killed. Its work may be incomplete"
     ));
     Err(Failure::lock_lost())
 }
@@ -111,8 +111,8 @@ async fn take(app: &mut App<'_>, args: &LockArgs, op_id: OpId) -> Result<Lease, 
     let lease = client.lease(bytes_of(&args.hold.name), &options).await?;
     if in_one_zone {
         app.out.note(
-            "note: in an async keyspace a lock holds inside its zone, and another zone may run the same: \
-             for one lock everywhere, kv keyspace create locks --mode sync, then kv -k locks lock",
+            "note: in an async keyspace a lock is exclusive only within one zone, so another zone can grant the same lock. For a \
+             cluster-wide lock, run `kv keyspace create locks --mode sync` and then `kv -k locks lock NAME -- COMMAND`",
         );
     }
     Ok(lease)
@@ -142,10 +142,10 @@ async fn holds_in_one_zone(app: &App<'_>, client: &Client) -> bool {
 }
 
 fn start(args: &LockArgs, lease: &Lease) -> Result<Job, (u8, String)> {
-    let (program, rest) = args
-        .command
-        .split_first()
-        .ok_or((exit::USAGE, "a command is needed".to_owned()))?;
+    let (program, rest) = args.command.split_first().ok_or((
+        exit::USAGE,
+        "missing command: use kv lock NAME -- COMMAND".to_owned(),
+    ))?;
     let mut command = Command::new(program);
     command
         .args(rest)
@@ -160,7 +160,7 @@ fn not_run(program: &OsStr, error: &std::io::Error) -> (u8, String) {
     } else {
         NOT_RUNNABLE
     };
-    (code, format!("{}: {error}", program.display()))
+    (code, format!("cannot run {}: {error}", program.display()))
 }
 
 /// Waits for the job to end, and passes signals on to it. `None`: the lease was lost first.
@@ -184,7 +184,7 @@ async fn attend(
 async fn give_up(app: &mut App<'_>, lease: Lease) {
     if let Err(error) = lease.end().await {
         app.out.hint(&format!(
-            "note: the lease was not given up and ends by itself: {}",
+            "note: the lease could not be released and will expire after its TTL: {}",
             human::error(&error)
         ));
     }

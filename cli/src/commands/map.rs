@@ -55,7 +55,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> Outcome {
 fn puts(words: &[OsString], if_absent: bool) -> Result<Fields, Failure> {
     let (pairs, []) = words.as_chunks() else {
         return Err(Failure::usage(
-            "the last field has no value: kv map put KEY FIELD VALUE [FIELD VALUE]...",
+            "the last field has no value: use kv map put KEY FIELD VALUE [FIELD VALUE]...",
         ));
     };
     let put = if if_absent {
@@ -152,7 +152,8 @@ fn shown(app: &mut App<'_>, map: &Map, is_one: bool) -> std::io::Result<()> {
     }
     if !map.lost.is_empty() {
         app.out
-            .hint("other zones wrote older values at the same time: --lost prints them");
+            .hint("some fields were written concurrently in several zones, and the newest value is shown. Add --lost to print the \
+                older values");
     }
     Ok(())
 }

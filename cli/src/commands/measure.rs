@@ -108,7 +108,7 @@ pub(super) fn unknown(keyspace: &str) -> Error {
     Error::from(kv::Error {
         code: NOT_FOUND,
         reason: reason::KEYSPACE_NOT_FOUND.to_owned(),
-        message: format!("keyspace {keyspace} is not known"),
+        message: format!("keyspace {keyspace} does not exist in this zone"),
         effect: kv::Effect::None.into(),
         ..kv::Error::default()
     })
@@ -211,7 +211,7 @@ where
         }
     }
     // A zone is known by its nodes.
-    Err(last.unwrap_or_else(|| unreachable!("a zone without nodes")))
+    Err(last.unwrap_or_else(|| unreachable!("every listed zone has at least one node")))
 }
 
 /// Says who could not tell, each reason of a zone once, and how the command ends.
@@ -235,7 +235,7 @@ pub(super) fn finish(app: &mut App<'_>, untold: &[Untold<'_>], reached: bool) ->
         let of = if keyspaces.is_empty() {
             String::new()
         } else {
-            format!(", {}", keyspaces.join(", "))
+            format!(", keyspace {}", keyspaces.join(", "))
         };
         let line = format!("zone {zone}{of}: {error}");
         app.out.note(if app.out.json { error } else { &line });

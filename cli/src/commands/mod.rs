@@ -55,7 +55,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: ClusterCommand) -> Outcome {
     let range = command.range().into_iter();
     for option in range.flat_map(RangeArgs::empty_options) {
         app.out
-            .hint(&format!("note: {option} is empty, as if it were left out"));
+            .hint(&format!("note: {option} is empty and is ignored"));
     }
     let only_prints = command.only_prints();
     let running = Box::pin(carry_out(app, command));

@@ -46,12 +46,16 @@ pub(crate) async fn run(app: &mut App<'_>, command: NodeCommand) -> Outcome {
         NodeCommand::Drain(args) => Box::pin(drain::run(app, &admin, args)).await,
         NodeCommand::Resume { name } => {
             drain::ask(app, &admin, &name, true).await?;
-            told(app, &name, &format!("node {name} takes part again"))
+            told(
+                app,
+                &name,
+                &format!("node {name} is no longer draining and can hold replicas again"),
+            )
         }
         NodeCommand::Remove { name, ask } => {
             if ask::is_due(app, ask) {
                 let what = format!(
-                    "This removes node {name} for good: with the disk that it has now, no other node will hear it again"
+                    "This permanently removes node {name} from the cluster. It cannot rejoin with its current data directory"
                 );
                 ask::agree(app, &what).await?;
             }
@@ -73,7 +77,9 @@ async fn add(app: &mut App<'_>, admin: &Admin, request: wire::NodeAddRequest) ->
     done.await?;
     control::await_propagation(app, admin).await;
     let name = &request.name;
-    let next = format!("node {name} may come: kv-node --join PEER_ADDRESS --node {name}");
+    let next = format!(
+        "node {name} was added. Start it with: kv-node --join PEER_ADDRESS --node {name} --data DIRECTORY"
+    );
     told(app, name, &next)
 }
 
@@ -85,7 +91,11 @@ async fn address(app: &mut App<'_>, admin: &Admin, request: wire::NodeMoveReques
     done.await?;
     control::await_propagation(app, admin).await;
     let name = &request.name;
-    told(app, name, &format!("node {name} is looked for there"))
+    told(
+        app,
+        name,
+        &format!("the address of node {name} was updated"),
+    )
 }
 
 async fn remove(app: &mut App<'_>, admin: &Admin, name: String) -> Outcome {
@@ -101,12 +111,13 @@ async fn remove(app: &mut App<'_>, admin: &Admin, name: String) -> Outcome {
     let is_there = |nodes: &[wire::Node]| nodes.iter().any(|node| node.name == *name);
     if id == 0 && is_there(&topology(admin).await?.nodes) {
         return Err(Failure::other(format!(
-            "node {name} is not removed: whoever was asked does not know it yet. Ask again"
+            "node {name} was not removed, because the node that handled the request has outdated cluster metadata. Retry with: kv \
+             node remove {name}"
         )));
     }
     let line = match id {
-        0 => format!("there is no node {name} (any more)"),
-        _ => format!("node {name} is removed: stop it"),
+        0 => format!("node {name} does not exist or was already removed"),
+        _ => format!("node {name} was removed from the cluster. You can now stop its process"),
     };
     told(app, name, &line)
 }
@@ -128,11 +139,11 @@ pub(crate) async fn zone(app: &mut App<'_>, command: ZoneCommand) -> Outcome {
                 }
             });
             done.await?;
-            (name, "is there, without nodes")
+            (name, "was added and has no nodes yet")
         }
         ZoneCommand::Remove { name, ask } => {
             if ask::is_due(app, ask) {
-                ask::agree(app, &format!("This removes zone {name}")).await?;
+                ask::agree(app, &format!("This removes zone {name} from the cluster")).await?;
             }
             let request = wire::ZoneRemoveRequest { name: name.clone() };
             let done = control::change(&admin, Resend::Safe, |node| {
@@ -140,8 +151,8 @@ pub(crate) async fn zone(app: &mut App<'_>, command: ZoneCommand) -> Outcome {
                 async move { node.zone_remove(request).await }
             });
             let line = match done.await?.id {
-                0 => "is not there (any more)",
-                _ => "is removed",
+                0 => "does not exist or was already removed",
+                _ => "was removed",
             };
             (name, line)
         }
@@ -198,11 +209,12 @@ async fn list(app: &mut App<'_>, admin: &Admin) -> Outcome {
             ]
         })
         .collect();
-    let head = ["zone", "node", "address", "state", "copies of shards"];
+    let head = ["zone", "node", "address", "state", "replicas"];
     app.out.line(&human::table(head, &rows))?;
     if topology.moving > 0 {
         let moving = topology.moving;
-        app.out.hint(&format!("shards on the move: {moving}"));
+        app.out
+            .hint(&format!("shards whose replicas are being moved: {moving}"));
     }
     for reason in copies.reasons().into_iter().chain(copies.untold()) {
         app.out.hint(&reason);
@@ -213,6 +225,6 @@ async fn list(app: &mut App<'_>, admin: &Admin) -> Outcome {
 fn held(copies: u32, missing: u32) -> String {
     match missing {
         0 => copies.to_string(),
-        _ => format!("{copies}, of which {missing} are not whole"),
+        _ => format!("{copies} ({missing} incomplete)"),
     }
 }

@@ -21,7 +21,8 @@ pub(super) fn lines(node: &str, status: &wire::StatusResponse) -> Vec<String> {
             setting => setting,
         };
         format!(
-            "\n{node}: nobody else reaches {setting} = {address}: on its machine that is {found}; {other} = \"0.0.0.0:{port}\" listens on all its addresses"
+            "\n{node}: other machines cannot reach {setting} = {address}, because it resolves to {found} on the node's machine. To \
+             listen on all interfaces, set {other} = \"0.0.0.0:{port}\""
         )
     });
     lines.collect()
@@ -51,7 +52,7 @@ mod tests {
             ..wire::StatusResponse::default()
         };
         let said = lines("n1", &status);
-        assert!(said[0].starts_with("\nn1: nobody else reaches redis_addr = host1:6379"));
+        assert!(said[0].starts_with("\nn1: other machines cannot reach redis_addr = host1:6379"));
         assert!(
             said[0].contains("redis_addr = \"0.0.0.0:6379\""),
             "{said:?}"

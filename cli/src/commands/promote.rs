@@ -16,8 +16,8 @@ pub(super) async fn promote(app: &mut App<'_>, args: PromoteArgs) -> Outcome {
     if let Some(zone) = args.zone.as_ref().filter(|_| ask::is_due(app, args.ask)) {
         let name = &args.keyspace;
         let what = format!(
-            "Keyspace {name} goes on in {zone} with the last cut that is mirrored there: writes after it are missing until the old \
-             home is back, and lost if that never is"
+            "This makes {zone} the home zone of keyspace {name}, starting from the last snapshot mirrored there. Later writes are \
+             missing until the old home zone returns, and are lost if it never does"
         );
         ask::agree(app, &what).await?;
     }
@@ -46,7 +46,8 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
         if ask::is_due(app, args.ask) {
             let name = &args.keyspace;
             let what = format!(
-                "What the old home of keyspace {name} wrote last, and has not come back, is lost for good"
+                "This stops waiting for the old home zone of keyspace {name}. Its writes that have not been recovered yet are \
+                 permanently lost"
             );
             ask::agree(app, &what).await?;
         }
@@ -61,7 +62,8 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
     let survey = Survey::take(&admin).await;
     let keyspace = alter::keyspace_by(&survey, &admin, &args.keyspace).await?;
     let Some(divergence) = keyspace.divergence else {
-        app.out.hint("no mirror of it was promoted");
+        app.out
+            .hint("there is no divergence to report: no mirror of this keyspace has been promoted");
         return Ok(Done::AsAsked);
     };
     if app.out.json {

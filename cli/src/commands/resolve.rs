@@ -40,7 +40,11 @@ pub(crate) async fn run(app: &mut App<'_>, args: ResolveArgs) -> Outcome {
             timeout: args.command_timeout,
         },
         (None, Some(dot)) => Way::Choose { dot: dot.clone() },
-        _ => return Err(Failure::usage("either --with or --choose is needed")),
+        _ => {
+            return Err(Failure::usage(
+                "specify either --with COMMAND or --choose DOT",
+            ));
+        }
     };
     match &args.key {
         Some(key) => {
@@ -61,7 +65,8 @@ async fn resolve_one(app: &mut App<'_>, key: Bytes, way: &Way) -> Outcome {
         return Ok(Done::NotFound);
     }
     if !versions.in_conflict() {
-        app.out.hint("the key is not in conflict");
+        app.out
+            .hint("the key is not in conflict: nothing was changed");
         return Ok(Done::AsAsked);
     }
     let written = resolve(&client, &versions, way).await?;
@@ -104,7 +109,7 @@ async fn resolve_all(app: &mut App<'_>, way: &Way, jobs: usize) -> Outcome {
                 failed += 1;
                 if failed <= FAILURES_SHOWN_MAX {
                     app.out
-                        .note(&format!("{}: not resolved", human::text(&key)));
+                        .note(&format!("could not resolve key {}", human::text(&key)));
                     app.out.failure(&failure);
                 }
             }
@@ -170,7 +175,7 @@ fn choose(siblings: Iter<'_, Sibling>, dot: &str) -> Result<usize, Failure> {
     chosen.ok_or_else(|| {
         let dots: Vec<_> = siblings.map(|sibling| sibling.dot.as_str()).collect();
         Failure::usage(format!(
-            "no sibling has the dot {dot:?}; there are {}",
+            "the key has no sibling with the id (dot) {dot:?}. Pass one of these to --choose: {}",
             dots.join(", ")
         ))
     })
@@ -179,7 +184,8 @@ fn choose(siblings: Iter<'_, Sibling>, dot: &str) -> Result<usize, Failure> {
 /// Runs the command with `input` on its standard input; what it prints is the value, one line break at its end taken
 /// off.
 async fn merge(command: &str, input: &[u8], timeout: Duration) -> Result<Bytes, Failure> {
-    let failed = |error: io::Error| Failure::other(format!("{command}: {error}"));
+    let failed =
+        |error: io::Error| Failure::other(format!("cannot run merge command `{command}`: {error}"));
     let mut child = Command::new("sh")
         .args(["-c", command])
         .stdin(Stdio::piped())
@@ -204,12 +210,15 @@ async fn merge(command: &str, input: &[u8], timeout: Duration) -> Result<Bytes, 
             job::kill_below(shell);
             let limit = humantime::format_duration(timeout);
             return Err(Failure::other(format!(
-                "{command}: not done within {limit}"
+                "merge command `{command}` did not finish within {limit} and was killed. Raise --command-timeout to allow more time"
             )));
         }
     };
     if !output.status.success() {
-        return Err(Failure::other(format!("{command}: {}", output.status)));
+        return Err(Failure::other(format!(
+            "merge command `{command}` failed ({})",
+            output.status
+        )));
     }
     let mut merged = output.stdout;
     if merged.last() == Some(&b'\n') {

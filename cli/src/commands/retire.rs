@@ -24,7 +24,8 @@ pub(super) async fn run(app: &mut App<'_>, admin: &Admin, args: RetireArgs) -> O
     } = args;
     if ask::is_due(app, ask) {
         let what = format!(
-            "This gives up zone {name} for good: its nodes never take part again, and what the zone alone has is in no other one"
+            "This permanently retires zone {name}. Its nodes cannot rejoin, and writes that it has not replicated to another zone \
+             are lost"
         );
         ask::agree(app, &what).await?;
     }
@@ -69,7 +70,7 @@ async fn await_removal(
         }
         if Instant::now() >= until {
             return Err(polls.timed_out(format!(
-                "{last}. The others go on by themselves: kv zone retire {name} waits again"
+                "timed out while {last}. The retirement continues in the background. To wait again: kv zone retire {name}"
             )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -85,12 +86,12 @@ fn found(topology: &wire::TopologyResponse, name: &str) -> Option<wire::Zone> {
 pub(super) fn progress(zone: &wire::Zone) -> Option<String> {
     let retiring = zone.retiring.as_ref()?;
     let does = match retiring.stage.as_str() {
-        "fencing" => "each other zone stops taking its late writes",
-        "comparing" => "the other zones compare what they have",
-        _ => "the other zones go on without it",
+        "fencing" => "the remaining zones are blocking late writes from it",
+        "comparing" => "the remaining zones are running anti-entropy to compare their data",
+        _ => "the remaining zones are removing it from the cluster",
     };
     Some(format!(
-        "zone {} is being retired: {does}; waits for {}",
+        "zone {} is being retired: {does}, waiting for {}",
         zone.name,
         retiring.waits_for.join(", ")
     ))
@@ -105,9 +106,11 @@ async fn report(app: &mut App<'_>, admin: &Admin, name: &str, state: &str) -> Ou
         return Ok(Done::AsAsked);
     }
     let line = match state {
-        "gone" => format!("there is no zone {name} (any more)"),
-        "retiring" => format!("zone {name} is being retired: kv status tells how far that is"),
-        _ => format!("zone {name} is retired, and nothing is kept for it"),
+        "gone" => format!("zone {name} does not exist or was already retired"),
+        "retiring" => format!("zone {name} is being retired. Follow the progress with: kv status"),
+        _ => format!(
+            "zone {name} is retired. The other zones no longer keep a replication backlog for it"
+        ),
     };
     app.out.line(&line)?;
     Ok(Done::AsAsked)
@@ -130,7 +133,7 @@ mod tests {
         });
         let told = progress(&zone).unwrap();
         assert!(
-            told.contains("compare") && told.ends_with("waits for a, b"),
+            told.contains("compare") && told.ends_with("waiting for a, b"),
             "{told}"
         );
     }

@@ -56,9 +56,13 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> Outcome {
         }
     }
     if in_conflict > 0 {
-        let shown = if args.null { "left empty" } else { "marked" };
+        let shown = if args.null {
+            "value left empty"
+        } else {
+            "marked CONFLICT"
+        };
         app.out.hint(&format!(
-            "{} in conflict, {shown}: kv conflicts lists them, kv resolve merges them",
+            "{} in conflict, {shown}. List conflicts with `kv conflicts`, and merge them with `kv resolve --all --with COMMAND`",
             human::keys(in_conflict)
         ));
     }

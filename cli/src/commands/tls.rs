@@ -14,12 +14,14 @@ pub(super) fn warnings(node: &str, status: &wire::StatusResponse, now: SystemTim
     let mut lines = Vec::new();
     if status.tls == "both" {
         lines.push(format!(
-            "\n{node}: it takes plain text as well as TLS; when all speak TLS, set tls = \"required\""
+            "\n{node}: accepts plaintext connections as well as TLS. Once all nodes and clients use TLS, set tls = \"required\""
         ));
     }
     if !status.certificate_trouble.is_empty() {
         let trouble = &status.certificate_trouble;
-        lines.push(format!("\n{node}: of its certificate's files: {trouble}"));
+        lines.push(format!(
+            "\n{node}: the TLS certificate file is unusable: {trouble}"
+        ));
     }
     if status.certificate_ends_ms > 0 {
         let ends = SystemTime::UNIX_EPOCH + Duration::from_millis(status.certificate_ends_ms);
@@ -27,7 +29,8 @@ pub(super) fn warnings(node: &str, status: &wire::StatusResponse, now: SystemTim
         if left < ENDS_SOON {
             let left = human::age(left);
             lines.push(format!(
-                "\n{node}: its certificate ends in {left}; `kv certs node {node}` makes another, and says so if the CA ends as soon"
+                "\n{node}: the TLS certificate expires in {left}. Renew it with `kv certs node {node}`, which also warns if the CA \
+                 expires soon"
             ));
         }
     }
@@ -51,7 +54,7 @@ mod tests {
         };
         assert_eq!(told("off", Duration::ZERO), "");
         assert_eq!(told("required", 2 * ENDS_SOON), "");
-        assert!(told("both", 2 * ENDS_SOON).contains("plain text"));
+        assert!(told("both", 2 * ENDS_SOON).contains("plaintext"));
         assert!(told("required", ENDS_SOON * 3 / 2).contains("`kv certs node n1`"));
         let status = wire::StatusResponse {
             certificate_trouble: "another CA made it".to_owned(),

@@ -13,7 +13,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: UpgradeCommand) -> Outcome {
     match command {
         UpgradeCommand::Finish(ask) => {
             if ask::is_due(app, ask) {
-                let what = "From now on no node can go back to the older release";
+                let what = "This raises the cluster's feature level. Afterwards no node can be downgraded to the previous release";
                 ask::agree(app, what).await?;
             }
             finish(app).await
@@ -53,11 +53,14 @@ pub(super) fn progress<'a>(
     let behind = nodes.filter(|(_, status)| !status.is_some_and(is_new));
     let behind: Vec<&str> = behind.map(|(name, _)| name).collect();
     let next = if !behind.is_empty() {
-        format!("of an older release or not reached: {}", behind.join(", "))
+        format!(
+            "waiting for nodes that run an older release or are unreachable: {}",
+            behind.join(", ")
+        )
     } else if answers.into_iter().any(|status| status.rise_by_hand) {
-        "all nodes are new; `kv upgrade finish` ends it".to_owned()
+        "all nodes run the new release. Run `kv upgrade finish` to complete the upgrade".to_owned()
     } else {
-        "all nodes are new; it ends by itself within the hour, or now with `kv upgrade finish`"
+        "all nodes run the new release. The upgrade completes automatically within an hour, or immediately with `kv upgrade finish`"
             .to_owned()
     };
     Some(format!(
@@ -86,7 +89,7 @@ mod tests {
     fn an_upgrade_names_the_nodes_it_waits_for_and_then_how_it_ends() {
         let (old, new) = (node(0, 0), node(0, 1));
         let said = told(&[("a", Some(new.clone())), ("b", Some(old)), ("c", None)]);
-        assert!(said.is_some_and(|said| said.ends_with("not reached: b, c")));
+        assert!(said.is_some_and(|said| said.ends_with("unreachable: b, c")));
         let said = told(&[("a", Some(new))]);
         assert!(said.is_some_and(|said| said.contains("`kv upgrade finish`")));
     }

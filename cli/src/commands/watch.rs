@@ -27,7 +27,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> Outcome {
     let revision = query.from.clone();
     if revision.is_empty() && args.from.is_some() {
         app.out
-            .hint("note: --from is empty: changes are shown from now on");
+            .hint("note: --from is empty, so the watch starts with the next change");
     }
     let client = tokio::select! {
         client = app.client() => client?,
@@ -53,9 +53,9 @@ fn tell(out: &mut Out, revision: &Revision) {
     if out.json {
         out.note(&json!({"revision": revision.to_string()}).to_string());
     } else if revision.is_empty() {
-        out.hint("it had not begun: there is no revision yet");
+        out.hint("the watch had not started yet, so there is no revision to resume from");
     } else {
-        out.hint(&format!("go on with --from {revision}"));
+        out.hint(&format!("to resume this watch, add --from {revision}"));
     }
 }
 
@@ -83,7 +83,10 @@ impl Showing {
                 // A restart, or a link that is down for a while.
                 Err(error) if error.kind() == ErrorKind::Unavailable => {
                     if !std::mem::replace(&mut self.is_waiting, true) {
-                        out.hint(&format!("waiting: {}", human::error(&error)));
+                        out.hint(&format!(
+                            "the watch is interrupted and will keep retrying: {}",
+                            human::error(&error)
+                        ));
                     }
                 }
                 Err(error) => return Err(error.into()),
@@ -128,7 +131,11 @@ fn query(args: &WatchArgs) -> Result<WatchQuery, Failure> {
     let keys = match (&args.key, &args.prefix) {
         (Some(key), _) => WatchKeys::Key(key_of(key, args.key_base64)?),
         (None, Some(prefix)) => WatchKeys::Prefix(bytes_of(prefix)),
-        (None, None) => return Err(Failure::usage("watch KEY, or --prefix P")),
+        (None, None) => {
+            return Err(Failure::usage(
+                "specify the keys to watch: kv watch KEY, or kv watch --prefix PREFIX",
+            ));
+        }
     };
     Ok(WatchQuery {
         keys,

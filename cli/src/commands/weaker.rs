@@ -12,23 +12,25 @@ pub(super) fn promises(before: &Policy, after: &Policy) -> Vec<String> {
         && (before.zones.is_empty() || after.zones.len() < before.zones.len());
     let lines = [
         (!has_independent_writers(before) && has_independent_writers(after)).then(|| {
-            "locks, conditional writes and transactions hold within one zone only: two zones can grant the same lock, with the same \
-             fencing token, and both can pass the same condition. --mode sync, or --mode snapshot --home ZONE, keeps them global"
+            "locks, conditional writes and transactions are enforced only within each zone: two zones can grant the same lock with \
+             the same fencing token, and a conditional write can succeed in both. To enforce them across zones, use --mode sync or \
+             --mode snapshot --home ZONE"
                 .to_owned()
         }),
         was("sync").then(|| {
-            "writes are acknowledged before another zone has them: the last ones are lost with their zone".to_owned()
+            "writes are acknowledged before another zone has them, so the most recent writes are lost if their zone is lost".to_owned()
         }),
         all.then(|| "writes are acknowledged before all zones have them".to_owned()),
-        degrades.then(|| "while a zone is away, writes are acknowledged without it".to_owned()),
-        fewer.then(|| format!("only these zones keep it: {}", after.zones.join(", "))),
+        degrades.then(|| "writes are acknowledged without waiting for a zone that is unreachable".to_owned()),
+        fewer.then(|| format!("the keyspace is stored only in these zones: {}", after.zones.join(", "))),
         is_longer(before.max_lag_ms, after.max_lag_ms)
-            .then(|| "zones may be further behind one another".to_owned()),
+            .then(|| "the replication lag between zones may grow larger than before".to_owned()),
         (before.conflicts != "newest" && after.conflicts == "newest").then(|| {
-            "of versions that were written at the same time only the newest is shown; kv conflicts lists the others".to_owned()
+            "reads return only the newest of several concurrent writes to a key (last-writer-wins). Use kv conflicts to list \
+             the others".to_owned()
         }),
         (before.interval_ms > 0 && after.interval_ms > before.interval_ms)
-            .then(|| "more is lost with the home zone: it is mirrored less often".to_owned()),
+            .then(|| "mirrors are updated less often, so more writes are lost if the home zone is lost".to_owned()),
     ];
     lines.into_iter().flatten().collect()
 }
@@ -40,7 +42,7 @@ const HANDOVER_LEVEL: u32 = 11;
 pub(super) fn without_handover(level: Option<u32>) -> Option<String> {
     let level = level.filter(|level| *level < HANDOVER_LEVEL)?;
     Some(format!(
-        "the cluster is at feature level {level}: a lock that is held during this move can be granted a second time, and a \
+        "the cluster is at feature level {level}: a lock that is held during this mode change can be granted a second time, and a \
          transaction that is retried across it can commit twice. To prevent that, upgrade all nodes and run `kv upgrade finish` first"
     ))
 }

@@ -183,7 +183,9 @@ impl Cluster {
         let mut nodes = self.plan.nodes();
         nodes.retain(|node| node.name == name || node.zone == name);
         if nodes.is_empty() {
-            return Err(Failure::usage(format!("no node or zone {name:?}")));
+            return Err(Failure::usage(format!(
+                "the demo cluster has no node or zone named {name:?}"
+            )));
         }
         Ok(nodes)
     }
@@ -334,7 +336,7 @@ fn node_program() -> Result<PathBuf, Failure> {
     } else {
         let place = beside.display();
         Err(Failure::other(format!(
-            "{place} is missing; build it, or set KV_NODE_BIN"
+            "cannot find the server binary {place}: build kv-node, or set KV_NODE_BIN to its path"
         )))
     }
 }

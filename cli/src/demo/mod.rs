@@ -87,10 +87,7 @@ impl Ends {
 
 fn name_redis(out: &mut Out, plan: Plan) {
     if let Some(node) = plan.nodes().first() {
-        out.hint(&format!(
-            "for clients of Redis: redis://{}",
-            node.redis_addr()
-        ));
+        out.hint(&format!("Redis endpoint: redis://{}", node.redis_addr()));
     }
 }
 
@@ -108,13 +105,16 @@ fn describe(out: &mut Out, (plan, console): (Plan, Option<String>), environment:
         .iter()
         .map(|(from, to, ms)| format!("{from} – {to} {ms} ms"))
         .collect();
-    out.hint(&format!("\none way: {}", delays.join(", ")));
+    out.hint(&format!(
+        "\nsimulated one-way latency: {}",
+        delays.join(", ")
+    ));
     if let Some(link) = console {
-        out.hint(&format!("\nin a browser: {link}"));
+        out.hint(&format!("\nweb console: {link}"));
     }
     name_redis(out, plan);
     out.hint(&format!(
-        "\nfrom another terminal: source {}\n",
+        "\nto connect from another terminal: source {}\n",
         environment.display()
     ));
     out.hint(
@@ -132,7 +132,11 @@ fn detached_folder() -> Result<PathBuf, Failure> {
         Some(folder) if !folder.is_empty() => PathBuf::from(folder),
         _ => match std::env::var_os("HOME") {
             Some(home) => PathBuf::from(home).join(".local/state"),
-            None => return Err(Failure::other("neither XDG_STATE_HOME nor HOME is set")),
+            None => {
+                return Err(Failure::other(
+                    "cannot locate the demo's state directory: neither XDG_STATE_HOME nor HOME is set",
+                ));
+            }
         },
     };
     Ok(state.join("meridian/demo"))
@@ -143,7 +147,7 @@ async fn detach(nodes: u8, out: &mut Out) -> Outcome {
     if let Some(mut earlier) = Cluster::found_by(&Cluster::record(&folder)) {
         if earlier.any_running() {
             return Err(Failure::other(
-                "a demo is running already; end it with: kv demo --stop",
+                "a demo cluster is already running. Stop it with: kv demo --stop",
             ));
         }
         earlier.stop().await;
@@ -161,7 +165,7 @@ async fn detach(nodes: u8, out: &mut Out) -> Outcome {
         out.hint(&format!("console: {link}"));
     }
     name_redis(out, plan);
-    out.hint("running; source the file below, end it with: kv demo --stop");
+    out.hint("the demo cluster is running. Source the file below to connect to it, and stop it with: kv demo --stop");
     out.line(&file.display().to_string())?;
     Ok(Done::AsAsked)
 }
@@ -185,9 +189,9 @@ async fn stop(out: &mut Out) -> Outcome {
     match Cluster::found_by(&record) {
         Some(cluster) => {
             cluster.stop().await;
-            out.hint("stopped");
+            out.hint("the demo cluster was stopped");
         }
-        None => out.hint("no demo is running"),
+        None => out.hint("no demo cluster is running"),
     }
     Ok(Done::AsAsked)
 }

@@ -129,9 +129,9 @@ impl Process {
                 return Ok(());
             }
             let why = if !self.is_running() {
-                "it ended"
+                "the process exited"
             } else if Instant::now() >= until {
-                "it is not ready in time"
+                "timed out waiting for it to become ready"
             } else {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
@@ -203,7 +203,7 @@ mod tests {
             .unwrap_err();
         let text = crate::human::failure(&failure).unwrap();
         assert!(
-            text.contains("it ended") && text.contains("why it failed"),
+            text.contains("the process exited") && text.contains("why it failed"),
             "{text}"
         );
     }

@@ -16,7 +16,7 @@ pub(super) async fn wait_for_zone(zone: &str, endpoints: Vec<String>) -> Result<
     let until = Instant::now() + READY_TIME_MAX;
     while let Err(error) = probe(zone, endpoints.clone()).await {
         if Instant::now() >= until {
-            let message = format!("zone {zone} does not serve in time: {error}");
+            let message = format!("timed out waiting for demo zone {zone} to serve reads: {error}");
             return Err(Failure::other(message));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -14,7 +14,8 @@ pub(super) fn free_plan(nodes_per_zone: u8) -> Result<Plan, Failure> {
     });
     let mut free = plans.filter(|plan| is_free(*plan));
     free.next()
-        .ok_or_else(|| Failure::other("no free subnet in 127.77.0.0/16"))
+        .ok_or_else(|| Failure::other("cannot start the demo cluster: no /24 subnet of 127.77.0.0/16 has the required loopback \
+            addresses and ports free"))
 }
 
 /// All addresses are held at once, so that none is counted twice.

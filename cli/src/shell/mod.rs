@@ -29,14 +29,16 @@ const ZONES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What only a shell knows. It stands below the commands, where a terminal ends.
 const VERBS: &str = "\
-This shell:
-  use ZONE                  go on in a zone
-  block A B, heal           links between zones; delay and loss too, as in fault
-  kill NODE, start NODE     nodes of a demo
-  expect TEXT               fail unless the last output contains it
-  exit
+Shell commands:
+  use ZONE                  send the following commands to this zone
+  block A B, heal           block or restore links between zones (short for fault block and fault heal)
+  delay A B TIME            add latency between two zones (short for fault delay)
+  loss A B PROBABILITY      drop messages between two zones (short for fault loss)
+  kill NODE, start NODE     kill or restart a node of the demo cluster
+  expect TEXT               fail unless the previous command's output contains TEXT
+  exit                      leave the shell
 
-COMMAND --help tells more of a command.";
+Run COMMAND --help for details on a command.";
 
 pub(crate) async fn run(args: ShellArgs, settings: &Settings, out: &mut Out) -> Outcome {
     let source = Source::open(args.script.as_deref())?;
@@ -156,11 +158,11 @@ impl Shell {
             Line::Expect(text) => self.expect(&text),
             Line::Kill(name) => {
                 let killed = self.demo()?.kill(&name).await?;
-                self.say(json, &told("killed", &killed, "does not run"))
+                self.say(json, &told("killed", &killed, "the node is not running"))
             }
             Line::Start(name) => {
                 let started = self.demo()?.start(&name).await?;
-                self.say(json, &told("started", &started, "runs already"))
+                self.say(json, &told("started", &started, "the node is already up"))
             }
             Line::Command(words) => self.command(words, json).await,
         }
@@ -201,7 +203,9 @@ impl Shell {
     }
 
     fn demo(&mut self) -> Result<&mut Cluster, Failure> {
-        let missing = || Failure::usage("only in the shell of a demo");
+        let missing = || {
+            Failure::usage("kill and start work only on a demo cluster. Start one with: kv demo")
+        };
         self.cluster.as_mut().ok_or_else(missing)
     }
 
@@ -222,11 +226,14 @@ impl Shell {
             Err(error) => return self.explain(&error, json),
         };
         let Command::OnCluster(command) = cli.command else {
-            return Err(Failure::usage("this command cannot be used in a shell"));
+            return Err(Failure::usage(
+                "this command is not available inside kv shell: run it from your system shell",
+            ));
         };
         if self.input_is_taken && command.reads_input() {
             return Err(Failure::usage(
-                "standard input holds the commands of this shell: give a file, or use --script",
+                "this command cannot read standard input, because kv shell is reading its commands from it. Pass the data in a file, \
+                 or use kv shell --script FILE",
             ));
         }
         let settings = self.settings.overridden_by(&cli.global)?;
@@ -270,7 +277,7 @@ fn refuse_unknown(zone: &str, zones: &[String]) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "there is no zone {zone}; there are {}",
+        "zone {zone} does not exist. The cluster's zones are {}",
         zones.join(", ")
     )))
 }

@@ -30,7 +30,7 @@ pub(super) fn parse(line: &str) -> Result<Line, String> {
     if let Some(text) = line.strip_prefix("expect ") {
         return Ok(Line::Expect(unquoted(text.trim()).to_owned()));
     }
-    let mut words = shlex::split(line).ok_or("a quotation mark is not closed")?;
+    let mut words = shlex::split(line).ok_or("the line has an unclosed quotation mark")?;
     if words.first().is_some_and(|word| word == "kv") {
         words.remove(0);
     }
@@ -41,12 +41,12 @@ pub(super) fn parse(line: &str) -> Result<Line, String> {
     match (verb, words_after.as_slice()) {
         ("use", []) => Ok(Line::Use(None)),
         ("use", [zone]) if !zone.is_empty() => Ok(Line::Use(Some((*zone).to_owned()))),
-        ("use", _) => Err("use ZONE".to_owned()),
-        ("expect", _) => Err("expect TEXT".to_owned()),
+        ("use", _) => Err("usage: use ZONE".to_owned()),
+        ("expect", _) => Err("usage: expect TEXT".to_owned()),
         ("kill", [node]) => Ok(Line::Kill((*node).to_owned())),
-        ("kill", _) => Err("kill NODE".to_owned()),
+        ("kill", _) => Err("usage: kill NODE".to_owned()),
         ("start", [node]) => Ok(Line::Start((*node).to_owned())),
-        ("start", _) => Err("start NODE".to_owned()),
+        ("start", _) => Err("usage: start NODE".to_owned()),
         ("help", []) => Ok(Line::Help),
         ("exit" | "quit", []) => Ok(Line::Exit),
         (verb, _) if FAULT_VERBS.contains(&verb) => {

@@ -35,9 +35,13 @@ impl Source {
                 Self::Input(BufReader::new(tokio::io::stdin()).lines())
             });
         };
-        let failed = |error| Failure::other(format!("{}: {error}", path.display()));
+        let failed =
+            |error| Failure::other(format!("cannot read script {}: {error}", path.display()));
         if std::fs::metadata(path).map_err(failed)?.len() > SCRIPT_BYTES_MAX {
-            return Err(Failure::usage(format!("{} is too long", path.display())));
+            return Err(Failure::usage(format!(
+                "script {} is too large: the limit is {SCRIPT_BYTES_MAX} bytes",
+                path.display()
+            )));
         }
         let text = std::fs::read_to_string(path).map_err(failed)?;
         let lines: Vec<_> = text.lines().map(str::to_owned).collect();
@@ -71,7 +75,7 @@ impl Source {
             Self::Input(lines) => lines
                 .next_line()
                 .await
-                .map_err(|error| Failure::other(format!("standard input: {error}"))),
+                .map_err(|error| Failure::other(format!("cannot read standard input: {error}"))),
             Self::Script(lines) => Ok(lines.next()),
         }
     }
@@ -89,8 +93,8 @@ pub(crate) struct Terminal {
 
 impl Terminal {
     fn open() -> Result<Self, Failure> {
-        let mut editor =
-            DefaultEditor::new().map_err(|error| Failure::other(format!("terminal: {error}")))?;
+        let mut editor = DefaultEditor::new()
+            .map_err(|error| Failure::other(format!("cannot open the terminal: {error}")))?;
         let (prompts, asked) = std::sync::mpsc::channel::<String>();
         let (typed, lines) = mpsc::channel(1);
         std::thread::spawn(move || {

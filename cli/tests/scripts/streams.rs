@@ -65,7 +65,7 @@ async fn whatever_signal_ends_a_watch_it_says_where_to_go_on() {
         kill_process(Pid::from_raw(pid).unwrap(), signal).unwrap();
         let said = ended(child).await;
         assert_eq!(said.code, Some(0), "{signal:?}");
-        let next = format!("go on with --from {}\n", REVISIONS[2]);
+        let next = format!("to resume this watch, add --from {}\n", REVISIONS[2]);
         assert_eq!(said.messages, next, "{signal:?}");
     }
 }

@@ -59,7 +59,9 @@ fn timeout_message(wait: Duration, pending: &[&wire::LagRow]) -> String {
         )
     };
     let wait = humantime::format_duration(wait);
-    format!("timed out after {wait}: {cause}. kv status shows unreachable nodes and zones")
+    format!(
+        "timed out after {wait}: {cause}. Run kv status to check for unreachable nodes and zones"
+    )
 }
 
 async fn ask(admin: &Admin, keyspace: &str) -> Vec<Told<wire::LagRow>> {
@@ -103,7 +105,7 @@ fn measured(row: &wire::LagRow) -> [String; 3] {
     if row.untold_shards == 0 {
         return [lag, entries, row.bytes.to_string()];
     }
-    let unknown = || "not known".to_owned();
+    let unknown = || "unknown".to_owned();
     [unknown(), format!("at most {entries}"), unknown()]
 }
 
@@ -146,7 +148,7 @@ mod tests {
         row.entries = 2662;
         assert_eq!(measured(&row), ["5 ms", "2662", "0"]);
         row.untold_shards = 1;
-        assert_eq!(measured(&row), ["not known", "at most 2662", "not known"]);
+        assert_eq!(measured(&row), ["unknown", "at most 2662", "unknown"]);
     }
 
     #[test]

@@ -50,11 +50,13 @@ async fn read(from: impl tokio::io::AsyncRead + Unpin, name: &str) -> Result<Str
     let reading = bounded.read_to_string(&mut text).await;
     let read = reading.map_err(|error| failed(name, &error))?;
     if u64::try_from(read).is_ok_and(|read| read > TEXT_BYTES_MAX) {
-        return Err(Failure::usage(format!("{name} is too long")));
+        return Err(Failure::usage(format!(
+            "the transaction in {name} is too large: the limit is {TEXT_BYTES_MAX} bytes"
+        )));
     }
     Ok(text)
 }
 
 fn failed(name: &str, error: &std::io::Error) -> Failure {
-    Failure::other(format!("{name}: {error}"))
+    Failure::other(format!("cannot read the transaction from {name}: {error}"))
 }

@@ -13,7 +13,9 @@ use crate::exit::{Done, Failure, Outcome};
 
 pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Outcome {
     if args.read_only {
-        return Err(Failure::usage("--read-only goes with a script"));
+        return Err(Failure::usage(
+            "--read-only applies only to line-by-line transaction scripts, not to a JSON transaction",
+        ));
     }
     let mut transaction = parse(text).map_err(Failure::Usage)?.options(args.options());
     if let Some(op_id) = args.op_id {
@@ -69,7 +71,8 @@ struct ActionForm {
 
 /// The transaction that an object describes.
 fn parse(text: &str) -> Result<Transaction, String> {
-    let form: Form = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let form: Form =
+        serde_json::from_str(text).map_err(|error| format!("invalid JSON transaction: {error}"))?;
     let mut transaction = Transaction::new();
     for (place, compare) in (1..).zip(form.compare) {
         let compare = compare.read().map_err(|what| at("compare", place, &what))?;
@@ -87,16 +90,17 @@ fn parse(text: &str) -> Result<Transaction, String> {
 }
 
 fn at(list: &str, place: u32, what: &str) -> String {
-    format!("{list}, {place}: {what}")
+    format!("invalid transaction: `{list}` item {place}: {what}")
 }
 
 impl CompareForm {
     fn read(self) -> Result<Compare, String> {
-        let key = either("key", self.key, self.key_base64)?.ok_or("a key is needed")?;
+        let key = either("key", self.key, self.key_base64)?
+            .ok_or("the field `key` or `key_base64` is required")?;
         let value = either("value", self.value, self.value_base64)?;
         let absent = flag("absent", self.absent)?;
         let exists = flag("exists", self.exists)?;
-        let wanted = "one of value, absent, exists and context is needed";
+        let wanted = "specify exactly one of the fields `value`, `absent`, `exists` and `context`";
         match (value, absent, exists, self.context) {
             (Some(value), false, false, None) => Ok(Compare::value(key, value)),
             (None, true, false, None) => Ok(Compare::absent(key)),
@@ -116,11 +120,16 @@ impl ActionForm {
         let value = either("value", self.value, self.value_base64)?;
         match (get, put, delete, value) {
             (Some(key), None, None, None) if intent == Intent::Blind => Ok(Action::Get(key)),
-            (Some(_), None, None, None) => Err("a get has no condition".to_owned()),
+            (Some(_), None, None, None) => Err("`get` cannot have a write condition".to_owned()),
             (None, Some(key), None, Some(value)) => Ok(Action::Put { key, value, intent }),
-            (None, Some(_), None, None) => Err("a put needs a value".to_owned()),
+            (None, Some(_), None, None) => {
+                Err("`put` requires the field `value` or `value_base64`".to_owned())
+            }
             (None, None, Some(key), None) => Ok(Action::Delete { key, intent }),
-            _ => Err("one of get, put with value, and delete is needed".to_owned()),
+            _ => Err(
+                "specify exactly one of `get`, `put` and `delete`, and use `value` only with `put`"
+                    .to_owned(),
+            ),
         }
     }
 
@@ -148,7 +157,7 @@ impl ActionForm {
         match (intents.pop(), intents.is_empty()) {
             (None, _) => Ok(Intent::Blind),
             (Some(only), true) => Ok(only),
-            (Some(_), false) => Err("a write has one condition at most".to_owned()),
+            (Some(_), false) => Err("specify at most one of `overwrite`, `if_absent`, `if_value`, `context` and `if_context`".to_owned()),
         }
     }
 }
@@ -156,14 +165,16 @@ impl ActionForm {
 /// A false flag is more likely a mistake than a way to say nothing.
 fn flag(name: &str, given: Option<bool>) -> Result<bool, String> {
     match given {
-        Some(false) => Err(format!("{name} is true or left out")),
+        Some(false) => Err(format!("`{name}` must be true or omitted")),
         Some(true) => Ok(true),
         None => Ok(false),
     }
 }
 
 fn context(token: &str) -> Result<Context, String> {
-    token.parse().map_err(|error| format!("context: {error}"))
+    token
+        .parse()
+        .map_err(|error| format!("invalid causal context: {error}"))
 }
 
 fn either(
@@ -175,10 +186,12 @@ fn either(
         (Some(text), None) => Ok(Some(text.into())),
         (None, Some(base64)) => match BASE64.decode(&base64) {
             Ok(bytes) => Ok(Some(bytes.into())),
-            Err(error) => Err(format!("{name}_base64: {error}")),
+            Err(error) => Err(format!("`{name}_base64` is not valid base64: {error}")),
         },
         (None, None) => Ok(None),
-        (Some(_), Some(_)) => Err(format!("both {name} and {name}_base64 are there")),
+        (Some(_), Some(_)) => Err(format!(
+            "specify either `{name}` or `{name}_base64`, not both"
+        )),
     }
 }
 
@@ -232,22 +245,31 @@ mod tests {
     #[test]
     fn what_makes_no_sense_is_refused_with_its_place() {
         for (text, place) in [
-            (r#"{"compare":[{"key":"a"}]}"#, "compare, 1"),
-            (r#"{"compare":[{"value":"a"}]}"#, "compare, 1"),
-            (r#"{"compare":[{"key":"a","absent":false}]}"#, "compare, 1"),
+            (r#"{"compare":[{"key":"a"}]}"#, "`compare` item 1"),
+            (r#"{"compare":[{"value":"a"}]}"#, "`compare` item 1"),
+            (
+                r#"{"compare":[{"key":"a","absent":false}]}"#,
+                "`compare` item 1",
+            ),
             (
                 r#"{"compare":[{"key":"a","absent":true,"value":"1"}]}"#,
-                "compare, 1",
+                "`compare` item 1",
             ),
-            (r#"{"then":[{"get":"a"},{"put":"a"}]}"#, "then, 2"),
-            (r#"{"then":[{"get":"a","put":"b","value":""}]}"#, "then, 1"),
-            (r#"{"then":[{"get":"a","if_absent":true}]}"#, "then, 1"),
-            (r#"{"then":[{"delete":"a","value":"1"}]}"#, "then, 1"),
+            (r#"{"then":[{"get":"a"},{"put":"a"}]}"#, "`then` item 2"),
+            (
+                r#"{"then":[{"get":"a","put":"b","value":""}]}"#,
+                "`then` item 1",
+            ),
+            (
+                r#"{"then":[{"get":"a","if_absent":true}]}"#,
+                "`then` item 1",
+            ),
+            (r#"{"then":[{"delete":"a","value":"1"}]}"#, "`then` item 1"),
             (
                 r#"{"then":[{"delete":"a","if_absent":true,"overwrite":true}]}"#,
-                "then, 1",
+                "`then` item 1",
             ),
-            (r#"{"else":[{}]}"#, "else, 1"),
+            (r#"{"else":[{}]}"#, "`else` item 1"),
             (r#"{"then":[{"get_base64":"!"}]}"#, "get_base64"),
             (r#"{"otherwise":[]}"#, "unknown field"),
             (r#"{"then":[{"gets":"a"}]}"#, ""),

@@ -23,7 +23,9 @@ pub(super) enum Shown {
 pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Outcome {
     let script = parse(text).map_err(Failure::Usage)?;
     if args.op_id.is_some() {
-        return Err(Failure::usage("--op-id goes with a transaction sent whole"));
+        return Err(Failure::usage(
+            "--op-id applies only to a JSON transaction, not to a line-by-line script",
+        ));
     }
     let client = app.client().await?;
     if args.read_only {
@@ -32,7 +34,9 @@ pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Outcom
     match script.end {
         Some(End::Commit) => committed(app, &client, args, &script.steps).await,
         Some(End::Abort) => aborted(app, &client, args, &script.steps).await,
-        None => Err(Failure::usage("the script ends without commit or abort")),
+        None => Err(Failure::usage(
+            "the transaction script must end with `commit` or `abort`: nothing was written",
+        )),
     }
 }
 
@@ -96,7 +100,7 @@ async fn from_view(app: &mut App<'_>, client: &Client, script: &Script) -> Outco
 }
 
 pub(super) fn read_only() -> Failure {
-    Failure::usage("--read-only allows no writes")
+    Failure::usage("put and delete are not allowed in a --read-only transaction")
 }
 
 /// Carries out one step that reads from a view; writes were refused before.
@@ -125,6 +129,6 @@ async fn scan(view: &View, prefix: Bytes) -> Result<Vec<Entry>, Error> {
 pub(super) async fn close(app: &mut App<'_>, view: View) {
     if let Err(error) = view.close().await {
         app.out
-            .hint(&format!("the view is left to close itself: {error}"));
+            .hint(&format!("note: could not close the transaction's read snapshot, which will expire automatically: {error}"));
     }
 }

@@ -49,7 +49,7 @@ impl Step {
 }
 
 pub(super) fn parse_line(line: &str) -> Result<Line, String> {
-    let words = shlex::split(line).ok_or("a quotation mark is not closed")?;
+    let words = shlex::split(line).ok_or("the line has an unclosed quotation mark")?;
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     let line = match words.as_slice() {
@@ -61,7 +61,11 @@ pub(super) fn parse_line(line: &str) -> Result<Line, String> {
         ["delete", key] => Line::Step(Step::Delete(bytes(key))),
         ["commit"] => Line::Commit,
         ["abort"] => Line::Abort,
-        _ => return Err(format!("a line of a transaction is one of: {VERBS}")),
+        _ => {
+            return Err(format!(
+                "invalid transaction command: expected one of {VERBS}"
+            ));
+        }
     };
     Ok(line)
 }
@@ -79,7 +83,7 @@ pub(super) fn parse(text: &str) -> Result<Script, String> {
         match line {
             Line::Nothing => {}
             Line::Step(_) | Line::Commit | Line::Abort if ended => {
-                return Err(at("the transaction has ended"));
+                return Err(at("no command may follow `commit` or `abort`"));
             }
             Line::Step(step) => script.steps.push(step),
             Line::Commit => script.end = Some(End::Commit),

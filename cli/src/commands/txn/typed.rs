@@ -109,5 +109,7 @@ async fn end_of_input(app: &mut App<'_>, target: Target, typed: bool) -> Outcome
     if typed || reading {
         return aborted;
     }
-    Err(Failure::usage("the lines end without commit or abort"))
+    Err(Failure::usage(
+        "the input ended without `commit` or `abort`, so the transaction was aborted",
+    ))
 }

@@ -120,7 +120,10 @@ impl Role {
         let grants = self.grants.iter().map(|grant| {
             let prefix = BASE64.decode(&grant.prefix_base64);
             let prefix = prefix.map_err(|error| {
-                Failure::other(format!("role {}: prefix_base64: {error}", self.name))
+                Failure::other(format!(
+                    "role {} has an invalid prefix_base64 in the file: {error}",
+                    self.name
+                ))
             })?;
             Ok(wire::Grant {
                 rights: grant.rights.clone(),
@@ -156,14 +159,14 @@ impl Kept {
         }
         let refused = |error: serde_json::Error| {
             Failure::other(format!(
-                "these are no users as kv user export writes them: {error}"
+                "the input is not a valid file from kv user export: {error}"
             ))
         };
         let head: Head = serde_json::from_str(text).map_err(refused)?;
         if head.format != FORMAT {
             let format = head.format;
             return Err(Failure::other(format!(
-                "the users have the format {format}, and this release knows {FORMAT}: take a newer kv"
+                "the user export has format version {format}, but this release supports only version {FORMAT}: use a newer kv"
             )));
         }
         serde_json::from_str(text).map_err(refused)

@@ -31,7 +31,7 @@ macro_rules! change {
 use change;
 
 /// What is said of a change where the node that is asked has not heard of it yet.
-const CHANGED: &str = "is changed";
+const CHANGED: &str = "was updated";
 
 async fn list(admin: &Admin) -> Result<wire::UserListResponse, Error> {
     let ask = |node: NodeAdmin| async move { node.user_list(wire::UserListRequest {}).await };
@@ -69,7 +69,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
         }
         UserCommand::Password { name, from, remove } => {
             let (password, line) = if remove {
-                (String::new(), "has no password any more")
+                (String::new(), "no longer has a password")
             } else {
                 (password::new(from.as_deref())?, "has a new password")
             };
@@ -81,27 +81,36 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
         UserCommand::Revoke { name } => {
             let request = wire::UserRevokeRequest { user: name.clone() };
             let answer = change!(&admin, user_revoke, request);
-            tell(app, (&name, "has no valid certificate any more"), &answer)?;
+            tell(
+                app,
+                (
+                    &name,
+                    "can no longer authenticate with previously issued certificates",
+                ),
+                &answer,
+            )?;
             tell_life(app, &name, &answer);
             Ok(Done::AsAsked)
         }
         UserCommand::Delete { name, ask } => {
             if ask::is_due(app, ask) {
-                let what = format!("Nothing of user {name} will be valid any more");
+                let what = format!(
+                    "This deletes user {name} and invalidates the user's password and certificates"
+                );
                 ask::agree(app, &what).await?;
             }
             let request = wire::UserDeleteRequest { user: name.clone() };
             let answer = change!(&admin, user_delete, request);
-            tell(app, (&name, "is deleted"), &answer)
+            tell(app, (&name, "was deleted"), &answer)
         }
     }
 }
 
 async fn create(app: &mut App<'_>, admin: &Admin, (name, roles): (String, Vec<String>)) -> Outcome {
     let line = if roles.is_empty() {
-        "has no role, and may do nothing yet".to_owned()
+        "was created without roles and has no permissions yet".to_owned()
     } else {
-        format!("is there as {}", roles.join(", "))
+        format!("was created with roles: {}", roles.join(", "))
     };
     let user = name.clone();
     let request = wire::UserCreateRequest { user, roles };
@@ -131,8 +140,8 @@ async fn change_roles(
 fn now(listed: &wire::UserListResponse, name: &str) -> String {
     let now = listed.users.iter().find(|user| user.name == name);
     match now.map(|user| user.roles.join(", ")).unwrap_or_default() {
-        none if none.is_empty() => "has no role any more".to_owned(),
-        roles => format!("is {roles}"),
+        none if none.is_empty() => "now has no roles".to_owned(),
+        roles => format!("now has roles: {roles}"),
     }
 }
 
@@ -145,7 +154,7 @@ fn tell_life(app: &mut App<'_>, name: &str, answer: &wire::AccessResponse) {
     if answer.life > 0 {
         let life = answer.life;
         app.out.hint(&format!(
-            "a new one: kv certs user {name} --life {life} (an operator's: with --admin)"
+            "to issue a valid certificate, run `kv certs user {name} --life {life}`. Add --admin for an operator certificate"
         ));
     }
 }
@@ -162,8 +171,8 @@ pub(crate) async fn whoami(app: &mut App<'_>) -> Outcome {
         return Ok(Done::AsAsked);
     }
     let who = match found.by.as_str() {
-        "nothing" => "anybody: the node speaks plain text, and asks for no name".to_owned(),
-        by => format!("{}, by {by}", found.name),
+        "nothing" => "anonymous (the connection does not use TLS, and the node does not require authentication)".to_owned(),
+        by => format!("{} (authenticated by {by})", found.name),
     };
     app.out.line(&who)?;
     if !found.roles.is_empty() {
@@ -171,7 +180,7 @@ pub(crate) async fn whoami(app: &mut App<'_>) -> Outcome {
             .line(&format!("roles: {}", found.roles.join(", ")))?;
     }
     app.out.line(&if found.refusal.is_empty() {
-        format!("may {}", may(&found.grants))
+        format!("permissions: {}", may(&found.grants))
     } else {
         found.refusal
     })?;
@@ -198,14 +207,14 @@ async fn users(app: &mut App<'_>, admin: &Admin) -> Outcome {
         let password = if user.has_password { "yes" } else { "no" };
         let life = match user.life {
             0 => "none revoked".to_owned(),
-            life => format!("made with --life {life}"),
+            life => format!("must be issued with --life {life}"),
         };
         [user.name.clone(), roles, password.to_owned(), life]
     });
     let rows: Vec<_> = rows.collect();
     if rows.is_empty() {
         app.out
-            .hint("no user was created: everybody may do what their certificate gives");
+            .hint("no users have been created, so each client has the default permissions of its certificate");
         return Ok(Done::AsAsked);
     }
     let head = ["user", "roles", "password", "certificates"];
@@ -227,8 +236,8 @@ async fn check(app: &mut App<'_>, admin: &Admin, request: wire::CheckRequest) ->
     } else if found.allowed {
         let granted = may(grant.map(std::slice::from_ref).unwrap_or_default());
         app.out.line(&match found.role.as_str() {
-            "" => "yes, by their certificate: the name was never created".to_owned(),
-            role => format!("yes, as {role}: {granted}"),
+            "" => "yes, through the default permissions of the certificate (no user with this name has been created)".to_owned(),
+            role => format!("yes, through role {role}: {granted}"),
         })?;
     } else {
         app.out.line(&format!("no: {}", found.refusal))?;

@@ -26,14 +26,16 @@ pub(super) async fn export(app: &mut App<'_>, admin: &Admin, file: Option<&Path>
         app.out.bytes(text.as_bytes())?;
         return Ok(Done::AsAsked);
     };
-    write(file, &text).map_err(|error| Failure::other(format!("{}: {error}", file.display())))?;
+    write(file, &text)
+        .map_err(|error| Failure::other(format!("cannot write {}: {error}", file.display())))?;
     let (users, roles) = (kept.users.len(), kept.roles.len());
     if app.out.json {
         app.out.object(&json!({ "users": users, "roles": roles }))?;
     } else {
         let file = file.display();
-        app.out
-            .line(&format!("{users} users and {roles} roles are in {file}"))?;
+        app.out.line(&format!(
+            "exported {users} users and {roles} roles to {file}"
+        ))?;
     }
     Ok(Done::AsAsked)
 }
@@ -54,7 +56,8 @@ fn read(file: &Path) -> Result<Kept, Failure> {
     } else {
         std::fs::read_to_string(file)
     };
-    let text = text.map_err(|error| Failure::other(format!("{}: {error}", file.display())))?;
+    let text =
+        text.map_err(|error| Failure::other(format!("cannot read {}: {error}", file.display())))?;
     Kept::of_text(&text)
 }
 
@@ -88,14 +91,14 @@ pub(super) async fn import(app: &mut App<'_>, admin: &Admin, file: &Path) -> Out
             .object(&json!({ "users": users, "roles": roles, "behind": behind }))?;
     } else {
         app.out
-            .line(&format!("{users} users and {roles} roles are as they were"))?;
+            .line(&format!("imported {users} users and {roles} roles"))?;
     }
     if behind.is_empty() {
         return Ok(Done::AsAsked);
     }
     let behind: Vec<String> = behind.into_iter().collect();
     app.out.note(&format!(
-        "not known to have heard of all of it: {}",
+        "these nodes have not confirmed the whole import and may still enforce the previous permissions: {}",
         behind.join(", ")
     ));
     Err(Failure::incomplete())
@@ -118,7 +121,8 @@ fn refuse_clashes(kept: &Kept, there: &Kept) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::other(format!(
-        "nothing was changed: the cluster has others of the same name: {}. Take them out of the file, or delete them before",
+        "nothing was imported, because these already exist in the cluster with different settings: {}. Remove them from the file or \
+         delete them from the cluster, then retry",
         clashes.join(", ")
     )))
 }
@@ -134,6 +138,7 @@ async fn refuse_unknown(admin: &Admin, kept: &Kept) -> Result<(), Failure> {
     }
     let unknown = unknown.into_iter().collect::<Vec<_>>().join(", ");
     Err(Failure::other(format!(
-        "nothing was changed: roles have grants on keyspaces that are not there: {unknown}. Restore or create them before, or take the grants out of the file"
+        "nothing was imported, because roles in the file have grants on keyspaces that do not exist: {unknown}. Restore or create \
+         those keyspaces, or remove the grants from the file, then retry"
     )))
 }

@@ -22,7 +22,11 @@ pub(crate) async fn run(app: &mut App<'_>, command: RoleCommand) -> Outcome {
         }
         RoleCommand::Delete { name, ask } => {
             if ask::is_due(app, ask) {
-                ask::agree(app, &format!("Nobody will have role {name} any more")).await?;
+                ask::agree(
+                    app,
+                    &format!("This deletes role {name} and removes it from all users"),
+                )
+                .await?;
             }
             let request = wire::RoleDeleteRequest { role: name.clone() };
             (name, change!(&admin, role_delete, request))
@@ -52,8 +56,8 @@ pub(crate) async fn run(app: &mut App<'_>, command: RoleCommand) -> Outcome {
 fn now(listed: &wire::UserListResponse, role: &str) -> String {
     let mut roles = listed.roles.iter();
     roles.find(|found| found.name == role).map_or_else(
-        || "is gone".to_owned(),
-        |role| format!("may {}", may(&role.grants)),
+        || "was deleted".to_owned(),
+        |role| format!("has permissions: {}", may(&role.grants)),
     )
 }
 
@@ -63,7 +67,8 @@ fn granted(app: &App<'_>, args: RightsArgs) -> Result<(String, Option<wire::Gran
     let OnArgs { all, prefix } = on;
     let keyspace = app.settings.keyspace.clone().filter(|_| !all);
     if keyspace.is_none() && !all {
-        let how = "on what: -k KEYSPACE, with --prefix on some of its keys, or --all";
+        let how = "specify the scope of the permissions: -k KEYSPACE for one keyspace, -k KEYSPACE --prefix PREFIX for some of its \
+            keys, or --all for the whole cluster";
         return Err(Failure::usage(how));
     }
     let on = Some(wire::Scope {
@@ -89,6 +94,7 @@ async fn roles(app: &mut App<'_>, admin: &Admin) -> Outcome {
     let rows: Vec<_> = rows
         .map(|role| [role.name.clone(), may(&role.grants)])
         .collect();
-    app.out.line(&human::table(["role", "may"], &rows))?;
+    app.out
+        .line(&human::table(["role", "permissions"], &rows))?;
     Ok(Done::AsAsked)
 }

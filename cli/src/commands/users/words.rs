@@ -25,7 +25,7 @@ pub(super) fn told(
     }
     let behind = answer.behind.join(", ");
     app.out.note(&format!(
-        "not known to have heard of it: {behind}. There it may go on as before"
+        "these nodes have not confirmed the change and may still enforce the previous permissions: {behind}"
     ));
     Err(Failure::incomplete())
 }
@@ -37,7 +37,7 @@ fn on(grant: &wire::Grant) -> String {
         (false, true) => format!("keyspace {}", on.keyspace),
         (false, false) => {
             let prefix = human::line(&on.prefix);
-            format!("keyspace {}, keys that begin with {prefix}", on.keyspace)
+            format!("keyspace {}, keys with prefix {prefix}", on.keyspace)
         }
     }
 }
@@ -48,7 +48,7 @@ pub(super) fn may(grants: &[wire::Grant]) -> String {
     let all = all.map(|grant| format!("{} on {}", grant.rights.join(", "), on(grant)));
     let all: Vec<String> = all.collect();
     if all.is_empty() {
-        "do nothing".to_owned()
+        "none".to_owned()
     } else {
         all.join("; ")
     }
