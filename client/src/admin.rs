@@ -1,6 +1,6 @@
-//! Operators' calls: to one node, to one node of each zone, or to every node.
+//! Administrative calls, sent to one node, to one node per zone, or to every node.
 //!
-//! Nothing here is repeated after an outcome that is not known.
+//! A call whose outcome is unknown is never retried.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,45 +26,49 @@ use crate::place::{Place, Wire};
 use crate::reason;
 use crate::retry::{ATTEMPTS_MAX, backoff};
 
-/// The health service by which a node says that its process lives.
+/// Name of the gRPC health service that reports liveness.
 const LIVE: &str = "live";
 
-/// Whether a node says that it serves.
+/// The readiness of a node, as reported by its gRPC health service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// It does.
+    /// The node is ready to serve requests.
     Serving,
-    /// It does not (draining, or failed).
+    /// The node is not ready to serve requests, for example because it is shutting down or has failed.
     NotServing,
 }
 
-/// A node that did not answer, or refused.
+/// An administrative call that failed, with the node that was tried last.
 #[derive(Clone, Debug)]
 pub struct Failed {
-    /// Its zone.
+    /// The zone of the node.
     pub zone: String,
-    /// Its name.
+    /// The name of the node.
     pub node: String,
-    /// Why.
+    /// The error that the call returned.
     pub error: Error,
 }
 
-/// Calls to one node.
+/// A handle for administrative calls to one node.
+///
+/// Get one from [`Admin::nodes`] or [`NodeAdmin::at`]. The request and response types are in the `admin::v1` module of
+/// [`proto`](crate::proto).
 #[derive(Clone)]
 pub struct NodeAdmin {
-    /// Its zone.
+    /// The zone of the node.
     pub zone: String,
-    /// Its name.
+    /// The name of the node.
     pub node: String,
-    /// Its address HOST:PORT.
+    /// The address of the node, as `HOST:PORT`.
     pub addr: String,
     channel: Channel,
     timeout: Duration,
-    /// Faults that are set end by themselves after so many milliseconds; 0: they stay.
+    /// Lifetime in milliseconds of the faults injected through this handle. 0 means that they do not expire.
     fault_for_ms: u64,
 }
 
-/// A node said that it did nothing and that the same call may succeed later, as in a change of leader.
+/// Returns whether a call can be retried: the node rejected it without effect and suggested a retry delay, as during a leader
+/// change.
 fn may_repeat(error: &Error, attempt: u32) -> bool {
     let refused = error.effect() == Effect::None && error.is_retryable();
     refused && error.retry_after().is_some() && attempt < ATTEMPTS_MAX
@@ -95,114 +99,117 @@ macro_rules! calls {
 
 impl NodeAdmin {
     calls! { AdminClient:
-        /// The cluster as this node knows it.
+        /// Returns the zones, nodes, keyspaces and shard leaders known to this node.
         read topology = topology: TopologyRequest => TopologyResponse;
-        /// How this node is.
+        /// Returns the status of this node.
         read status = status: StatusRequest => StatusResponse;
-        /// A link that opens this node's console once, as whoever asks.
+        /// Returns a single-use link that opens this node's web console as the calling user.
         read console_open = console_open: ConsoleOpenRequest => ConsoleOpenResponse;
         /// Creates a keyspace.
         within keyspace_create = keyspace_create: KeyspaceCreateRequest => KeyspaceCreateResponse;
-        /// One keyspace.
+        /// Returns the settings and state of one keyspace.
         read keyspace_show = keyspace_show: KeyspaceShowRequest => KeyspaceShowResponse;
-        /// All keyspaces.
+        /// Lists all keyspaces.
         read keyspace_list = keyspace_list: KeyspaceListRequest => KeyspaceListResponse;
-        /// Changes how a keyspace is replicated.
+        /// Changes the replication mode or other settings of a keyspace.
         within keyspace_alter = keyspace_alter: KeyspaceAlterRequest => KeyspaceAlterResponse;
-        /// Keys to which writes of a deposed home zone came back.
+        /// Lists the keys of one shard that received writes recovered from the former home zone after a mirror was promoted.
         read returned = returned: ReturnedRequest => ReturnedResponse;
         /// Deletes a keyspace and its data.
         within keyspace_delete = keyspace_delete: KeyspaceDeleteRequest => KeyspaceDeleteResponse;
-        /// Says that nobody holds a lock which a zone has forgotten.
+        /// Allows a zone to grant leases again after it lost its lease records with its disks.
+        ///
+        /// By calling this, the operator confirms that no client still holds one of the lost leases.
         within keyspace_unlock = keyspace_unlock: KeyspaceUnlockRequest => KeyspaceUnlockResponse;
-        /// Lets the cluster rise to the feature level of its new release.
+        /// Finishes a rolling upgrade by raising the cluster's feature level to that of the new release. This cannot be undone.
         within upgrade_finish = upgrade_finish: UpgradeFinishRequest => UpgradeFinishResponse;
-        /// The mirrors of a keyspace, and a cut on demand.
+        /// Returns the state of the mirrors of a `snapshot` keyspace, optionally after sending them a new snapshot.
         within mirror = mirror: MirrorRequest => MirrorResponse;
-        /// What this node's zone has not yet handed to the others.
+        /// Returns the replication lag from this node's zone to each other zone.
         read lag = lag: LagRequest => LagResponse;
-        /// A hash over the contents of this node's zone.
+        /// Returns a hash of the data in this node's zone, for comparison with other zones.
         read digest = digest: DigestRequest => DigestResponse;
-        /// Cuts a link at this node.
+        /// Injects a network partition by blocking a link at this node.
         within fault_block = fault_block: FaultBlockRequest => FaultBlockResponse;
-        /// Mends links at this node.
+        /// Removes injected link faults at this node.
         within fault_heal = fault_heal: FaultHealRequest => FaultHealResponse;
-        /// Delays a link at this node.
+        /// Injects latency on a link at this node.
         within fault_delay = fault_delay: FaultDelayRequest => FaultDelayResponse;
-        /// Makes a link at this node lose messages.
+        /// Injects message loss on a link at this node.
         within fault_loss = fault_loss: FaultLossRequest => FaultLossResponse;
-        /// Faults at this node.
+        /// Lists the faults that are injected at this node.
         read fault_list = fault_list: FaultListRequest => FaultListResponse;
     }
 
     calls! { NodesClient:
-        /// Lets a node come.
+        /// Registers a new node, which can then be started with `kv-node --join`.
         within node_add = add: NodeAddRequest => NodeResponse;
-        /// Says where a node is reached from now on.
+        /// Changes the address of a node.
         within node_move = r#move: NodeMoveRequest => NodeResponse;
-        /// Lets a node hand over all it holds, or ends that.
+        /// Starts or cancels the draining of a node, which moves its replicas to other nodes.
         within node_drain = drain: NodeDrainRequest => NodeResponse;
-        /// Forgets a node that holds nothing.
+        /// Removes a drained node from the cluster.
         within node_remove = remove: NodeRemoveRequest => NodeResponse;
-        /// Adds a zone.
+        /// Adds a zone that has no nodes yet.
         within zone_add = add_zone: ZoneAddRequest => ZoneAddResponse;
-        /// Adds a zone whose nodes vote on the catalog, and keep no keys.
+        /// Adds a witness zone, whose nodes vote in the Raft group that stores the catalog but store no keys.
         within witness_add = add_witness: ZoneAddRequest => ZoneAddResponse;
-        /// Takes back a zone in which nothing is.
+        /// Removes a zone that has no nodes and no keyspaces.
         within zone_remove = remove_zone: ZoneRemoveRequest => ZoneRemoveResponse;
-        /// Gives up a zone that is lost for good.
+        /// Retires a zone that is permanently lost, so that the cluster continues without it.
         within zone_retire = retire_zone: ZoneRetireRequest => ZoneRetireResponse;
-        /// Lets this node hand over what it leads, until it is started anew.
+        /// Makes this node transfer all of its leaderships and lead no shard until it is restarted.
         within node_rest = rest: NodeRestRequest => NodeRestResponse;
     }
 
     calls! { BackupsClient:
-        /// What has changed in a shard of an open view.
+        /// Returns the data that has changed in one shard since an earlier backup, read from an open [`View`](crate::View).
         read backup_changed = changed: ChangedRequest => ChangedResponse;
-        /// Says that a backup begins.
+        /// Records the start of a backup. Call it before opening the backup's view.
         within backup_begin = backup_begin: BackupBeginRequest => BackupBeginResponse;
-        /// Says that a backup is whole.
+        /// Records that a backup is complete.
         within backup_done = backup_done: BackupDoneRequest => BackupDoneResponse;
-        /// Makes a keyspace that serves nobody yet.
+        /// Starts a restore by creating a keyspace that clients cannot access yet.
         within restore_begin = restore_begin: RestoreBeginRequest => RestoreBeginResponse;
-        /// Versions for it, and how far those sent before have come. Saying it again changes nothing.
+        /// Sends versions to a keyspace that is being restored, and returns the progress of earlier calls. The call is
+        /// idempotent.
         read restore_write = restore_write: RestoreWriteRequest => RestoreWriteResponse;
-        /// Gives it its name, or gives it up.
+        /// Finishes a restore by giving the keyspace its final name, or aborts the restore.
         within restore_end = restore_end: RestoreEndRequest => RestoreEndResponse;
     }
 
     calls! { UsersClient:
-        /// Who asks, and what they may do.
+        /// Returns the identity and permissions of the caller.
         read whoami = whoami: WhoamiRequest => WhoamiResponse;
-        /// Whether somebody may do something.
+        /// Checks whether a user has a permission.
         read user_check = check: CheckRequest => CheckResponse;
-        /// Users and roles.
+        /// Lists users and roles.
         read user_list = list: UserListRequest => UserListResponse;
-        /// Makes a role.
+        /// Creates a role.
         within role_create = role_create: RoleCreateRequest => AccessResponse;
         /// Deletes a role.
         within role_delete = role_delete: RoleDeleteRequest => AccessResponse;
-        /// Gives a role rights.
+        /// Grants permissions to a role.
         within role_grant = role_grant: RoleGrantRequest => AccessResponse;
-        /// Takes rights from a role.
+        /// Revokes permissions from a role.
         within role_revoke = role_revoke: RoleRevokeRequest => AccessResponse;
         /// Creates a user.
         within user_create = user_create: UserCreateRequest => AccessResponse;
-        /// Gives a user roles, or takes some away.
+        /// Assigns roles to a user or removes them.
         within user_roles = user_roles: UserRolesRequest => AccessResponse;
         /// Sets or removes a user's password.
         within user_password = user_password: UserPasswordRequest => AccessResponse;
-        /// Ends the certificates that a user was given.
+        /// Revokes all certificates issued to a user so far.
         within user_revoke = user_revoke: UserRevokeRequest => AccessResponse;
         /// Deletes a user.
         within user_delete = user_delete: UserDeleteRequest => AccessResponse;
-        /// Users and roles, as another cluster takes them.
+        /// Exports users and roles, including password hashes, for import into another cluster.
         read user_export = export: UserExportRequest => UserExportResponse;
-        /// A user of another cluster.
+        /// Imports one user that was exported from another cluster.
         within user_import = import: UserImportRequest => AccessResponse;
     }
 
-    /// For an address that is not (yet) part of a known topology. Zone and name are left empty.
+    /// Creates a handle for the node at `addr`, without TLS and without fetching the topology. `zone` and `node` are left empty.
     pub fn at(addr: &str, timeout: Duration) -> Result<Self, Error> {
         Ok(Self {
             zone: String::new(),
@@ -229,19 +236,21 @@ impl NodeAdmin {
         })
     }
 
-    /// The same node; faults that are set through this end by themselves after so many milliseconds. 0: they stay.
+    /// Makes the faults injected through this handle expire after `ms` milliseconds. With 0, they do not expire.
     #[must_use]
     pub fn with_faults_for(mut self, ms: u64) -> Self {
         self.fault_for_ms = ms;
         self
     }
 
-    /// Asks the health service.
+    /// Queries the node's gRPC health service for readiness.
     pub async fn health(&self) -> Result<Health, Error> {
         self.health_of("").await
     }
 
-    /// Whether the process at an address lives, whatever it can serve: what a supervisor goes by, which restarts what does not.
+    /// Returns whether the node process at `addr` is alive, even if it cannot serve requests.
+    ///
+    /// Use this as the liveness probe of a supervisor that restarts nodes.
     pub async fn is_alive(addr: &str, timeout: Duration) -> Result<bool, Error> {
         Self::at(addr, timeout)?.lives().await
     }
@@ -279,7 +288,7 @@ impl NodeAdmin {
         request
     }
 
-    /// A call that changes nothing, whatever happens to it.
+    /// Runs a read-only call. Any error is reported as having no effect.
     async fn read<T>(
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
@@ -302,7 +311,7 @@ impl NodeAdmin {
     }
 }
 
-/// Whether the process behind the first of the endpoints lives.
+/// Returns whether the node process at the first endpoint is alive.
 pub(crate) async fn first_lives(
     endpoints: &Endpoints,
     links: &Links,
@@ -317,14 +326,14 @@ pub(crate) async fn first_lives(
         .await
 }
 
-/// Operators' calls to the cluster.
+/// A handle for administrative calls to the cluster, returned by [`Client::admin`].
 #[derive(Clone)]
 pub struct Admin {
     inner: Arc<Inner>,
 }
 
 impl Client {
-    /// Operators' calls: status, members, keyspaces, faults.
+    /// Returns a handle for administrative calls: status, membership, keyspaces, users, backups and fault injection.
     pub fn admin(&self) -> Admin {
         Admin::new(Arc::clone(self.inner()))
     }
@@ -335,7 +344,7 @@ impl Admin {
         Self { inner }
     }
 
-    /// All nodes as last learned, those of the home zone first.
+    /// Returns a handle for every node in the last known topology. The nodes of the client's zone come first.
     pub fn nodes(&self) -> Vec<NodeAdmin> {
         let routes = self.inner.routes();
         let nodes = routes.nodes.iter().map(|node| NodeAdmin {
@@ -349,8 +358,9 @@ impl Admin {
         nodes.collect()
     }
 
-    /// Asks nodes one after the other, those of the home zone first, until one answers or says what another would say
-    /// too.
+    /// Runs `call` on one node after another until it succeeds, starting in the client's zone.
+    ///
+    /// The next node is tried only if the call had no effect, and the error is retryable or `UNIMPLEMENTED`.
     pub async fn any_node<T, F>(&self, call: impl Fn(NodeAdmin) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -361,7 +371,9 @@ impl Admin {
             .map_err(|failed| failed.error)
     }
 
-    /// Asks one node of each zone, another one if the first does not answer. All zones at once.
+    /// Runs `call` on one node of each zone, in all zones concurrently, and returns the results in the order of the zone names.
+    ///
+    /// Within a zone, it fails over to the next node as [`Admin::any_node`] does.
     pub async fn each_zone<T, F>(&self, call: impl Fn(NodeAdmin) -> F) -> Vec<Result<T, Failed>>
     where
         F: Future<Output = Result<T, Error>>,
@@ -380,7 +392,7 @@ impl Admin {
         join_all(asked).await
     }
 
-    /// Asks every node, all at once.
+    /// Runs `call` on every node concurrently, and returns each node with its result.
     pub async fn each_node<T, F>(
         &self,
         call: impl Fn(NodeAdmin) -> F,
@@ -395,7 +407,7 @@ impl Admin {
         join_all(asked).await
     }
 
-    /// Learns the topology anew, so that what was just changed is known.
+    /// Fetches the topology again, so that the client sees recent changes to nodes, zones and keyspaces.
     pub async fn refresh(&self) -> Result<(), Error> {
         self.inner.refresh().await
     }

@@ -1,4 +1,4 @@
-//! How a client is described and connected.
+//! Client configuration and the initial connection.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -14,10 +14,10 @@ use crate::login::Login;
 use crate::place::Wire;
 use crate::routes::Routes;
 
-/// Endpoints are asked in parallel, so their number is bounded.
+/// Maximum number of endpoints. It is limited because endpoints are contacted in parallel.
 const ENDPOINTS_MAX: usize = 64;
 
-/// Describes a [`Client`]: where its cluster is, which zone it is in, how long calls may take.
+/// Configures and connects a [`Client`]. Create one with [`Client::builder`].
 #[derive(Clone, Debug)]
 pub struct ClientBuilder {
     pub(crate) endpoints: Vec<String>,
@@ -31,7 +31,7 @@ pub struct ClientBuilder {
     pub(crate) login: Option<Named>,
 }
 
-/// A name with its password, which no message shows.
+/// A user name and password. The `Debug` output omits the password.
 #[derive(Clone)]
 pub(crate) struct Named(String, String);
 
@@ -58,67 +58,79 @@ impl Default for ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// Addresses HOST:PORT of some nodes of the cluster; the others are learned from them. `NODE=HOST:PORT` says where a node is
-    /// reached from here, if that is not where the cluster says.
+    /// Sets the addresses (`HOST:PORT`) of one or more nodes. The client discovers the other nodes from them.
+    ///
+    /// An endpoint of the form `NODE=HOST:PORT` overrides the address that the cluster advertises for that node. Use it when
+    /// nodes are behind NAT or published container ports.
     #[must_use]
     pub fn endpoints<S: Into<String>>(mut self, endpoints: impl IntoIterator<Item = S>) -> Self {
         self.endpoints = endpoints.into_iter().map(Into::into).collect();
         self
     }
 
-    /// The zone whose nodes are asked first. Without one, the zone of the nearest endpoint that is up; of several that are about as
-    /// near, the one that is given first. A witness is never chosen.
+    /// Sets the client's zone, whose nodes receive its requests first.
+    ///
+    /// The default is the zone of the nearest reachable endpoint. Among endpoints that are about equally near, the first in the
+    /// list is chosen. A witness zone, which stores no keys, is not chosen while a zone with data exists.
     #[must_use]
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.zone = Some(zone.into());
         self
     }
 
-    /// Never asks another zone, even when the wanted one does not answer.
+    /// Disables failover to other zones, even when the client's zone is unavailable.
     #[must_use]
     pub fn stay_in_zone(mut self) -> Self {
         self.stay_in_zone = true;
         self
     }
 
-    /// Lets a node whose zone only mirrors a keyspace forward what is for the home zone, reads too. Without it such a node
-    /// answers reads of the level `eventual` and `bounded` itself, and refuses the rest with `NOT_HOME_ZONE`.
+    /// Lets a node that only mirrors a `snapshot` keyspace forward reads and writes to the keyspace's home zone.
+    ///
+    /// Without this option, such a node serves `eventual` and `bounded` reads itself and rejects other requests with
+    /// `NOT_HOME_ZONE`.
     #[must_use]
     pub fn forward(mut self) -> Self {
         self.forward = true;
         self
     }
 
-    /// The keyspace, `default` without one.
+    /// Sets the keyspace that the client's own methods operate on. The default is `default`.
     #[must_use]
     pub fn keyspace(mut self, keyspace: impl Into<String>) -> Self {
         self.keyspace = keyspace.into();
         self
     }
 
-    /// Deadline of every call, retries included. 5 s without one.
+    /// Sets the deadline of each call, including its retries. The default is 5 seconds.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Speaks TLS, and shows this certificate. Its key lies beside it (`alice.crt`, `alice.key`), and so does the CA's certificate,
-    /// `ca.crt`, unless [`ca`](Self::ca) says where. New files are taken with the next connection.
+    /// Enables TLS and authenticates with the client certificate at this path.
+    ///
+    /// The private key must be in the same directory (`alice.key` for `alice.crt`). The CA certificate is read from `ca.crt` in
+    /// that directory unless [`ca`](Self::ca) is set. Renewed files are loaded when the next connection is opened.
     #[must_use]
     pub fn cert(mut self, cert: impl Into<PathBuf>) -> Self {
         self.cert = Some(cert.into());
         self
     }
 
-    /// Speaks TLS with nodes whose certificates this CA has made. Without [`cert`](Self::cert) of one's own, little is allowed.
+    /// Enables TLS and verifies nodes against the CA certificate at this path.
+    ///
+    /// Most calls also require authentication with [`cert`](Self::cert) or [`user`](Self::user).
     #[must_use]
     pub fn ca(mut self, ca: impl Into<PathBuf>) -> Self {
         self.ca = Some(ca.into());
         self
     }
 
-    /// Makes every call in the name of this user, who has to have a password. Nodes take it by TLS, or on their own machine.
+    /// Authenticates every call with a user name and password.
+    ///
+    /// Nodes accept passwords only over TLS or from their own machine.
     #[must_use]
     pub fn user(mut self, name: impl Into<String>, password: impl Into<String>) -> Self {
         self.login = Some(Named(name.into(), password.into()));
@@ -134,15 +146,19 @@ impl ClientBuilder {
         Ok(wire.in_name_of(login))
     }
 
-    /// Whether the process behind the first endpoint lives, whatever it can serve: what a supervisor goes by, which restarts what
-    /// does not.
+    /// Returns whether the node process at the first endpoint is alive, even if it cannot serve requests.
+    ///
+    /// Use this as the liveness probe of a supervisor that restarts nodes.
     pub async fn is_alive(self) -> Result<bool, Error> {
         let links = Links::new(self.wire()?);
         first_lives(&Endpoints::new(&self.endpoints)?, &links, self.timeout).await
     }
 
-    /// Makes the client: learns the topology from an endpoint. Until the deadline it waits for one that answers; what waiting cannot mend, as a
-    /// certificate that is refused, is told at once. The client stays with the cluster that responds: it sends no request to a node of another one.
+    /// Fetches the cluster topology from an endpoint and returns the client.
+    ///
+    /// If no endpoint responds, it retries until the timeout. An error that retrying cannot fix, such as a rejected certificate,
+    /// is returned immediately. The client is bound to the cluster that responds and never sends a request to a node of another
+    /// cluster.
     pub async fn connect(self) -> Result<Client, Error> {
         if self.endpoints.is_empty() || self.endpoints.len() > ENDPOINTS_MAX {
             return Err(Error::invalid(format!(

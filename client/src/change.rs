@@ -1,28 +1,28 @@
-//! What an update makes of a key, and all that becomes one.
+//! The result type of an update closure, and conversions into it.
 
 use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-/// What [`Keyspace::update`](crate::Keyspace::update) makes of a key.
+/// The change that a [`Keyspace::update`](crate::Keyspace::update) closure makes to a key.
 ///
-/// Text and bytes become a value, owned or borrowed; `None` deletes the key.
+/// Owned or borrowed strings and bytes convert to [`Change::Put`], and `None` converts to [`Change::Delete`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
-    /// It has this value.
+    /// Stores this value without a TTL.
     Put(Bytes),
-    /// It has this value for so long.
+    /// Stores this value with a TTL.
     PutFor(Bytes, Duration),
-    /// It is deleted.
+    /// Deletes the key.
     Delete,
-    /// It stays as it is.
+    /// Leaves the key unchanged.
     Keep,
 }
 
 impl Change {
-    /// The key has this value for so long.
+    /// Returns a change that stores `value` with a TTL.
     pub fn put_for(value: impl AsRef<[u8]>, ttl: Duration) -> Self {
         Self::PutFor(Bytes::copy_from_slice(value.as_ref()), ttl)
     }
@@ -63,7 +63,7 @@ impl<const BYTES: usize> From<&[u8; BYTES]> for Change {
     }
 }
 
-/// `None` deletes.
+/// Converts `None` to [`Change::Delete`].
 impl<C: Into<Self>> From<Option<C>> for Change {
     fn from(change: Option<C>) -> Self {
         change.map_or(Self::Delete, Into::into)

@@ -1,4 +1,4 @@
-//! The client itself: what all calls share, and the way of an operation to the nodes.
+//! The [`Client`] type, the state that its clones share, and the entry point for executing operations.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,10 +24,10 @@ use crate::retry::{Budget, attempt_time};
 use crate::routes::{Reach, Routes};
 use crate::session::{Borne, Session};
 
-/// The topology is asked again at most this often.
+/// Minimum interval between background refreshes of the topology.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What all clones of a client share.
+/// The state shared by all clones of a client.
 pub(crate) struct Inner {
     endpoints: Endpoints,
     pub(crate) stay_in_zone: bool,
@@ -41,7 +41,7 @@ pub(crate) struct Inner {
     turn: AtomicUsize,
 }
 
-/// One link per place, kept through changes of the topology.
+/// One link per address and node name. Links are reused when the topology changes.
 pub(crate) struct Links {
     wire: Wire,
     known: Mutex<HashMap<Place, Arc<Link>>>,
@@ -124,7 +124,7 @@ impl Inner {
         self.turn.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Asks for the topology in the background, unless that was done a moment ago.
+    /// Refreshes the topology in the background, unless a refresh started within `REFRESH_INTERVAL`.
     pub(crate) fn refresh_soon(self: &Arc<Self>) {
         // Accessors such as `Client::zone` may be called outside a runtime.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
@@ -148,7 +148,7 @@ impl Inner {
         });
     }
 
-    /// Asks the nodes known so far, and the endpoints, for the topology.
+    /// Fetches the topology from the known nodes or the endpoints, and replaces the routes.
     pub(crate) async fn refresh(&self) -> Result<(), Error> {
         let known = self.known_routes();
         let nodes = known.nodes.iter();
@@ -163,7 +163,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Where an operation may be tried.
+    /// Returns the zones to which an operation may be sent.
     pub(crate) fn reach(&self, operation: &Operation) -> Reach {
         if may_leave_zone(operation) {
             self.anywhere()
@@ -172,7 +172,7 @@ impl Inner {
         }
     }
 
-    /// Every zone, unless the caller wants to stay in one.
+    /// Returns `Reach::Anywhere`, unless the client was built with `stay_in_zone`.
     pub(crate) fn anywhere(&self) -> Reach {
         if self.stay_in_zone {
             Reach::Home
@@ -182,10 +182,11 @@ impl Inner {
     }
 }
 
-/// A connection to a cluster, with every call on a keyspace. Make one for the process: clones share connections.
+/// A connection to a Meridian cluster. Create one per process: clones are cheap and share its connections.
 ///
-/// [`Client::open`] gives a [`Keyspace`](crate::Keyspace), which has what most programs need. A client's own calls take options: conditions,
-/// levels, op ids, bounds. They are of the keyspace that the builder or [`Client::keyspace`] has named, else of `default`.
+/// Most programs call [`Client::open`] and use the returned [`Keyspace`](crate::Keyspace). The methods of `Client` take an
+/// additional options argument for conditions, consistency levels, op ids and limits. They operate on the keyspace set in the
+/// builder or with [`Client::keyspace`], or on `default`.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -194,7 +195,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Begins to describe a client; [`connect`](ClientBuilder::connect) makes it.
+    /// Returns a builder for a client. Call [`connect`](ClientBuilder::connect) on it to create the client.
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
     }
@@ -215,7 +216,9 @@ impl Client {
         &self.keyspace
     }
 
-    /// The same client, for another keyspace, in no session: a session is of one keyspace.
+    /// Returns a client that shares this client's connections and operates on the keyspace `name`.
+    ///
+    /// The new client has no session, because a session belongs to one keyspace.
     pub fn keyspace(&self, name: &str) -> Self {
         Self {
             inner: Arc::clone(&self.inner),
@@ -224,8 +227,10 @@ impl Client {
         }
     }
 
-    /// The same client, whose reads and writes of single keys all belong to a session. Reads heed it at the level
-    /// [`ReadLevel::Session`](crate::ReadLevel::Session), and beside the keyspace's level when they name none.
+    /// Returns a client whose single-key reads and writes belong to `session`.
+    ///
+    /// The session's guarantee applies to reads at [`ReadLevel::Session`](crate::ReadLevel::Session). For reads that specify no
+    /// level, it applies in addition to the keyspace's default level.
     pub fn in_session(&self, session: &Session) -> Self {
         Self {
             session: Some(session.clone()),
@@ -233,7 +238,7 @@ impl Client {
         }
     }
 
-    /// The session that a request bears: its own token, or that of the client's session.
+    /// Returns the session token to send: the request's own token if it has one, otherwise that of the client's session.
     pub(crate) fn bear(&self, own: &SessionToken) -> Borne {
         match &self.session {
             Some(session) if own.is_empty() => session.bear(),
@@ -251,13 +256,15 @@ impl Client {
         self.inner.timeout
     }
 
-    /// The zone whose nodes are asked first.
+    /// Returns the name of the client's zone, whose nodes receive its requests first.
     pub fn zone(&self) -> String {
         self.inner.routes().home.clone()
     }
 
-    /// Executes one operation in the words of the wire, with routing and retries: for callers that keep very many in
-    /// flight. Writes without an op id are given one. The outcome is never [`Outcome::Error`].
+    /// Executes one operation given as a protobuf message, with routing and retries.
+    ///
+    /// This is a low-level interface for callers that keep many operations in flight. A write without an op id is assigned one.
+    /// Failures are returned as `Err`, never as [`Outcome::Error`].
     pub async fn operate(&self, operation: Operation) -> Result<Outcome, Error> {
         let reach = self.inner.reach(&operation);
         let reply = self.execute(operation, reach).await?;
@@ -282,7 +289,7 @@ impl Client {
         reply
     }
 
-    /// One page, from `zone` if given. Who served it is always filled in.
+    /// Fetches one page of a scan, from `zone` if given. `served_by` is always set in the response.
     pub(crate) async fn scan_page(
         &self,
         scan: wire::Scan,
@@ -308,7 +315,9 @@ impl Client {
         }
     }
 
-    /// The time by which nodes stamp operations, in milliseconds since 1970: that of the first node of the zone that answers.
+    /// Returns the cluster time that nodes use for op ids, in milliseconds since the Unix epoch.
+    ///
+    /// The time comes from the first node of the client's zone that responds.
     pub async fn time_ms(&self) -> Result<u64, Error> {
         let until = Instant::now() + self.inner.timeout;
         let routes = self.inner.routes();
@@ -328,7 +337,8 @@ impl Client {
         Err(last)
     }
 
-    /// Who answers at the moment: asks the first node within reach, without a leader's help.
+    /// Returns the node that the client would currently try first for a request that needs no leader. It does not contact the
+    /// node.
     pub fn nearest(&self) -> Option<ServedBy> {
         let routes = self.inner.routes();
         let node = routes.first(&self.keyspace, None, &Reach::Anywhere, 0)?;

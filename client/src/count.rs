@@ -1,4 +1,4 @@
-//! Numbers that all zones add to.
+//! Counters, TTL changes, and reads that include hidden versions.
 
 use std::time::Duration;
 
@@ -15,21 +15,23 @@ use crate::keyspace::Keyspace;
 use crate::options::{Intent, ReadOptions, WriteOptions, millis};
 use crate::results::Written;
 
-/// An acknowledged add.
+/// The result of [`Client::add`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Added {
-    /// The sum, as the zone that took the add knows it.
+    /// The value of the counter after the add, as known in the zone that executed it.
     pub sum: i64,
-    /// Its acknowledgement.
+    /// The acknowledgement of the write.
     pub written: Written,
 }
 
 impl Client {
-    /// Adds to a number; a key that holds nothing counts from 0, and has the time to live that the options name. What is added in all
-    /// zones sums up. Setting or deleting the key ends what that has seen, and no more.
+    /// Adds `by` to a counter. An absent key starts at 0 and gets the TTL in `options`.
     ///
-    /// It is never tried in another zone: there it would count again.
+    /// Concurrent adds in different zones are summed and never conflict. A put or delete of the key replaces only the adds that
+    /// it has seen.
+    ///
+    /// An add never fails over to another zone, where a retry would be counted a second time.
     pub fn add<K: AsRef<[u8]>>(
         &self,
         key: K,
@@ -65,7 +67,7 @@ impl Client {
         }
     }
 
-    /// Gives what a key holds another time to live; none: it stays. A key that holds nothing is refused with `KEY_NOT_FOUND`.
+    /// Sets the TTL of a key, or removes it if `ttl` is `None`. Fails with `KEY_NOT_FOUND` if the key is absent.
     pub fn expire<K: AsRef<[u8]>>(
         &self,
         key: K,
@@ -93,8 +95,9 @@ impl Client {
         }
     }
 
-    /// Reads every version of a key, also where the keyspace shows the newest alone: those that have lost among them. A write with the
-    /// context of this answer replaces them all.
+    /// Reads all versions of a key, including the older concurrent versions that a last-writer-wins keyspace hides.
+    ///
+    /// A write with the context of the result replaces all of them.
     pub fn every_version<K: AsRef<[u8]>>(
         &self,
         key: K,
@@ -106,7 +109,7 @@ impl Client {
 }
 
 impl Keyspace {
-    /// Adds to a number, and returns the sum. What is added in all zones sums up ([`Client::add`]).
+    /// Adds `by` to a counter and returns the new value. Adds in different zones are summed; see [`Client::add`].
     ///
     /// ```no_run
     /// # async fn example(posts: meridian_client::Keyspace) -> Result<(), meridian_client::Error> {
@@ -120,7 +123,7 @@ impl Keyspace {
         Ok(added.await?.sum)
     }
 
-    /// Reads a number; 0 where the key holds nothing. Fails with `NOT_A_NUMBER` where it holds something else.
+    /// Reads a counter. Returns 0 if the key is absent, and fails with `NOT_A_NUMBER` if it does not hold a single integer.
     pub async fn count(&self, key: impl AsRef<[u8]>) -> Result<i64, Error> {
         let entry = self.get(key).await?;
         if !entry.found {
@@ -131,7 +134,7 @@ impl Keyspace {
     }
 }
 
-/// Refuses options that only puts and deletes know.
+/// Rejects the options `intent` and `lease`, which adds and TTL changes do not support.
 fn check_plain(options: &WriteOptions) -> Result<(), Error> {
     if options.intent == Intent::Blind && options.lease.is_none() {
         return Ok(());

@@ -1,7 +1,8 @@
-//! The first contact: who is asked where the cluster is, in which order, and for how long.
+//! Topology discovery: which endpoints are contacted, in which order, and for how long.
 //!
-//! **Invariant.** Who names no zone finds the same one each time, unless its endpoints are down: how busy a machine is has no part in it.
-//! So the *nearest* endpoint is the one whose kernel takes a connection first; nodes answer later on a busy machine, kernels do not.
+//! Invariant: a client without a configured zone chooses the same zone every time, unless that zone's endpoints are down. Machine
+//! load must not affect the choice. The nearest endpoint is therefore the one that accepts a TCP connection first: load delays a
+//! node's responses, but not the kernel's TCP handshake.
 
 use std::time::Duration;
 
@@ -21,19 +22,19 @@ use crate::reason;
 use crate::retry::backoff;
 use crate::routes::is_witness;
 
-/// Where it is no matter who answers, each is asked so much later than the one before: one answer is enough.
+/// Delay before the next address is also tried, when a response from any node is sufficient.
 const HEAD_START: Duration = Duration::from_millis(15);
 
-/// Where the client's zone will be the answering node's, a node that takes connections is given this long before the next is asked.
+/// Delay before the next address is also tried, when the responding node determines the client's zone.
 const HEAD_START_OF_ZONE: Duration = Duration::from_secs(1);
 
-/// Endpoints that take a connection within such a time of one another are about as near.
+/// Endpoints that accept a connection within this time of each other count as equally near.
 const AS_NEAR: Duration = Duration::from_millis(15);
 
-/// Longest wait for the addresses of names.
+/// Timeout of a DNS lookup.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Asks the nodes known so far, and the endpoints, each once.
+/// Requests the topology from the known nodes and the endpoints, trying each at most once.
 pub(crate) async fn discover(
     endpoints: &Endpoints,
     known: &[Place],
@@ -50,8 +51,9 @@ pub(crate) async fn discover(
     Ok(endpoints.seen_from_here(topology))
 }
 
-/// Asks the endpoints until one answers or the time is over. `finds_zone`: the client's zone will be that of whoever answers.
-/// Pins the cluster of the first node that responds.
+/// Requests the topology from the endpoints until one responds or the time is up, and pins the cluster of that node.
+///
+/// `finds_zone` is true if the responding node's zone will become the client's zone.
 pub(crate) async fn first_contact(
     endpoints: &Endpoints,
     (links, time): (&Links, Duration),
@@ -114,7 +116,7 @@ async fn topology_of_data_zone(
     }
 }
 
-/// Which of several places takes a connection first; of those that are about as near, the first.
+/// Returns the index of the address that accepts a TCP connection first. Among equally near addresses, the lowest index wins.
 async fn nearest(places: &[Place]) -> Option<usize> {
     // Names first: how long that takes says nothing of a distance.
     let lookups = places.iter().map(|place| async {
@@ -144,15 +146,15 @@ async fn nearest(places: &[Place]) -> Option<usize> {
     Some(nearest)
 }
 
-/// One question to several places.
+/// A topology request that is sent to several addresses at staggered times.
 struct Asking<'a> {
     links: &'a Links,
     until: Instant,
-    /// Of each place over the next.
+    /// Delay between the first attempts at two consecutive addresses.
     head_start: Duration,
 }
 
-/// What a place has said, and how often it was asked.
+/// The result of one attempt at one address.
 struct Said<'p> {
     place: &'p Place,
     attempt: u32,
@@ -160,8 +162,9 @@ struct Said<'p> {
 }
 
 impl Asking<'_> {
-    /// The first answer. The next place is asked when the one before has failed, or its head start is over. `patient`: who fails is asked
-    /// again, unless somebody has said what no waiting mends.
+    /// Returns the first successful response. The next address is tried when an attempt fails or `head_start` has elapsed.
+    ///
+    /// If `patient` is true, failed addresses are retried until the deadline, or until any address returns a permanent error.
     async fn run(
         &self,
         places: &[Place],
@@ -235,7 +238,7 @@ fn check_name(
     }
 }
 
-/// A node that is in no cluster yet knows none, but what it waits for.
+/// Requests a node's topology. If the node has not joined a cluster yet, returns `NOT_ADMITTED` with the reason from its status.
 async fn topology_of(node: &NodeAdmin) -> Result<wire::TopologyResponse, Error> {
     let topology = node.topology(wire::TopologyRequest {}).await?;
     if !topology.zones.is_empty() {
@@ -249,7 +252,8 @@ async fn topology_of(node: &NodeAdmin) -> Result<wire::TopologyResponse, Error> 
     )))
 }
 
-/// What somebody has said tells more than that another one could not be reached, and most what is to be mended.
+/// Returns the more useful of two errors: a permanent error first, then any other response from a node, then a connection
+/// failure.
 fn more_telling(told: Error, error: Error) -> Error {
     let rank = |error: &Error| match error.reason() {
         reason::INVALID_ARGUMENT => 0,

@@ -1,6 +1,6 @@
-//! Where nodes are reached from here: behind published ports and translated addresses, elsewhere than the cluster says.
+//! Parses endpoints, and overrides the advertised addresses of nodes that are behind NAT or published ports.
 //!
-//! An endpoint is `HOST:PORT`, or `NODE=HOST:PORT`: then the node of that name is always asked there.
+//! An endpoint is `HOST:PORT` or `NODE=HOST:PORT`. With the second form, the client always uses that address for the named node.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use meridian_proto::admin::v1::TopologyResponse;
 use crate::error::Error;
 use crate::place::Place;
 
-/// What a client was told of where to begin.
+/// The endpoints that a client was configured with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Endpoints {
     places: Vec<Place>,
@@ -39,7 +39,7 @@ impl Endpoints {
         &self.places
     }
 
-    /// The topology, with addresses that lead to the nodes from here.
+    /// Replaces the advertised addresses in `topology` with the `NODE=HOST:PORT` overrides.
     pub(crate) fn seen_from_here(&self, mut topology: TopologyResponse) -> TopologyResponse {
         for node in &mut topology.nodes {
             if let Some(addr) = self.by_node.get(&node.name) {
@@ -50,7 +50,8 @@ impl Endpoints {
     }
 }
 
-/// A port that is left out would be 80, and a scheme a host.
+/// Checks that `addr` is `HOST:PORT`. Without this, a missing port would default to 80, and a URL scheme would be taken for a
+/// host.
 fn check(addr: &str) -> Result<(), Error> {
     let parts = addr.rsplit_once(':');
     let is_good = parts.is_some_and(|(host, port)| {

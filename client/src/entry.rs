@@ -1,4 +1,4 @@
-//! A key as a node shows it: all versions, and when each expires.
+//! The result of reading a key: its versions, expiry times and map fields.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -11,46 +11,47 @@ use crate::error::{Error, ErrorKind};
 use crate::reason;
 use crate::results::Versions;
 
-/// All versions of one key, with the time that each has left.
+/// The result of reading a key: all of its versions, with their expiry times and map fields.
 ///
-/// It can be used like the [`Versions`] in it.
+/// `Entry` dereferences to [`Versions`], so it also has the fields and methods of that type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
-    /// What the key holds.
+    /// The versions of the key.
     pub versions: Versions,
-    /// For each sibling, in their order: when it expires; `None`: never.
+    /// The expiry time of each sibling, in the order of `siblings`. `None` means that the sibling does not expire.
     pub expiries: Vec<Option<Expiry>>,
-    /// The sibling that is a map, by its place, with its fields.
+    /// The index and fields of the sibling that is a map, if there is one.
     pub(crate) map: Option<(usize, Map)>,
 }
 
-/// The fields of a sibling. Its value is their JSON text.
+/// The fields of a map, which corresponds to a Redis hash. The `value` of the same sibling contains them as a JSON object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Map {
-    /// Names and values.
+    /// The field values by field name.
     pub fields: BTreeMap<Bytes, Bytes>,
-    /// What other zones wrote to these fields at the same time, and is older. It is kept until the field is written again.
+    /// Field values that were superseded by a newer, concurrent write in another zone. Each is kept until its field is written
+    /// again.
     pub lost: Vec<LostField>,
 }
 
-/// A value of a field that does not show.
+/// A map field value that is hidden because a concurrent write to the same field is newer (last-writer-wins).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LostField {
-    /// The field.
+    /// The name of the field.
     pub name: Bytes,
-    /// What was written.
+    /// The hidden value.
     pub value: Bytes,
-    /// Where.
+    /// The zone in which the value was written.
     pub zone: String,
-    /// When, in milliseconds since 1970.
+    /// The time of the write, in milliseconds since the Unix epoch.
     pub written_at_ms: u64,
 }
 
 impl Map {
-    /// Takes it out of siblings, if one is a map.
+    /// Takes the map out of the sibling that has one, and returns it with that sibling's index.
     pub(crate) fn among(siblings: &mut [wire::Sibling]) -> Option<(usize, Self)> {
         let mut all = siblings.iter_mut().enumerate();
         let (place, map) = all.find_map(|(place, one)| Some((place, one.map.take()?)))?;
@@ -74,13 +75,13 @@ impl Map {
     }
 }
 
-/// When a version expires.
+/// The expiry time of a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Expiry {
-    /// By the clock of the cluster, in milliseconds since 1970.
+    /// The expiry time by the cluster's clock, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// What was left as the node answered. A put with this time to live expires at the same time.
+    /// The remaining TTL when the node responded. Use it as the TTL of a put to preserve the expiry time.
     pub left: Duration,
 }
 
@@ -92,31 +93,31 @@ impl Expiry {
         })
     }
 
-    /// Of the siblings of an answer.
+    /// Returns the expiry time of each sibling in a response.
     pub(crate) fn of_all(siblings: &[wire::Sibling]) -> Vec<Option<Self>> {
         siblings.iter().map(Self::from_wire).collect()
     }
 }
 
 impl Entry {
-    /// The values of all live siblings: one, unless the key is absent or in conflict.
+    /// Returns the values of all siblings that are not tombstones. There is exactly one, unless the key is absent or in conflict.
     pub fn values(&self) -> impl Iterator<Item = &Bytes> {
         let live = self.siblings.iter().filter(|sibling| !sibling.deleted);
         live.map(|sibling| &sibling.value)
     }
 
-    /// Gives its key away, with the values of all live siblings.
+    /// Consumes the entry and returns its key and the values of all siblings that are not tombstones.
     pub fn into_parts(self) -> (Bytes, Vec<Bytes>) {
         let values = self.values().cloned().collect();
         (self.versions.key, values)
     }
 
-    /// When a sibling expires, by its place; `None`: never.
+    /// Returns the expiry time of the sibling at this index, or `None` if it does not expire or does not exist.
     pub fn expiry(&self, sibling: usize) -> Option<Expiry> {
         self.expiries.get(sibling).copied().flatten()
     }
 
-    /// The fields of the sibling at this place, if it is a map.
+    /// Returns the fields of the sibling at this index, or `None` if that sibling is not a map.
     pub fn map(&self, sibling: usize) -> Option<&Map> {
         self.map
             .as_ref()
@@ -124,7 +125,9 @@ impl Entry {
             .map(|(_, map)| map)
     }
 
-    /// The map; none where the key holds nothing. Fails with `WRONG_TYPE` where it holds a value, alone or in conflict with a map.
+    /// Returns the map that the key holds, or `None` if the key is absent.
+    ///
+    /// Fails with `WRONG_TYPE` if the key holds a plain value, either alone or in conflict with a map.
     pub fn only_map(&self) -> Result<Option<&Map>, Error> {
         match (self.values().count(), &self.map) {
             (0, _) => Ok(None),
@@ -154,7 +157,7 @@ impl Deref for Entry {
     }
 }
 
-/// Of a key that was read without its expiries.
+/// Creates an entry without expiry times or map fields.
 impl From<Versions> for Entry {
     fn from(versions: Versions) -> Self {
         Self {
@@ -171,7 +174,7 @@ impl From<Entry> for Versions {
     }
 }
 
-/// The number that a text is, spelled as nodes spell numbers: not `+1`, nor `007`.
+/// Parses an integer in the canonical decimal form that nodes use. Forms such as `+1` and `007` are rejected.
 pub(crate) fn number_of(text: &Bytes) -> Option<i64> {
     let number: i64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     (number.to_string().as_bytes() == text).then_some(number)

@@ -1,6 +1,6 @@
-//! Why an operation failed, and whether it may have had an effect.
+//! The error type, which reports why an operation failed and whether it may have taken effect.
 //!
-//! Callers decide by [`Error::kind`], [`Error::reason`] and [`Error::effect`], never by the text.
+//! Callers should match on [`Error::kind`], [`Error::reason`] and [`Error::effect`], never on the message.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,19 +13,19 @@ use tonic_types::StatusExt as _;
 use crate::ids::OpId;
 use crate::reason;
 
-/// Whether a failed operation had an effect.
+/// Whether a failed operation changed any data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Surely not.
+    /// The operation did not take effect.
     None,
-    /// Surely.
+    /// The operation took effect despite the error.
     Applied,
-    /// It cannot be said.
+    /// The operation may or may not have taken effect. To find out, retry it with the op id from [`Error::op_id`].
     Unknown,
 }
 
 impl Effect {
-    /// As it appears in JSON and in metadata.
+    /// Returns the name used in JSON output and error metadata: `none`, `applied` or `unknown`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -51,26 +51,26 @@ impl Effect {
     }
 }
 
-/// What sort of failure it is.
+/// The broad category of an [`Error`]. [`Error::reason`] identifies the specific cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// The request makes no sense, whoever is asked.
+    /// The request is invalid, and every node would reject it.
     InvalidArgument,
-    /// What the request names does not exist (a keyspace, a zone; an absent key is no error).
+    /// The keyspace, zone or other object named in the request does not exist. Reading an absent key is not an error.
     NotFound,
-    /// It exists already.
+    /// The object to be created already exists.
     AlreadyExists,
-    /// The condition of a write did not hold, or a transaction met a conflict.
+    /// The condition of a write was not met, or a transaction had a conflict or was aborted.
     ConditionNotMet,
-    /// Nobody who could do it answers, or not in time.
+    /// No node that can serve the request was reachable, or the request timed out.
     Unavailable,
-    /// Too much work, or no room.
+    /// A resource is exhausted, for example a queue or free disk space.
     Exhausted,
-    /// Not allowed, not here, or not offered.
+    /// The request is not permitted, not supported, or not valid in this zone or in the current state.
     Refused,
-    /// Stored bytes are damaged.
+    /// Stored data is corrupted.
     Corruption,
-    /// Something is broken.
+    /// An internal error occurred in a node or in the transport.
     Internal,
 }
 
@@ -102,17 +102,17 @@ struct Facts {
     message: String,
     effect: Effect,
     retryable: bool,
-    /// Somebody has to mend something first.
+    /// True if retrying at the same node cannot succeed until an operator fixes the cause.
     lasts: bool,
     retry_after: Option<Duration>,
     op_id: Option<OpId>,
     metadata: BTreeMap<String, String>,
 }
 
-/// Why an operation failed, and whether it had an effect.
+/// The error returned by client operations. It reports why an operation failed and whether it took effect.
 ///
-/// Decide by [`reason`](Error::reason), whose values are constants of [`reason`](mod@crate::reason), and by [`effect`](Error::effect); the text
-/// is for people.
+/// Match on [`reason`](Error::reason), whose values are the constants in the [`reason`](mod@crate::reason) module, and on
+/// [`effect`](Error::effect). The message is for humans and may change between releases.
 #[derive(Clone, Debug)]
 pub struct Error(Box<Facts>);
 
@@ -131,7 +131,7 @@ impl Error {
         }))
     }
 
-    /// Nothing was sent: nobody could be reached.
+    /// Creates an `UNREACHABLE` error: the request was not sent.
     pub(crate) fn unreachable(message: impl Into<String>) -> Self {
         let mut error = Self::new(ErrorKind::Unavailable, reason::UNREACHABLE, message);
         error.0.retryable = true;
@@ -145,14 +145,15 @@ impl Error {
         ))
     }
 
-    /// A node is not a member of its cluster yet, and says what it waits for.
+    /// Creates a `NOT_ADMITTED` error: the node has not joined its cluster yet.
     pub(crate) fn not_admitted(message: impl Into<String>) -> Self {
         let mut error = Self::new(ErrorKind::Unavailable, reason::NOT_ADMITTED, message);
         error.0.retryable = true;
         error
     }
 
-    /// The link broke, or no answer came in time, after the operation may have been sent.
+    /// Creates an `OUTCOME_UNKNOWN` error: the request may have been sent, and then the connection broke or the response timed
+    /// out.
     pub(crate) fn unanswered(message: impl Into<String>) -> Self {
         let mut error = Self::new(ErrorKind::Unavailable, reason::OUTCOME_UNKNOWN, message);
         error.0.retryable = true;
@@ -160,19 +161,20 @@ impl Error {
         error
     }
 
-    /// A node answered what the contract does not allow.
+    /// Creates a `BAD_ANSWER` error: a node's response violates the protocol.
     pub(crate) fn bad_answer(message: impl Into<String>) -> Self {
         let mut error = Self::new(ErrorKind::Internal, reason::BAD_ANSWER, message);
         error.0.effect = Effect::Unknown;
         error
     }
 
-    /// A transaction met another one, or what it had read has changed.
+    /// Creates a `CONFLICT` error for a transaction whose reads are no longer valid.
     pub(crate) fn conflict(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::ConditionNotMet, reason::CONFLICT, message)
     }
 
-    /// An error that ends a transaction without effect, for its body to return.
+    /// Creates an error that a transaction closure can return to abort the transaction without effect. Its reason is
+    /// `TXN_ABORTED`.
     pub fn abort(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::ConditionNotMet, reason::TXN_ABORTED, message)
     }
@@ -204,7 +206,7 @@ impl Error {
         }))
     }
 
-    /// From the status of a unary call; the facts are in its details.
+    /// Converts the gRPC status of a unary call. The reason, effect and metadata are taken from the status details.
     pub fn from_status(status: &Status) -> Self {
         let details = status.get_error_details();
         let retry_after = details.retry_info().and_then(|info| info.retry_delay);
@@ -229,7 +231,7 @@ impl Error {
         }))
     }
 
-    /// A status that no Meridian node made: the transport, or a proxy.
+    /// Converts a status without error details, which comes from the transport or a proxy instead of a Meridian node.
     fn from_bare_status(status: &Status) -> Self {
         let kind = ErrorKind::from_code(status.code());
         if status.code() == Code::Unimplemented {
@@ -254,7 +256,7 @@ impl Error {
         }
     }
 
-    /// A read has no effect, whatever happened to it.
+    /// Marks the error of a read as having no effect. `OUTCOME_UNKNOWN` becomes `DEADLINE_EXCEEDED`.
     pub(crate) fn without_effect(mut self) -> Self {
         self.0.effect = Effect::None;
         if self.0.reason == reason::OUTCOME_UNKNOWN {
@@ -263,7 +265,7 @@ impl Error {
         self
     }
 
-    /// This attempt failed as said, but an earlier one of the same operation may have had an effect.
+    /// Turns an error without effect into `OUTCOME_UNKNOWN`, because an earlier attempt of the operation may have taken effect.
     pub(crate) fn after_unknown_attempt(mut self) -> Self {
         if self.0.effect == Effect::None {
             let last = std::mem::replace(&mut self.0.reason, reason::OUTCOME_UNKNOWN.to_owned());
@@ -274,13 +276,13 @@ impl Error {
         self
     }
 
-    /// Another node may answer, but this one will not before somebody has mended something.
+    /// Marks the error as permanent for this node. Another node may still succeed.
     pub(crate) fn lasting(mut self) -> Self {
         self.0.lasts = true;
         self
     }
 
-    /// Of a call without effect: a connection that has broken under it has many names, and is worth another attempt.
+    /// Makes an internal transport error retryable, because a broken connection can appear as one. Only for calls without effect.
     pub(crate) fn again_if_broken(mut self) -> Self {
         if self.0.reason == reason::TRANSPORT && self.0.kind == ErrorKind::Internal {
             (self.0.kind, self.0.retryable) = (ErrorKind::Unavailable, true);
@@ -288,7 +290,7 @@ impl Error {
         self
     }
 
-    /// Whether it is worth to wait, and to ask the same node again.
+    /// Returns whether the error is temporary, so that a later retry at the same node may succeed.
     pub(crate) fn may_pass(&self) -> bool {
         self.0.retryable && !self.0.lasts
     }
@@ -303,54 +305,54 @@ impl Error {
         self
     }
 
-    /// What sort of failure it is.
+    /// Returns the broad category of the error.
     pub fn kind(&self) -> ErrorKind {
         self.0.kind
     }
 
-    /// Stable name of the failure, such as `NO_QUORUM`.
+    /// Returns the stable name of the cause, such as `NO_QUORUM`. The [`reason`](mod@crate::reason) module lists the values.
     pub fn reason(&self) -> &str {
         &self.0.reason
     }
 
-    /// What went wrong, for people.
+    /// Returns the human-readable description of the error. Its wording may change between releases.
     pub fn message(&self) -> &str {
         &self.0.message
     }
 
-    /// Whether the operation had an effect.
+    /// Returns whether the failed operation took effect.
     pub fn effect(&self) -> Effect {
         self.0.effect
     }
 
-    /// Whether nobody has answered, as far as is known: another node may.
+    /// Returns whether no response was received, so that another node is worth trying.
     pub(crate) fn is_unanswered(&self) -> bool {
         matches!(self.reason(), reason::UNREACHABLE | reason::OUTCOME_UNKNOWN)
     }
 
-    /// Whether the same operation, with the same op id, may succeed later.
+    /// Returns whether the same operation may succeed if it is retried later with the same op id.
     pub fn is_retryable(&self) -> bool {
         self.0.retryable
     }
 
-    /// When to try again, if the node said so.
+    /// Returns the delay that the node recommends before a retry, if it specified one.
     pub fn retry_after(&self) -> Option<Duration> {
         self.0.retry_after
     }
 
-    /// The operation that failed, to go on with it.
+    /// Returns the op id of the failed write. Pass it to a retry so that the write is applied at most once.
     pub fn op_id(&self) -> Option<OpId> {
         self.0.op_id
     }
 
-    /// Further facts, by name.
+    /// Returns additional details of the error as name-value pairs.
     pub fn metadata(&self) -> &BTreeMap<String, String> {
         &self.0.metadata
     }
 }
 
 impl From<wire::Error> for Error {
-    /// As it travels on the `Operate` stream and in batches.
+    /// Converts an error received on the `Operate` stream or in a batch response.
     fn from(wire: wire::Error) -> Self {
         Self::from_wire(wire)
     }

@@ -1,4 +1,4 @@
-//! The loop of attempts: which node is asked when, and what an error means after several of them.
+//! The retry loop of an operation: it chooses a node for each attempt and determines the final error.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,14 +18,18 @@ use crate::retry::{attempt_time, backoff, wait_after_refusal};
 use crate::routes::{Reach, RouteNode, Routes};
 use crate::transaction::{Place, place_of_compare, place_of_transact};
 
-/// How long a client goes on asking a zone that says it has no quorum, where shards span zones: the node that says so may
-/// be cut off for hours, and a majority that goes on has found its leader within a moment.
+/// How long to retry `NO_QUORUM` for a keyspace whose shards span zones.
+///
+/// The limit is short because the responding node may be partitioned for hours, while a connected majority elects a leader
+/// quickly.
 const QUORUM_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Largest operation that is sent. Nodes take far smaller ones only, and say which bound was passed; they take 16 MiB in one message.
+/// Maximum size of an operation that the client sends.
+///
+/// Nodes enforce much lower limits and report which one was exceeded. They accept messages of up to 16 MiB.
 const OPERATION_BYTES_MAX: usize = 8 << 20;
 
-/// One operation on its way.
+/// The state of one operation across its attempts.
 pub(crate) struct Execution<'a> {
     inner: &'a Arc<Inner>,
     keyspace: &'a Arc<str>,
@@ -33,9 +37,9 @@ pub(crate) struct Execution<'a> {
     reach: Reach,
     time: Duration,
     deadline: Instant,
-    /// Addresses asked since everybody within reach was.
+    /// Addresses that have failed in the current round over the eligible nodes.
     tried: Vec<String>,
-    /// Varies the node that is asked when no leader is known.
+    /// Rotates the choice of node when the leader is unknown.
     spread: usize,
     attempts: u32,
     failures: Failures,
@@ -65,7 +69,7 @@ impl<'a> Execution<'a> {
         }
     }
 
-    /// Tries until there is an answer, a final error, or no time left.
+    /// Retries until the operation succeeds, fails with a final error, or reaches its deadline.
     pub(crate) async fn run(mut self) -> Result<Reply, Error> {
         check_size(&self.operation)?;
         loop {
@@ -130,8 +134,9 @@ impl<'a> Execution<'a> {
         }
     }
 
-    /// Whom to ask next: the zone's nodes in turn; another zone's only when those at home cannot be reached, or have
-    /// not helped for half of the time.
+    /// Chooses the node for the next attempt, round-robin within the client's zone.
+    ///
+    /// Nodes of other zones are used only if all local nodes are unreachable, or half of the timeout has elapsed.
     fn choose<'r>(
         &mut self,
         routes: &'r Routes,
@@ -166,7 +171,7 @@ impl<'a> Execution<'a> {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// A write gets its op id once, with the stamp of the first zone that is asked.
+    /// Assigns an op id to a write that has none, with a timestamp from the first node that is reached.
     async fn ensure_op_id(&mut self, node: &RouteNode, until: Instant) -> Result<(), Error> {
         if let Some(op_id) = op_id_of(&mut self.operation)
             && op_id.is_none()
@@ -187,7 +192,7 @@ impl<'a> Execution<'a> {
         }
     }
 
-    /// Whoever served a write or a linearizable read leads the shard.
+    /// Records the node that served a write or a linearizable read as the leader of the shard.
     fn learn(&self, routes: &Routes, shard: Option<u32>, reply: &Reply) {
         let served_by = match &reply.outcome {
             Outcome::Get(get) if get.level.is_none_or(is_linearizable) => &get.served_by,
@@ -199,7 +204,7 @@ impl<'a> Execution<'a> {
         routes.learn(self.keyspace, shard, &node.node);
     }
 
-    /// Whether a node that is behind has named another one, and that may be asked.
+    /// Redirects a session read to the zone named in a `STALE` error, if the read allows it. Returns whether it did.
     fn redirected(&mut self, error: &Error) -> bool {
         let redirects = behind_of(&self.operation) == Some(wire::OnBehind::Redirect.into());
         let Some(zone) = error.metadata().get("zone").filter(|_| redirects) else {
@@ -233,8 +238,9 @@ impl<'a> Execution<'a> {
         true
     }
 
-    /// How long to wait before another attempt; `None` when there is to be none. Their number has no bound but the deadline: a
-    /// keyspace that is being altered, or a group that elects its leader, is there again after a while.
+    /// Returns the delay before the next attempt, or `None` if the operation must not be retried.
+    ///
+    /// There is no fixed limit on the number of attempts, because a mode change or a leader election ends after some time.
     fn wait_before_retry(&self, error: &Error) -> Option<Duration> {
         if is_final(&self.operation, error) {
             return None;
@@ -262,7 +268,7 @@ impl<'a> Execution<'a> {
         (wait < self.time_left()).then_some(wait)
     }
 
-    /// Whether somebody is left who may well be reached: who just could not be is shunned for a while.
+    /// Returns whether an eligible node remains that has not failed recently.
     fn reaches_another(&self) -> bool {
         let routes = self.inner.routes();
         let order = routes.order(self.keyspace, None, &self.reach, 0);
@@ -279,7 +285,7 @@ impl<'a> Execution<'a> {
     }
 }
 
-/// Refuses what is larger than a node takes in one message: it would end the stream, and with it what others wait for.
+/// Rejects an operation that may exceed a node's message size limit. Sending it would close the stream and fail other operations.
 fn check_size(operation: &Operation) -> Result<(), Error> {
     let bytes = size_of(operation);
     if bytes <= OPERATION_BYTES_MAX {
@@ -300,7 +306,7 @@ fn check_size(operation: &Operation) -> Result<(), Error> {
     Err(Error::new(ErrorKind::InvalidArgument, reason, message))
 }
 
-/// What a read of a session is to do when a replica is behind, as a number of [`wire::OnBehind`]; `None` for everything else.
+/// Returns the [`wire::OnBehind`] value of a read at the session level, or `None` for any other operation.
 fn behind_of(operation: &Operation) -> Option<i32> {
     let level = match operation {
         Operation::Get(get) => get.level.as_ref(),
@@ -317,8 +323,8 @@ fn behind_of(operation: &Operation) -> Option<i32> {
     session.map(|level| level.on_behind)
 }
 
-/// Errors that may pass, and that a caller wants to hear of at once: the node has waited as long as it was worth, or the
-/// caller has asked for just this.
+/// Returns whether a temporary error is returned without a retry, because the node has already waited or the caller chose not to
+/// wait.
 fn is_final(operation: &Operation, error: &Error) -> bool {
     match error.reason() {
         reason::RATE_LIMITED | reason::ZONES_SHORT => true,
@@ -355,7 +361,7 @@ fn is_read(operation: &Operation) -> bool {
     }
 }
 
-/// Where the shard is that does most of the work; a view may be held anywhere.
+/// Returns the key or shard by which an operation is routed. Scans and reads from a view can go to any node.
 fn place_of(operation: &Operation) -> Option<Place<'_>> {
     match operation {
         Operation::Get(get) => get.view.is_empty().then_some(Place::Key(&get.key)),
@@ -370,7 +376,7 @@ fn place_of(operation: &Operation) -> Option<Place<'_>> {
     }
 }
 
-/// The place of the op id in a write; `None` for reads.
+/// Returns the op id field of a write, or `None` for a read.
 fn op_id_of(operation: &mut Operation) -> Option<&mut Option<wire::OpId>> {
     match operation {
         Operation::Put(put) => Some(&mut put.op_id),
@@ -383,8 +389,10 @@ fn op_id_of(operation: &mut Operation) -> Option<&mut Option<wire::OpId>> {
     }
 }
 
-/// Whether an operation may be tried in another zone: reads of a whole answer, and writes without a condition. A
-/// lease is its zone's only. The writes of an update may, too: `update` says why.
+/// Returns whether an operation may fail over to another zone.
+///
+/// This holds for plain reads, the first page of a scan, and unconditional writes without a lease (a lease is valid only in its
+/// zone). The conditional writes of an update may fail over too; the `update` module explains why.
 pub(crate) fn may_leave_zone(operation: &Operation) -> bool {
     // What this client does not know may be a condition.
     let unconditional = |intent| match wire::Intent::try_from(intent) {

@@ -1,6 +1,6 @@
-//! Tokens and ids that a client holds: causal contexts, session tokens, op ids, and their text forms.
+//! Causal contexts, session tokens, watch revisions and op ids, and their text forms.
 //!
-//! Contexts and session tokens are opaque: a client only passes them on. As text they are URL-safe base64.
+//! Contexts, session tokens and revisions are opaque to the client. Their text form is URL-safe base64.
 
 use std::cell::Cell;
 use std::fmt;
@@ -15,13 +15,16 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use thiserror::Error;
 
-/// Why a text is not a token or an id.
+/// The error returned when a string cannot be parsed as a token or an op id.
 #[derive(Clone, PartialEq, Eq, Error)]
 pub enum TokenError {
-    /// Not base64. The text is not repeated in messages: tokens come from files, and the file may have been a key's.
+    /// The token is not URL-safe base64.
+    ///
+    /// The message omits the input, because a token may be read from a file, and that file could be a private key given by
+    /// mistake.
     #[error("invalid token of {} characters: expected URL-safe base64", .0.chars().count())]
     NotBase64(String),
-    /// Not an op id.
+    /// The string is not an op id of the form `STAMP-ID`.
     #[error(
         "invalid op id {0:?}: expected STAMP-ID, where STAMP is a decimal number and ID is 32 hexadecimal digits"
     )]
@@ -41,12 +44,12 @@ macro_rules! token {
         pub struct $name(Bytes);
 
         impl $name {
-            /// The bytes as a node issued them.
+            /// Returns the bytes of the token as a node issued them.
             pub const fn as_bytes(&self) -> &Bytes {
                 &self.0
             }
 
-            /// Whether there is none.
+            /// Returns whether the token is empty, which is the default.
             pub const fn is_empty(&self) -> bool {
                 self.0.is_empty()
             }
@@ -78,41 +81,50 @@ macro_rules! token {
 }
 
 token! {
-    /// What a client has read of one key. A write that carries it replaces exactly that.
+    /// A causal context: an opaque token that identifies the versions of a key that a read returned.
+    ///
+    /// A write that carries the context replaces exactly those versions. Use `to_string` and `parse` to convert it to and from
+    /// text.
     Context
 }
 
 token! {
-    /// What a session has seen and written, as bytes or text that another process can go on with.
+    /// An opaque token that records the reads and writes of a [`Session`](crate::Session), so that another process can continue
+    /// it.
+    ///
+    /// Use `to_string` and `parse` to convert it to and from text.
     SessionToken
 }
 
 token! {
-    /// Up to where a watch has shown the changes of a zone: another watch of that zone goes on there.
+    /// An opaque position in the change stream of one zone. A watch in the same zone can resume from it.
+    ///
+    /// Use `to_string` and `parse` to convert it to and from text.
     Revision
 }
 
 impl SessionToken {
-    /// Asks the node for a token, where there is none yet.
+    /// Returns the token that starts a new session. A node responds to it with a real session token.
     pub const fn begin() -> Self {
         Self(Bytes::from_static(&[0]))
     }
 }
 
-/// Names one operation through all of its attempts.
+/// An idempotency key. All attempts of one write carry the same op id, so that the write is applied at most once in a zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct OpId {
-    /// The stamp a node issued, in milliseconds.
+    /// A timestamp issued by a node, in milliseconds since the Unix epoch.
     pub stamp_ms: u64,
-    /// Ten bytes that a thread has chosen at random, and a number that it counts on; or whatever else a caller likes.
+    /// A unique number. [`OpId::fresh`] combines 80 random bits per thread with a sequence number, but any unique value works.
     pub id: u128,
 }
 
-/// Bits of an id that a process counts in: more than it can use up.
+/// Number of low bits of an id that hold the sequence number. A process cannot exhaust them.
 const NUMBER_BITS: u32 = 48;
 
-/// The same for a thread, until its process forks. Not by `rand::random`, whose state a fork copies, nor under a lock, which it may
-/// copy while it is held.
+/// Returns random bits that stay the same for this thread until the process forks.
+///
+/// It uses neither `rand::random`, whose state a fork copies, nor a lock, which a fork could copy in the locked state.
 fn of_thread() -> u128 {
     thread_local!(static CHOSEN: Cell<Option<(u32, u128)>> = const { Cell::new(None) });
     let process = std::process::id();
@@ -123,10 +135,10 @@ fn of_thread() -> u128 {
 }
 
 impl OpId {
-    /// A fresh one.
+    /// Creates a unique op id with the given timestamp, which can come from [`Client::time_ms`](crate::Client::time_ms).
     ///
-    /// Ids of one thread differ in their number only, so that records which bear them pack well where they travel
-    /// together; those of two differ in eighty random bits, also after a fork.
+    /// Ids from one thread differ only in their sequence number, so batches of records compress well. Ids from different threads
+    /// or forked processes differ in 80 random bits.
     pub fn fresh(stamp_ms: u64) -> Self {
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
@@ -143,7 +155,7 @@ impl OpId {
         }
     }
 
-    /// `None` unless the id has 16 bytes.
+    /// Converts a protobuf op id. Returns `None` unless its id is 16 bytes long.
     pub fn from_wire(op_id: &wire::OpId) -> Option<Self> {
         let id = <[u8; 16]>::try_from(op_id.id.as_ref()).ok()?;
         Some(Self {

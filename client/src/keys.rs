@@ -1,7 +1,6 @@
-//! Reads and writes of single keys: one, or many at once.
+//! Reads and writes of single keys, individually or in batches.
 //!
-//! Keys and values are whatever is bytes, borrowed or not. Options are copied before there is anything to wait for, so they may be
-//! temporaries of a call that is awaited later.
+//! The methods copy their options before they return a future, so a caller may pass a temporary and await the future later.
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -20,37 +19,37 @@ use crate::results::{Versions, Written};
 use crate::routes::Reach;
 use crate::session::Borne;
 
-/// Operations of one batch in flight at once.
+/// Maximum number of operations of one batch in flight.
 const BATCH_IN_FLIGHT: usize = 256;
 
-/// One write of a batch, for [`Client::batch_write`].
+/// One write in a call to [`Client::batch_write`].
 #[derive(Clone, Debug)]
 pub enum Write {
     /// Stores a value.
     Put {
-        /// The key.
+        /// The key to write.
         key: Bytes,
-        /// Its value.
+        /// The value to store.
         value: Bytes,
-        /// What it replaces, and the rest.
+        /// The condition, write level, TTL and other options of the put.
         options: WriteOptions,
     },
-    /// Removes a key.
+    /// Deletes a key.
     Delete {
-        /// The key.
+        /// The key to delete.
         key: Bytes,
-        /// What it replaces, and the rest.
+        /// The condition, write level and other options of the delete.
         options: WriteOptions,
     },
 }
 
-/// A copy of what a caller has lent.
+/// Copies borrowed bytes into a `Bytes`.
 pub(crate) fn bytes_of(text: impl AsRef<[u8]>) -> Bytes {
     Bytes::copy_from_slice(text.as_ref())
 }
 
 impl Client {
-    /// Reads all versions of a key. An absent key is not an error. [`Client::entry`] also says when they expire.
+    /// Reads all versions of a key. An absent key is not an error. Use [`Client::entry`] to get expiry times too.
     pub fn get<K: Into<Bytes>>(
         &self,
         key: K,
@@ -60,7 +59,7 @@ impl Client {
         async move { Ok(self.read(key, &options, false).await?.versions) }
     }
 
-    /// Reads all versions of a key, with the time that each has left. An absent key is not an error.
+    /// Reads all versions of a key, with their expiry times and map fields. An absent key is not an error.
     pub fn entry<K: AsRef<[u8]>>(
         &self,
         key: K,
@@ -96,7 +95,7 @@ impl Client {
         Ok(entry)
     }
 
-    /// Stores a value, on the conditions and at the level that the options name.
+    /// Stores a value, with the condition, write level and TTL given in `options`.
     pub fn put<K: Into<Bytes>, V: Into<Bytes>>(
         &self,
         key: K,
@@ -107,7 +106,7 @@ impl Client {
         async move { self.write(key, Some(value), &options, None).await }
     }
 
-    /// Removes a key, on the conditions and at the level that the options name. An absent key is not an error.
+    /// Deletes a key, with the condition and write level given in `options`. An absent key is not an error.
     pub fn delete<K: Into<Bytes>>(
         &self,
         key: K,
@@ -117,7 +116,7 @@ impl Client {
         async move { self.write(key, None, &options, None).await }
     }
 
-    /// Stores a value, or removes the key where there is none. It is tried within `reach`; without one, where the operation allows.
+    /// Stores a value, or deletes the key if `value` is `None`. `reach` overrides the zones to which the write may be sent.
     pub(crate) async fn write(
         &self,
         key: Bytes,
@@ -133,8 +132,9 @@ impl Client {
         self.written(key, (operation, borne), reach).await
     }
 
-    /// Stores a value that expires at a moment, in milliseconds since 1970. Nodes of earlier releases go by the time to live in the
-    /// options, so give that, too.
+    /// Stores a value that expires at `expires_at_ms`, in milliseconds since the Unix epoch.
+    ///
+    /// `options.ttl` must be set too, because nodes of earlier releases ignore the expiry time and use the TTL.
     pub async fn put_until(
         &self,
         (key, value): (Bytes, Bytes),
@@ -169,7 +169,7 @@ impl Client {
         Ok(written)
     }
 
-    /// Reads many keys. Not atomic: one result per key, in the order asked.
+    /// Reads several keys concurrently and returns one result per key, in the order of `keys`. The batch is not atomic.
     pub fn batch_get(
         &self,
         keys: Vec<Bytes>,
@@ -183,8 +183,9 @@ impl Client {
         }
     }
 
-    /// Makes many writes. Not atomic: one result per write, in the order given; writes of one batch to the same key
-    /// take effect in any order.
+    /// Executes several writes concurrently and returns one result per write, in the order of `writes`.
+    ///
+    /// The batch is not atomic, and writes to the same key may be applied in any order.
     pub async fn batch_write(&self, writes: Vec<Write>) -> Vec<Result<Written, Error>> {
         let writes = writes.into_iter().map(|write| self.write_one(write));
         stream::iter(writes)

@@ -1,7 +1,7 @@
-//! A keyspace as most programs use it: keys as they come, each call with what the keyspace says.
+//! [`Keyspace`], the high-level interface that most programs use.
 //!
-//! **What this is not.** Another way to the nodes: every call is one of [`Client`], which offers all the rest: write levels,
-//! conditions, op ids, bounds of transactions, watches that go on from a revision.
+//! Every method delegates to [`Client`] with default options. `Client` additionally offers write levels, conditions, op ids,
+//! transaction limits, and watches that resume from a revision.
 
 use std::time::Duration;
 
@@ -17,9 +17,9 @@ use crate::streams::{Changes, Entries, Follow};
 use crate::transaction::{Txn, TxnOptions, View};
 use crate::watch::{WatchQuery, follow};
 
-/// A keyspace: what most programs read and write with. Clones share connections.
+/// A handle for reading and writing one keyspace, returned by [`Client::open`]. Clones are cheap and share connections.
 ///
-/// Keys and values are whatever is bytes: `"text"`, a `String` or a reference to one, a `Vec<u8>`, an array.
+/// Keys and values can be any type that implements `AsRef<[u8]>`, such as `&str`, `String`, `Vec<u8>` or a byte array.
 ///
 /// ```no_run
 /// # async fn example(client: meridian_client::Client) -> Result<(), meridian_client::Error> {
@@ -47,19 +47,21 @@ impl From<Client> for Keyspace {
 }
 
 impl Client {
-    /// The client's own keyspace, for calls that need no options.
+    /// Returns a [`Keyspace`] handle for the keyspace that this client operates on.
     pub fn open_here(&self) -> Keyspace {
         self.clone().into()
     }
 
-    /// A keyspace, for calls that need no options. Asks nobody: whether there is one, the first call says.
+    /// Returns a handle for the keyspace `name`.
+    ///
+    /// No request is sent. If the keyspace does not exist, the first operation fails with `KEYSPACE_NOT_FOUND`.
     pub fn open(&self, name: &str) -> Keyspace {
         self.keyspace(name).into()
     }
 }
 
 impl Keyspace {
-    /// The client of this keyspace, for all that is not here.
+    /// Returns the underlying [`Client`] for this keyspace, whose methods take additional options.
     pub const fn client(&self) -> &Client {
         &self.client
     }
@@ -68,13 +70,13 @@ impl Keyspace {
         &self.read
     }
 
-    /// The same keyspace, whose reads are of this level and session.
+    /// Returns a handle whose reads use the read level and session token in `read`.
     #[must_use]
     pub fn reading(self, read: ReadOptions) -> Self {
         Self { read, ..self }
     }
 
-    /// The same keyspace, whose reads and writes belong to a session.
+    /// Returns a handle whose reads and writes belong to `session`.
     #[must_use]
     pub fn in_session(self, session: &Session) -> Self {
         Self {
@@ -88,7 +90,10 @@ impl Keyspace {
         self.client.entry(key, &self.read).await
     }
 
-    /// Stores a value: in place of the one there is; in a conflict, of the one that this zone wrote last.
+    /// Stores a value, replacing the current one.
+    ///
+    /// If the key is in conflict, only the newest sibling written in this zone is replaced. Use [`Keyspace::update`] to resolve
+    /// the conflict.
     pub async fn put(
         &self,
         key: impl AsRef<[u8]>,
@@ -97,7 +102,7 @@ impl Keyspace {
         self.put_with(key, value, &WriteOptions::default()).await
     }
 
-    /// Stores a value that expires.
+    /// Stores a value that expires after `ttl`.
     pub async fn put_for(
         &self,
         key: impl AsRef<[u8]>,
@@ -111,7 +116,7 @@ impl Keyspace {
         self.put_with(key, value, &options).await
     }
 
-    /// Stores a value in place of all that the zone holds of the key, siblings that nobody has read among it.
+    /// Stores a value that replaces all versions of the key in this zone, including siblings that no client has read.
     pub async fn overwrite(
         &self,
         key: impl AsRef<[u8]>,
@@ -124,7 +129,7 @@ impl Keyspace {
         self.put_with(key, value, &options).await
     }
 
-    /// Stores a value on the conditions and at the level that the options name.
+    /// Stores a value, with the condition, write level, TTL and lease given in `options`.
     pub async fn put_with(
         &self,
         key: impl AsRef<[u8]>,
@@ -135,14 +140,15 @@ impl Keyspace {
         self.client.put(key, value, options).await
     }
 
-    /// Removes a key, as [`Keyspace::put`] replaces it.
+    /// Deletes a key. If the key is in conflict, only the newest sibling written in this zone is deleted, as with
+    /// [`Keyspace::put`].
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Written, Error> {
         self.client
             .delete(bytes_of(key), &WriteOptions::default())
             .await
     }
 
-    /// All keys that begin so, in order.
+    /// Returns a stream of all entries whose keys start with `prefix`, in key order.
     pub fn scan(&self, prefix: impl AsRef<[u8]>) -> Entries {
         let query = ScanQuery {
             prefix: bytes_of(prefix),
@@ -152,11 +158,13 @@ impl Keyspace {
         self.client.scan(query).into_entries()
     }
 
-    /// Runs `body` in a transaction: what it writes is stored as one, and only if nothing that it has read has changed. Otherwise it
-    /// is run again from its beginning, each time with copies of what it has captured.
+    /// Runs `body` in an optimistic transaction and returns its result.
     ///
-    /// An error of the body ends the transaction without effect, [`Error::abort`] on purpose. [`Client::txn`] takes other bounds, and
-    /// says what the commit did.
+    /// The writes are committed atomically, and only if none of the data that the body read has changed. After a conflict, the
+    /// body runs again with a fresh clone of its captured variables.
+    ///
+    /// If the body returns an error, the transaction ends without effect. Return [`Error::abort`] to abort on purpose.
+    /// [`Client::txn`] accepts other limits and also returns details of the commit.
     ///
     /// ```no_run
     /// # async fn example(shop: meridian_client::Keyspace, order: String) -> Result<(), meridian_client::Error> {
@@ -180,12 +188,12 @@ impl Keyspace {
         Ok(committed.value)
     }
 
-    /// Opens a view: the whole keyspace at one point in time, for reports that must add up.
+    /// Opens a [`View`], a consistent read-only snapshot of the whole keyspace.
     pub async fn view(&self) -> Result<View, Error> {
         self.client.view().await
     }
 
-    /// Takes a lease, so that one process at a time does something; renews it until it is ended, dropped or lost.
+    /// Acquires a [`Lease`], a distributed lock with a TTL. It is renewed in the background until it is ended, dropped or lost.
     pub fn lease<N: AsRef<[u8]>>(
         &self,
         name: N,
@@ -194,14 +202,18 @@ impl Keyspace {
         self.client.lease(bytes_of(name), options)
     }
 
-    /// All changes of keys that begin so, from now on. It outlasts nodes, links and the zone.
+    /// Returns a stream of all future changes to keys that start with `prefix`.
+    ///
+    /// The stream resumes automatically after node failures, broken connections and outages of the client's zone.
     pub fn watch(&self, prefix: impl AsRef<[u8]>) -> Changes {
         self.client
             .watch(WatchQuery::prefix(bytes_of(prefix)))
             .events()
     }
 
-    /// All keys that begin so, then all of their changes, without a gap: what a cache or a queue is fed with.
+    /// Returns a stream of all current entries whose keys start with `prefix`, followed by all later changes, without a gap.
+    ///
+    /// Use it to maintain a local copy or to feed a queue.
     ///
     /// ```no_run
     /// # async fn example(shop: meridian_client::Keyspace) -> Result<(), meridian_client::Error> {

@@ -1,4 +1,4 @@
-//! The Rust client of Meridian, a key-value store that spans availability zones.
+//! The async Rust client for Meridian, a geo-replicated key-value store. It requires a Tokio runtime.
 //!
 //! ```no_run
 //! use meridian_client::{Client, Error};
@@ -15,35 +15,50 @@
 //! }
 //! ```
 //!
-//! | to | there is |
+//! | Task | API |
 //! |---|---|
-//! | connect | [`Client::builder`] |
-//! | read, write, scan, expire, merge, count | [`Keyspace`] |
-//! | change several keys as one | [`Keyspace::txn`], [`Transaction`] |
-//! | read many keys as of one moment | [`View`] |
-//! | read the same keys often | [`Keyspace::cached`] |
-//! | read very many, side by side | [`Keyspace::parts`] |
-//! | be told of changes | [`Keyspace::follow`], [`Keyspace::watch`] |
-//! | have one process at a time do something | [`Lease`] |
-//! | choose how fresh reads and how safe writes are | [`ReadOptions`], [`WriteOptions`] |
-//! | see one's own writes from another zone | [`Session`] |
-//! | decide what to do after an error | [`Error`], [`reason`] |
+//! | Connect to a cluster | [`Client::builder`] |
+//! | Read, write and scan keys; use TTLs, counters and maps | [`Keyspace`] |
+//! | Resolve conflicts with read-modify-write | [`Keyspace::update`] |
+//! | Change several keys atomically | [`Keyspace::txn`], [`Transaction`] |
+//! | Read from a consistent snapshot | [`View`] |
+//! | Cache frequently read keys | [`Keyspace::cached`] |
+//! | Read a large keyspace in parallel | [`Keyspace::parts`] |
+//! | Receive changes | [`Keyspace::follow`], [`Keyspace::watch`] |
+//! | Take a distributed lock | [`Lease`] |
+//! | Choose consistency and durability levels | [`ReadOptions`], [`WriteOptions`] |
+//! | Read your own writes in another zone | [`Session`] |
+//! | Handle errors | [`Error`], [`reason`] |
+//! | Administer the cluster | [`Client::admin`] |
 //!
-//! `docs/guides/rust.md` in the repository has longer examples, which its tests run.
+//! `docs/guides/rust.md` in the repository has longer examples, which are run as tests.
 //!
-//! # What it does
+//! # Terms
 //!
-//! A [`Client`] learns the cluster from any endpoint, keeps one multiplexed stream per node, sends each operation to the node that leads its
-//! shard in the wanted zone, and retries within the deadline: at other nodes of the zone, then in other zones. It is cheap to clone; hundreds
-//! of operations may be in flight at once. It caches no values unless asked to, resolves no conflicts, and reads no environment.
+//! * A *zone* is a failure domain, such as a data center or region. Each client prefers the nodes of one zone.
+//! * A *keyspace* is a named set of keys with one replication mode: `async`, `sync` or `snapshot`.
+//! * *Siblings* are concurrent versions of a key. A read returns all of them, and the key is *in conflict* until a write replaces
+//!   them.
+//! * A causal [`Context`] identifies the versions that a read returned, so that a write can replace exactly those.
+//! * An *op id* ([`OpId`]) is the idempotency key of a write.
 //!
-//! * Every call has a deadline; every queue and every number of retries is bounded.
-//! * One operation keeps one op id through all of its attempts, so it takes effect at most once inside a zone.
-//! * Only reads, writes without a condition and [updates](Keyspace::update) are tried in another zone, and only when the own one does not help.
-//! * An error says `effect none` only if *no* attempt of the operation can have had an effect.
+//! # Routing and retries
 //!
-//! Its own code is best read from `execute` (the loop of attempts) on: `routes` (who is asked), `link` (the stream), `place` (the connection),
-//! `transaction` and `watch`.
+//! A [`Client`] discovers the cluster from any endpoint and keeps one multiplexed gRPC stream per node. It sends each operation
+//! to the leader of the key's shard in the client's zone. After a failure it retries until the deadline, first at other nodes of
+//! that zone and then in other zones.
+//!
+//! A client is cheap to clone, and hundreds of operations can be in flight concurrently. It does not cache values unless you
+//! create a [`Cache`], does not resolve conflicts, and does not read environment variables.
+//!
+//! * Every call has a deadline, and all queues and retries are bounded.
+//! * All attempts of a write use the same op id, so the write takes effect at most once within a zone.
+//! * Only reads, unconditional writes and [updates](Keyspace::update) fail over to another zone, and only if the client's zone
+//!   cannot serve them.
+//! * An error reports [`Effect::None`] only if *no* attempt of the operation can have taken effect.
+//!
+//! To read the source, start with `execute` (the retry loop), then `routes` (node selection), `link` (the stream), `place`
+//! (connections), `transaction` and `watch`.
 
 mod admin;
 mod builder;
@@ -107,11 +122,13 @@ pub use transaction::{
 };
 pub use watch::{Followed, Watch, WatchBatch, WatchEvent, WatchKeys, WatchQuery};
 
-/// The wire contract, for callers that work on it directly.
+/// The protobuf messages and gRPC stubs, for callers that use the wire protocol directly.
 pub use meridian_proto as proto;
 
-/// The keyspace that exists from the start.
+/// The name of the keyspace that is created when a cluster is bootstrapped.
 pub const DEFAULT_KEYSPACE: &str = "default";
 
-/// Largest message a client accepts. Pages are far smaller; all that is stored of one key may be as large.
+/// The maximum size of a response that the client accepts, in bytes.
+///
+/// Scan pages are much smaller, but all versions of a single key together can be this large.
 pub const MESSAGE_SIZE_BYTES_MAX: usize = 256 << 20;

@@ -1,4 +1,4 @@
-//! A name and its password, with every call.
+//! Password authentication, which adds an `authorization` header to every call.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,10 +10,10 @@ use tonic::{Request, Status};
 use crate::channel::VerifiedChannel;
 use crate::error::Error;
 
-/// A connection whose calls say who makes them.
+/// A channel that adds the user's credentials, if any, to every call.
 pub(crate) type Channel = InterceptedService<VerifiedChannel, Login>;
 
-/// Nobody is named without one.
+/// An interceptor that holds the `authorization` header. The default adds no header.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Login(Option<MetadataValue<Ascii>>);
 
@@ -32,7 +32,7 @@ impl Login {
         Ok(Self(Some(value)))
     }
 
-    /// Calls over a connection, in this name.
+    /// Wraps a channel so that its calls carry these credentials.
     pub(crate) fn over<C>(&self, channel: C) -> InterceptedService<C, Self> {
         InterceptedService::new(channel, self.clone())
     }

@@ -1,4 +1,4 @@
-//! Maps: keys with fields that all zones write.
+//! Maps: keys with fields that different zones can write concurrently.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,9 @@ use crate::keyspace::Keyspace;
 use crate::options::{WireIntent, WriteOptions, millis};
 use crate::results::Written;
 
-/// What is to become of fields of one map, all or none. Of a name that is given twice the last counts.
+/// A set of changes to the fields of one map, applied atomically by [`Keyspace::change_fields`].
+///
+/// If a field is given more than once, the last change is used.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[must_use]
 pub struct Fields {
@@ -25,32 +27,33 @@ pub struct Fields {
 }
 
 impl Fields {
-    /// None yet.
+    /// Creates an empty set of changes.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The field gets this value.
+    /// Sets a field to `value`.
     pub fn put(self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         self.with(name, Change::Put(bytes_of(value)))
     }
 
-    /// The same if it has none; else nothing at all is done, and the write fails with `VERSION_MISMATCH`.
+    /// Sets a field that does not exist yet. If it exists, the whole write fails with `VERSION_MISMATCH` and has no effect.
     pub fn put_if_absent(self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         self.with(name, Change::PutIfAbsent(bytes_of(value)))
     }
 
-    /// The field goes.
+    /// Deletes a field.
     pub fn delete(self, name: impl AsRef<[u8]>) -> Self {
         self.with(name, Change::Delete(true))
     }
 
-    /// This is added to the field's number; what all zones add sums up.
+    /// Adds `by` to a counter field. Adds in different zones are summed.
     pub fn add(self, name: impl AsRef<[u8]>, by: i64) -> Self {
         self.with(name, Change::Add(by))
     }
 
-    /// The map expires at this moment, in milliseconds since 1970, whatever time to live the options name.
+    /// Sets the expiry time of the map, in milliseconds since the Unix epoch. It takes precedence over the TTL in the write
+    /// options.
     pub const fn until(mut self, expires_at_ms: Option<u64>) -> Self {
         self.expires_at_ms = expires_at_ms;
         self
@@ -70,7 +73,7 @@ impl Fields {
     }
 }
 
-/// Each field gets its value.
+/// Collects name-value pairs into changes that set each field.
 impl<N: AsRef<[u8]>, V: AsRef<[u8]>> FromIterator<(N, V)> for Fields {
     fn from_iter<I: IntoIterator<Item = (N, V)>>(pairs: I) -> Self {
         let pairs = pairs.into_iter();
@@ -78,21 +81,25 @@ impl<N: AsRef<[u8]>, V: AsRef<[u8]>> FromIterator<(N, V)> for Fields {
     }
 }
 
-/// An acknowledged change of fields.
+/// The result of [`Client::change_fields`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FieldsChanged {
-    /// After an add the sum, as the zone knows it; of several, that of the last name. Else how many fields came or went.
+    /// The new value of the counter field if the changes include an add, otherwise the number of fields created or deleted.
+    ///
+    /// With several adds, it is the value of the field whose name sorts last. The value is the one known in the executing zone.
     pub number: i64,
-    /// Its acknowledgement.
+    /// The acknowledgement of the write.
     pub written: Written,
 }
 
 impl Client {
-    /// Changes fields of a map; a key that holds nothing becomes one. With a time to live in the options the map gets it, else it keeps its own.
-    /// With an intent, what a put would replace goes first. A key that holds a value is refused with `WRONG_TYPE`.
+    /// Changes fields of a map atomically. An absent key becomes a map, and a key with a plain value fails with `WRONG_TYPE`.
     ///
-    /// It is never tried in another zone.
+    /// If `options` has a TTL, it replaces the map's TTL; otherwise the map keeps its TTL. With an intent other than the default,
+    /// the data that a put with that intent would replace is deleted first.
+    ///
+    /// This write never fails over to another zone.
     pub fn change_fields<K: AsRef<[u8]>>(
         &self,
         key: K,
@@ -141,7 +148,10 @@ impl Client {
 }
 
 impl Keyspace {
-    /// Changes fields of a map, and returns the sum of an add, or else how many fields came or went ([`Client::change_fields`]).
+    /// Changes fields of a map atomically; see [`Client::change_fields`].
+    ///
+    /// Returns the new value of the counter field if the changes include an add, otherwise the number of fields created or
+    /// deleted.
     ///
     /// ```no_run
     /// # use meridian_client::Fields;
@@ -159,7 +169,8 @@ impl Keyspace {
         Ok(changed.await?.number)
     }
 
-    /// Reads a map; no fields where the key holds nothing. Fails with `WRONG_TYPE` where it holds a value.
+    /// Reads all fields of a map. The result is empty if the key is absent. Fails with `WRONG_TYPE` if the key holds a plain
+    /// value.
     pub async fn fields(&self, key: impl AsRef<[u8]>) -> Result<BTreeMap<Bytes, Bytes>, Error> {
         let entry = self.get(key).await?;
         Ok(entry

@@ -1,4 +1,4 @@
-//! What a caller may ask for, beside key and value.
+//! Options for reads, writes and scans.
 
 use std::time::Duration;
 
@@ -8,21 +8,22 @@ use meridian_proto::kv::v1 as wire;
 use crate::ids::{Context, OpId, SessionToken};
 use crate::lease::LeaseRef;
 
-/// How fresh a read must be.
+/// The consistency level of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadLevel {
-    /// What the keyspace says for reads that name no level; linearizable, unless its operator has chosen another.
+    /// Uses the keyspace's default read level, which is linearizable unless an operator has changed it.
     #[default]
     OfKeyspace,
-    /// The newest committed value.
+    /// Returns the latest committed value: of the zone in an `async` keyspace, and of the whole cluster in a `sync` keyspace.
     Linearizable,
-    /// Whatever the nearest replica holds.
+    /// Returns the value on the nearest replica, which may be stale.
     Eventual,
-    /// Never older than the session token.
+    /// Returns data that is at least as new as everything the session has read or written.
     Session,
-    /// No older than this.
+    /// Returns data that includes every write acknowledged, in any zone, more than this duration ago. Otherwise fails with
+    /// `STALE`.
     Bounded(Duration),
-    /// Merged from so many zones.
+    /// Reads the key in this many zones and merges the results. Scans do not support this level.
     Zones(u32),
 }
 
@@ -61,27 +62,27 @@ impl ReadLevel {
     }
 }
 
-/// What a read of the level `session` does when the replica at hand is behind its token.
+/// The behavior of a read at [`ReadLevel::Session`] when the replica has not yet received all writes that the session has seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnBehind {
-    /// It waits for the replica, within the deadline.
+    /// Waits for the replica to catch up, at most until the deadline.
     #[default]
     Wait,
-    /// It goes on to a node that is further, of whatever zone the client may ask.
+    /// Retries at a node that is further ahead, which may be in another zone if the client is allowed to leave its zone.
     Redirect,
-    /// It fails at once with `STALE`.
+    /// Fails immediately with `STALE`.
     Fail,
 }
 
-/// Where a write must be durable before it is acknowledged.
+/// The number of zones in which a write must be durable before it is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WriteLevel {
-    /// In the zone that takes it.
+    /// Requires only the durability of the keyspace's mode: one zone, or at least two in a `sync` keyspace.
     #[default]
     Zone,
-    /// In so many zones.
+    /// Requires the write to be durable in this many zones.
     Zones(u32),
-    /// In all zones.
+    /// Requires the write to be durable in all zones of the keyspace.
     All,
 }
 
@@ -113,25 +114,27 @@ impl WriteLevel {
     }
 }
 
-/// What a write replaces.
+/// Specifies which existing versions a write replaces, and under which condition it is applied.
+///
+/// A write whose condition is not met fails with `VERSION_MISMATCH`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Intent {
-    /// The key's version when there is exactly one; in a conflict the newest sibling its own zone wrote.
+    /// Replaces the current version. If the key is in conflict, replaces only the newest sibling written in the same zone.
     #[default]
     Blind,
-    /// Exactly what the context covers.
+    /// Replaces exactly the versions that the context covers. Any other versions remain as siblings.
     Context(Context),
-    /// Everything the zone holds of the key.
+    /// Replaces all versions of the key that the zone has.
     Overwrite,
-    /// Nothing: done only when the key is absent.
+    /// Writes only if the key is absent.
     IfAbsent,
-    /// What the context covers: done only when the key holds nothing else.
+    /// Writes only if the context covers all current versions of the key, and replaces them.
     IfContext(Context),
-    /// What is there: done only when the key holds exactly one version, with this value.
+    /// Writes only if the key has exactly one version and that version has this value (compare-and-swap).
     IfValue(Bytes),
 }
 
-/// An intent in the words of the wire.
+/// The protobuf fields that encode an [`Intent`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WireIntent {
     pub(crate) intent: i32,
@@ -157,7 +160,7 @@ impl Intent {
         }
     }
 
-    /// Bytes that it takes beside its key and value.
+    /// Returns the size of the context or expected value, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Blind | Self::Overwrite | Self::IfAbsent => 0,
@@ -167,14 +170,14 @@ impl Intent {
     }
 }
 
-/// How a read is done: how fresh the answer must be, and in which session.
+/// The consistency level and session of a read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadOptions {
-    /// How fresh the answer must be.
+    /// The consistency level of the read.
     pub level: ReadLevel,
-    /// Session token to honour and to join into the one returned.
+    /// The session token that the read must respect. The token in the result covers both this token and the read.
     pub session: SessionToken,
-    /// With [`ReadLevel::Session`].
+    /// The behavior when the replica is behind the session. It applies only to [`ReadLevel::Session`].
     pub on_behind: OnBehind,
 }
 
@@ -191,7 +194,7 @@ impl ReadOptions {
         })
     }
 
-    /// A read at this level, without a session.
+    /// Returns options for a read at `level`, without a session.
     pub fn level(level: ReadLevel) -> Self {
         Self {
             level,
@@ -200,25 +203,27 @@ impl ReadOptions {
     }
 }
 
-/// How a put or delete is done: on which condition, how safe, for how long.
+/// The condition, durability level, TTL and other options of a write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteOptions {
-    /// What it replaces.
+    /// The versions that the write replaces, and the condition under which it is applied.
     pub intent: Intent,
-    /// Where it must be durable.
+    /// The number of zones in which the write must be durable before it is acknowledged.
     pub level: WriteLevel,
-    /// Given only to go on with an operation begun earlier; otherwise the client makes one.
+    /// The op id of an earlier write to retry. If `None`, the client generates one.
     pub op_id: Option<OpId>,
-    /// The version expires after this long. Puts only.
+    /// The time after which the written data expires. Deletes ignore it.
     pub ttl: Option<Duration>,
-    /// The version vanishes with this lease, which must be of the same zone. Puts only.
+    /// The lease to attach the value to, so that the value is deleted when the lease ends.
+    ///
+    /// It applies only to puts, and the lease must have been acquired in the same zone.
     pub lease: Option<LeaseRef>,
-    /// Session token to join into the one returned.
+    /// The session token to extend. The token in the result covers both this token and the write.
     pub session: SessionToken,
 }
 
 impl WriteOptions {
-    /// A write that replaces exactly what `context` covers.
+    /// Returns options for a write that replaces exactly the versions that `context` covers.
     pub fn replacing(context: Context) -> Self {
         Self {
             intent: Intent::Context(context),
@@ -227,22 +232,22 @@ impl WriteOptions {
     }
 }
 
-/// Which keys a scan returns.
+/// The key range, page size and read options of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScanQuery {
-    /// Keys that begin with it.
+    /// The prefix that all returned keys must have.
     pub prefix: Bytes,
-    /// First key, inclusive. Empty: from the start.
+    /// The first key of the range, inclusive. If empty, the range has no lower bound.
     pub from: Bytes,
-    /// End, exclusive. Empty: to the end.
+    /// The end of the range, exclusive. If empty, the range has no upper bound.
     pub to: Bytes,
-    /// Most entries in one page; 0 for the server's default.
+    /// The maximum number of entries per page, or 0 for the server's default.
     pub page_size: u32,
-    /// Without values.
+    /// Whether to omit the values.
     pub keys_only: bool,
-    /// Only keys in conflict.
+    /// Whether to return only keys that are in conflict.
     pub conflicts_only: bool,
-    /// How fresh, and which session.
+    /// The consistency level and session of the scan.
     pub read: ReadOptions,
 }
 

@@ -1,4 +1,4 @@
-//! Where a node is, who must answer there, and how it is connected to.
+//! Node addresses and the transport settings for connecting to them.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An address, and the node that is known to be there, if one is.
+/// An address, with the name of the node expected there if it is known.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Place {
     pub(crate) addr: String,
@@ -41,7 +41,7 @@ impl Place {
     }
 }
 
-/// By plain text, or by TLS.
+/// The transport settings of a client: TLS files, credentials and the pinned cluster.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wire {
     keeper: Option<Arc<Keeper>>,
@@ -50,7 +50,7 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    /// Without files it is plain text.
+    /// Loads the TLS files. If neither path is given, connections use plain text.
     pub(crate) fn new(ca: Option<PathBuf>, cert: Option<PathBuf>) -> Result<Self, Error> {
         let files = match (ca, cert) {
             (None, None) => return Ok(Self::default()),
@@ -64,7 +64,7 @@ impl Wire {
         })
     }
 
-    /// The same for calls in somebody's name.
+    /// Adds a user's credentials to all calls.
     pub(crate) fn in_name_of(self, login: Login) -> Self {
         Self { login, ..self }
     }
@@ -130,7 +130,7 @@ mod tests {
     use crate::error::Effect;
     use crate::reason;
 
-    /// An address that answers no caller, as that of a machine that is off: the queue in front of it is full.
+    /// Returns an address that never accepts a connection, like a machine that is off, by filling a listener's accept queue.
     async fn silent() -> (String, impl Sized) {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();

@@ -1,153 +1,155 @@
-//! Why things fail, by name: what [`Error::reason`](crate::Error::reason) says. `docs/reference/errors.md` has the facts of each.
+//! The stable error reasons that [`Error::reason`](crate::Error::reason) returns.
 //!
-//! Later nodes may have more.
+//! `docs/reference/errors.md` lists the effect of each error and whether it can be retried. Nodes of later releases may return
+//! reasons that are not listed here.
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         $($(#[$doc])* pub const $name: &str = stringify!($name);)*
 
-        /// All of them.
+        /// Every reason defined in this module.
         #[cfg(test)]
         const ALL: &[&str] = &[$($name),*];
     };
 }
 
 reasons! {
-    /// The answer is larger than the caller takes.
+    /// The response exceeds the maximum message size that the caller accepts.
     ANSWER_TOO_LARGE,
-    /// A node has answered what the contract does not allow.
+    /// A node sent a response that violates the protocol.
     BAD_ANSWER,
-    /// An op id is malformed, or of the future.
+    /// The op id is malformed, or its timestamp is too far in the future.
     BAD_OP_ID,
-    /// A page token is of another scan.
+    /// The page token belongs to a different scan.
     BAD_PAGE_TOKEN,
-    /// What is asked of a keyspace makes no sense.
+    /// The requested keyspace settings are invalid.
     BAD_POLICY,
-    /// A shard that the keyspace does not have.
+    /// The request names a shard that the keyspace does not have.
     BAD_SHARD,
-    /// A context or session that no node of the cluster has issued, or for something else.
+    /// A causal context, session token or other token is malformed, or was issued for another cluster, keyspace or key.
     BAD_TOKEN,
-    /// More operations in one batch than are taken.
+    /// The batch contains more operations than a node accepts.
     BATCH_TOO_LARGE,
-    /// The call needs a certificate, and none was shown.
+    /// The call requires a client certificate, and none was presented.
     CERTIFICATE_REQUIRED,
-    /// Changes after a watcher's revision are not kept any more.
+    /// The zone no longer retains all changes after the revision from which the watch was to resume.
     COMPACTED,
-    /// A transaction met another one, or what it read has changed.
+    /// The transaction conflicted with another transaction, or data that it read has changed.
     CONFLICT,
-    /// Stored bytes are damaged.
+    /// Stored data is corrupted, and no intact replica could serve the request.
     CORRUPTION,
-    /// It took too long.
+    /// The request did not complete before its deadline.
     DEADLINE_EXCEEDED,
-    /// Too few disks have room.
+    /// Too few replicas of the shard have free disk space.
     DISK_FULL,
-    /// The zone has lost its disks, and does not have its data back.
+    /// The zone has lost its disks and has not recovered its data yet.
     DISK_LOST,
-    /// The node is stopping.
+    /// The node is shutting down.
     DRAINING,
-    /// The node takes no faults from experiments.
+    /// The node was started without fault injection.
     FAULTS_DISABLED,
-    /// The node does not know what a write is to replace.
+    /// The node does not support the [`Intent`](crate::Intent) of the write, because it is older than the client.
     INTENT_UNSUPPORTED,
-    /// Something is broken.
+    /// An internal error occurred in the node.
     INTERNAL,
-    /// An argument makes no sense.
+    /// An argument of the request is invalid.
     INVALID_ARGUMENT,
-    /// There is such a keyspace already.
+    /// A keyspace with this name already exists.
     KEYSPACE_EXISTS,
-    /// The keyspace is being altered; it is served again in a moment.
+    /// The keyspace is briefly unavailable during a mode change.
     KEYSPACE_MOVING,
-    /// No such keyspace.
+    /// The keyspace does not exist.
     KEYSPACE_NOT_FOUND,
-    /// A key has at least one byte.
+    /// The key is empty. A key must have at least one byte.
     KEY_EMPTY,
-    /// The key holds nothing that could have another time to live.
+    /// The TTL cannot be changed because the key does not exist.
     KEY_NOT_FOUND,
-    /// A key is too long.
+    /// The key exceeds the maximum key size.
     KEY_TOO_LARGE,
-    /// Another holds the lease.
+    /// Another client holds the lease, or may still hold it after the zone lost its disks.
     LEASE_HELD,
-    /// The lease stands no longer.
+    /// The lease has expired or was released.
     LEASE_LOST,
-    /// A write names a lease that does not stand.
+    /// The write is attached to a lease that is not currently held.
     LEASE_NOT_FOUND,
-    /// Fewer zones than asked for have the write in time; it stands.
+    /// The write was applied, but did not reach the requested number of zones before the deadline.
     LEVEL_NOT_REACHED,
-    /// The mode, or this kind of request, does not offer the level.
+    /// The keyspace's mode or this type of request does not support the requested read or write level.
     LEVEL_UNSUPPORTED,
-    /// The name or its password is wrong.
+    /// The user name or password is wrong.
     LOGIN_FAILED,
-    /// No such mode.
+    /// The node does not support the requested replication mode.
     MODE_UNSUPPORTED,
-    /// An upgrade cannot be finished yet.
+    /// The request, such as finishing an upgrade, needs all nodes to run the new release, but some are older or not connected.
     NODES_BEHIND,
-    /// The node is not a member of the cluster yet.
+    /// The node has not joined the cluster yet, or was started with an outdated data directory.
     NOT_ADMITTED,
-    /// What the key holds is no number, or several versions.
+    /// The key cannot be used as a counter, because its value is not an integer or it has conflicting versions.
     NOT_A_NUMBER,
-    /// The zone only mirrors the keyspace.
+    /// This zone has only a read-only mirror of the keyspace. The request must go to the keyspace's home zone.
     NOT_HOME_ZONE,
-    /// Another node leads the shard, or none is known to.
+    /// Another node is the leader of the shard, or no leader is known.
     NOT_LEADER,
-    /// No majority of the replicas is reachable.
+    /// A quorum of the shard's replicas is unreachable.
     NO_QUORUM,
-    /// The node cannot show the changes of a shard.
+    /// The node cannot serve a watch because it has no complete replica of one of the shards.
     NO_REPLICA,
-    /// The op id was used for another key.
+    /// The op id was already used for a different key.
     OP_ID_REUSED,
-    /// The sum would be past 64 bits.
+    /// The add would overflow the counter, which is a signed 64-bit integer.
     OUT_OF_RANGE,
-    /// Whether it took effect is not known: the op id settles it.
+    /// The operation may or may not have taken effect. Retry it with the same op id to find out.
     OUTCOME_UNKNOWN,
-    /// A queue is full.
+    /// A queue on the node is full, or the node has reached its connection limit.
     OVERLOADED,
-    /// The certificate is for something else.
+    /// The user or certificate lacks a permission that the request requires.
     PERMISSION_DENIED,
-    /// The store has failed a write; the node stops.
+    /// The node's storage engine failed a write, or a log entry could not be applied. The node stops.
     POISONED,
-    /// The shard runs on an old copy of its store.
+    /// The shard was started from an outdated copy of its data, and rejects the request until it has recovered.
     QUARANTINED,
-    /// Another zone is further behind than the keyspace allows.
+    /// Replication lag exceeds the keyspace's `--max-lag`, or parallel reads have reached the node's bandwidth limit.
     RATE_LIMITED,
-    /// The session has seen writes that are lost.
+    /// The session has seen writes that were permanently lost with a zone.
     SESSION_LOST,
-    /// The replica is behind the session, or older than the bound.
+    /// The replica is behind the session, or is staler than the bound of the read allows.
     STALE,
-    /// The node speaks TLS only.
+    /// The node requires TLS for this request.
     TLS_REQUIRED,
-    /// Something is larger than its limit.
+    /// A size limit was exceeded, such as the maximum size of a map. The message names the limit.
     TOO_LARGE,
-    /// The key has as many siblings as it may: resolve it.
+    /// The key has reached the limit on the number or total size of its siblings. Resolve the conflict first.
     TOO_MANY_SIBLINGS,
-    /// A transaction reads or writes too much.
+    /// The keys and values of the transaction exceed the size limit.
     TRANSACTION_TOO_LARGE,
-    /// The link, or a proxy, has failed in a way that no node of the cluster words.
+    /// The connection or a proxy failed with an error that did not come from a Meridian node.
     TRANSPORT,
-    /// The body of a transaction has given it up.
+    /// The transaction closure returned [`Error::abort`](crate::Error::abort).
     TXN_ABORTED,
-    /// A transaction has more operations than are taken.
+    /// The transaction exceeds the limit on the number of reads and writes.
     TXN_TOO_MANY_OPERATIONS,
-    /// A transaction has been open for too long.
+    /// The transaction exceeded its time limit.
     TXN_TOO_OLD,
-    /// The node is of a release that does not know the request.
+    /// The node runs a release that does not support the request.
     UNIMPLEMENTED,
-    /// Nobody could be reached.
+    /// The client could not reach a node, and the request was not sent.
     UNREACHABLE,
-    /// A value is too long.
+    /// The value exceeds the maximum value size.
     VALUE_TOO_LARGE,
-    /// The condition of a write does not hold.
+    /// The condition of the write was not met.
     VERSION_MISMATCH,
-    /// The view of a read-only transaction is gone.
+    /// The snapshot of a [`View`](crate::View) or a parallel read is no longer available. Data already read from it remains
+    /// valid.
     VIEW_LOST,
-    /// The node does not know what a backup wants of it.
+    /// The node does not support the data selection of a backup request, because it is older than the backup tool.
     WANT_UNSUPPORTED,
-    /// A watcher takes its messages too slowly.
+    /// The node closed the watch because the client consumed events too slowly.
     WATCH_TOO_SLOW,
-    /// The key holds a map and a number was wanted, or a value and fields were.
+    /// A counter operation was used on a map, or a map operation on a plain value.
     WRONG_TYPE,
-    /// Fewer zones are heard than the level needs.
+    /// Fewer zones are reachable than the read level, the write level or the keyspace's `--ack all` setting requires.
     ZONES_SHORT,
-    /// No such zone.
+    /// The zone does not exist.
     ZONE_NOT_FOUND,
 }
 
@@ -158,7 +160,7 @@ mod tests {
 
     use super::ALL;
 
-    /// Words in capitals that stand in quotes in a folder's sources.
+    /// Collects the text between double quotes in all Rust files under a directory.
     fn said_in(folder: &Path, found: &mut BTreeSet<String>) {
         for entry in std::fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();

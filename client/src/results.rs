@@ -1,4 +1,4 @@
-//! What a caller gets back.
+//! Result types of reads, writes and scans.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use crate::entry::{Entry, Expiry, Map};
 use crate::ids::{Context, OpId, SessionToken};
 use crate::options::{ReadLevel, WriteLevel};
 
-/// The node that answered, and its zone.
+/// The node that served a request, and its zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServedBy {
-    /// Name of the zone.
+    /// The name of the zone.
     pub zone: String,
-    /// Name of the node.
+    /// The name of the node.
     pub node: String,
 }
 
@@ -27,12 +27,12 @@ impl From<wire::ServedBy> for ServedBy {
     }
 }
 
-/// Which cut of a `snapshot` keyspace a mirror has shown.
+/// Identifies the snapshot from which a mirror of a `snapshot` keyspace served a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MirrorStamp {
-    /// The generation, as the zone numbers them.
+    /// The number that the mirror's zone assigned to the snapshot.
     pub generation: u64,
-    /// When the cut was taken, by the clock of the home zone, in milliseconds since 1970.
+    /// The time of the snapshot by the home zone's clock, in milliseconds since the Unix epoch.
     pub cut_time_ms: u64,
 }
 
@@ -45,14 +45,14 @@ impl MirrorStamp {
     }
 }
 
-/// Which cut of a `snapshot` keyspace the mirror in one zone has shown.
+/// The snapshot that one zone's mirror used for a read at [`ReadLevel::Zones`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ZoneMirrored {
-    /// The zone.
+    /// The zone of the mirror.
     pub zone: String,
-    /// What it has shown.
+    /// The snapshot that the mirror read from.
     pub mirror: MirrorStamp,
-    /// How old that was.
+    /// The age of the snapshot at the time of the read.
     pub age: Duration,
 }
 
@@ -66,26 +66,28 @@ impl ZoneMirrored {
     }
 }
 
-/// One version of a key. After writes that had not seen one another several stand side by side.
+/// One version of a key. A key has several siblings after concurrent writes, where neither writer had seen the other's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sibling {
-    /// Empty when deleted.
+    /// The value, which is empty for a tombstone.
     pub value: Bytes,
-    /// A tombstone that stands beside a live version.
+    /// Whether this version is a tombstone: a delete that is concurrent with another version.
     pub deleted: bool,
-    /// Its dot, as text.
+    /// The unique id (dot) of the write that created this version, such as `us-east.94b1b405216a:2`.
     pub dot: String,
-    /// All dots, when a retried write landed in two zones; otherwise empty.
+    /// The ids of all writes that are merged into this version, or an empty list if there is only one.
+    ///
+    /// Writes are merged when a retried write was applied in two zones, or when concurrent writes stored the same value.
     pub dots: Vec<String>,
-    /// The zone that wrote it.
+    /// The zone in which the version was written.
     pub zone: String,
-    /// When, by that zone's clock, in milliseconds since 1970.
+    /// The time of the write by the clock of its zone, in milliseconds since the Unix epoch.
     pub written_at_ms: u64,
-    /// How long ago.
+    /// The time since the version was written.
     pub age: Duration,
-    /// The operation that wrote it.
+    /// The op id of the write that created this version.
     pub op_id: Option<OpId>,
-    /// At the level zones: those that hold it.
+    /// The zones that have this version. It is set only for reads at [`ReadLevel::Zones`].
     pub held_by: Vec<String>,
 }
 
@@ -105,41 +107,42 @@ impl From<wire::Sibling> for Sibling {
     }
 }
 
-/// All versions of one key, and the context that covers them.
+/// All versions of one key, and the causal context that covers them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Versions {
-    /// The key.
+    /// The key that was read.
     pub key: Bytes,
-    /// Whether a live version exists.
+    /// Whether the key has at least one version that is not a tombstone.
     pub found: bool,
-    /// All of them.
+    /// The versions of the key. There are several if the key is in conflict.
     pub siblings: Vec<Sibling>,
-    /// What has been read, to be given to a write that replaces it.
+    /// The causal context of the read. Pass it to a write to replace exactly these versions.
     pub context: Context,
-    /// The level that was served.
+    /// The consistency level at which the read was served.
     pub level: ReadLevel,
-    /// Who answered.
+    /// The node that served the read.
     pub served_by: ServedBy,
-    /// Everything acknowledged longer ago than this is in the answer (in the zone, for the level linearizable; in whatever
-    /// zone, for the others). `None`: it is not known.
+    /// An upper bound on staleness: the result includes every write acknowledged longer ago than this. `None` if unknown.
+    ///
+    /// For a linearizable read the bound covers the writes of the serving zone. For other levels it covers all zones.
     pub staleness: Option<Duration>,
-    /// At the level zones: those that answered.
+    /// The zones that responded. It is set only for reads at [`ReadLevel::Zones`].
     pub zones: Vec<String>,
-    /// What it is of, when a mirror answered.
+    /// The snapshot that the read was served from, if a mirror of a `snapshot` keyspace served it.
     pub mirror: Option<Box<MirrorStamp>>,
-    /// At the level zones: what the mirrors among these zones have shown.
+    /// The snapshot used by each mirror among `zones`. It is set only for reads at [`ReadLevel::Zones`].
     pub mirrors: Vec<ZoneMirrored>,
-    /// The session token to go on with.
+    /// The session token to send with the next request of the session.
     pub session: SessionToken,
 }
 
 impl Versions {
-    /// Several versions stand side by side.
+    /// Returns whether the key has more than one sibling.
     pub fn in_conflict(&self) -> bool {
         self.siblings.len() > 1
     }
 
-    /// The value, when there is exactly one version and it is live.
+    /// Returns the value, or `None` if the key is absent or in conflict.
     pub fn value(&self) -> Option<&Bytes> {
         match self.siblings.as_slice() {
             [only] if !only.deleted => Some(&only.value),
@@ -172,22 +175,22 @@ fn staleness(ms: u64, unknown: bool) -> Option<Duration> {
     (!unknown).then(|| Duration::from_millis(ms))
 }
 
-/// The acknowledgement of a write: which it is, and which zones hold it.
+/// The acknowledgement of a write, with its id and the zones in which it is durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// The dot of the version written, as text.
+    /// The unique id (dot) of the write, such as `us-east.94b1b405216a:2`.
     pub dot: String,
-    /// Mode of the keyspace in force.
+    /// The replication mode of the keyspace at the time of the write: `async`, `sync` or `snapshot`.
     pub mode: String,
-    /// The level that was reached.
+    /// The write level that was reached.
     pub level: WriteLevel,
-    /// Zones that hold it durably.
+    /// The zones in which the write is durable.
     pub zones: Vec<String>,
-    /// Fewer safeguards held than the mode promises.
+    /// Whether a keyspace with `--ack all` accepted the write with only a majority, because zones were unavailable.
     pub degraded: bool,
-    /// Epoch of the keyspace's policy: grows with each alter.
+    /// The version of the keyspace's settings at the time of the write. Each `kv keyspace alter` increases it.
     pub epoch: u64,
-    /// The operation.
+    /// The op id of the write.
     pub op_id: Option<OpId>,
 }
 
@@ -205,16 +208,16 @@ impl From<wire::Receipt> for Receipt {
     }
 }
 
-/// An acknowledged write, with the context to replace it.
+/// The result of a successful write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// The key.
+    /// The key that was written.
     pub key: Bytes,
-    /// Its acknowledgement.
+    /// The acknowledgement of the write.
     pub receipt: Receipt,
-    /// Covers what was replaced, and the new version.
+    /// A causal context that covers the new version and the versions it replaced. Pass it to a later write to replace this one.
     pub context: Context,
-    /// The session token to go on with.
+    /// The session token to send with the next request of the session.
     pub session: SessionToken,
 }
 
@@ -232,11 +235,11 @@ impl Written {
 /// One page of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// Sorted by key.
+    /// The entries of the page, in key order.
     pub entries: Vec<Versions>,
 }
 
-/// The entries of a page, and the token of the next one.
+/// Returns the entries of a scan response and the token of the next page.
 pub(crate) fn entries_of(wire: wire::ScanResponse) -> (Vec<Entry>, Bytes) {
     let level = ReadLevel::from_wire(wire.level.as_ref());
     let served_by = wire.served_by.map(ServedBy::from).unwrap_or_default();

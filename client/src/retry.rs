@@ -1,6 +1,6 @@
-//! When to try again: jittered backoff, and a budget that keeps retries a fraction of the work.
+//! Retry timing: exponential backoff with jitter, and a budget that limits retries to a fraction of all requests.
 //!
-//! Pure: chance and time come in as arguments.
+//! This module does no I/O. Randomness and elapsed time are arguments.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -8,21 +8,24 @@ use std::time::Duration;
 const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Attempts of a call to an operator's service, and of a watch where waiting may not help, at most.
+/// Maximum number of attempts for an administrative call, and for a watch whose errors may be permanent.
 pub(crate) const ATTEMPTS_MAX: u32 = 24;
 
-/// Least time that an attempt is given, if there is as much.
+/// Minimum timeout of one attempt, unless less time is left before the deadline.
 const ATTEMPT_MIN: Duration = Duration::from_millis(250);
 
-/// Waiting time after a refusal, for who has tried for as long as `waited`: what the node asks for, and later more, but little
-/// beside `waited`. So whoever is refused for long asks seldom, and learns soon that it is over. Where there is no time for
-/// this wait, there is none for another attempt.
+/// Returns the delay after a node rejected a request with the retry delay `asked_for`.
+///
+/// The delay grows with `waited`, the time already spent on the operation, up to `ATTEMPT_MIN`. During a long outage the client
+/// thus retries less often, but still notices the recovery quickly. If the delay would pass the deadline, the caller does not
+/// retry.
 pub(crate) fn wait_after_refusal(asked_for: Duration, waited: Duration) -> Duration {
     asked_for.max((waited / 8).min(ATTEMPT_MIN))
 }
 
-/// Waiting time before attempt `retry` (1 is the first retry), for `chance` between 0 and 1: between half of the
-/// doubled time and all of it.
+/// Returns the delay before retry number `retry`, counted from 1.
+///
+/// `chance`, between 0 and 1, scales the delay to between 50% and 100% of the exponential backoff.
 pub(crate) fn backoff(retry: u32, chance: f64) -> Duration {
     let doublings = retry.saturating_sub(1).min(16);
     let full = BACKOFF_FIRST
@@ -31,21 +34,21 @@ pub(crate) fn backoff(retry: u32, chance: f64) -> Duration {
     full.mul_f64(0.5 + 0.5 * chance.clamp(0.0, 1.0))
 }
 
-/// How long one attempt may take: half of what is left, so that a node that hangs leaves time for another one.
+/// Returns the timeout of one attempt: half of the remaining time, so that another node can be tried if this one hangs.
 pub(crate) fn attempt_time(left: Duration) -> Duration {
     (left / 2).max(ATTEMPT_MIN).min(left)
 }
 
-/// A bucket of tokens: a retry takes one, a success gives a fifth back.
+/// A token bucket that limits retries. A retry takes one token, and a success returns a fifth of a token.
 ///
-/// A cluster that fails everything sees at most [`Budget::FULL`] retries in a burst, then one for five successes.
+/// A failing cluster receives a burst of at most [`Budget::FULL`] retries, and then one retry per five successes.
 #[derive(Debug)]
 pub(crate) struct Budget {
     fifths: AtomicI64,
 }
 
 impl Budget {
-    /// A full in-flight window may be retried a few times, as in a change of leader.
+    /// Capacity of the bucket. It allows all operations in flight to be retried a few times, as during a leader change.
     pub(crate) const FULL: i64 = 8_192;
 
     pub(crate) const fn new() -> Self {
@@ -60,7 +63,7 @@ impl Budget {
         }
     }
 
-    /// Takes a token, if there is one.
+    /// Takes a token, and returns false if none is left.
     pub(crate) fn try_retry(&self) -> bool {
         let before = self.fifths.fetch_sub(5, Ordering::Relaxed);
         if before < 5 {

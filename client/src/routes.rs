@@ -1,6 +1,7 @@
-//! Who is asked: the cluster as last learned, and where the leaders of the home zone are believed to be.
+//! The routing table: the last known topology and the presumed shard leaders in the client's zone.
 //!
-//! Beliefs may be wrong at any time: nodes forward what is not theirs, and every answer corrects them.
+//! In this crate's internals, the "home zone" is the client's zone. Leader hints may be out of date at any time. This is safe,
+//! because nodes forward requests to the leader and responses correct the hints.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,49 +15,50 @@ use crate::link::Link;
 use crate::place::Place;
 use crate::reason;
 
-/// A leader that is not known.
+/// Marks a shard whose leader is unknown.
 const NOBODY: usize = usize::MAX;
 
-/// A node as the topology lists it.
+/// A node listed in the topology, with the link to it.
 pub(crate) struct RouteNode {
     pub(crate) name: String,
     pub(crate) zone: String,
     pub(crate) addr: String,
     pub(crate) link: Arc<Link>,
-    /// The node's zone stores no keys.
+    /// Whether the node's zone is a witness, which stores no keys.
     is_witness: bool,
 }
 
 struct KeyspaceRoutes {
     shards: u32,
-    /// Its shards are led from one zone for all: a zone that is cut off has no quorum, whichever of its nodes is asked.
+    /// Whether each shard is one Raft group across zones. If so, no node of a partitioned zone can reach a quorum.
     spans_zones: bool,
-    /// By shard: position in `Routes::nodes`, or [`NOBODY`].
+    /// For each shard, the index of its leader in `Routes::nodes`, or [`NOBODY`].
     leaders: Vec<AtomicUsize>,
 }
 
-/// One snapshot of the cluster. Nodes of the home zone come first.
+/// The routing table for one version of the topology. The nodes of the client's zone come first.
 pub(crate) struct Routes {
     pub(crate) home: String,
     pub(crate) nodes: Vec<RouteNode>,
-    /// How many of `nodes` are in the home zone.
+    /// The number of nodes in the client's zone.
     home_nodes: usize,
     keyspaces: BTreeMap<String, KeyspaceRoutes>,
 }
 
-/// Where an operation may be sent.
+/// The zones to which an operation may be sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reach {
-    /// Nodes of the home zone only.
+    /// Only the client's zone.
     Home,
-    /// The home zone first, then any other.
+    /// The client's zone first, then any other zone.
     Anywhere,
-    /// Nodes of this zone only.
+    /// Only the named zone.
     Zone(String),
 }
 
 impl Routes {
-    /// `link_to` gives the link of a place, the same one each time.
+    /// Builds the routing table, and fails if `wanted_zone` does not exist. `link_to` must return the same link for the same
+    /// address.
     pub(crate) fn new(
         topology: &TopologyResponse,
         wanted_zone: Option<&str>,
@@ -116,19 +118,19 @@ impl Routes {
         self.home_nodes > 0
     }
 
-    /// The shard of `key`, when the keyspace is known.
+    /// Returns the shard of `key`, or `None` if the keyspace is unknown.
     pub(crate) fn shard(&self, keyspace: &str, key: &[u8]) -> Option<u32> {
         let routes = self.keyspaces.get(keyspace)?;
         Some(shard_of(key, routes.shards))
     }
 
-    /// Whether the keyspace's shards span zones.
+    /// Returns whether the keyspace's shards span zones.
     pub(crate) fn spans_zones(&self, keyspace: &str) -> bool {
         let routes = self.keyspaces.get(keyspace);
         routes.is_some_and(|routes| routes.spans_zones)
     }
 
-    /// Remembers that `node` leads the shard in the home zone. Others are ignored.
+    /// Records `node` as the leader of a shard. Nodes outside the client's zone are ignored.
     pub(crate) fn learn(&self, keyspace: &str, shard: Option<u32>, node: &str) {
         let position = self.nodes.iter().position(|known| known.name == node);
         let Some(position) = position.filter(|at| *at < self.home_nodes) else {
@@ -151,8 +153,9 @@ impl Routes {
         (leader < self.home_nodes).then_some(leader)
     }
 
-    /// The node to ask first: the believed leader, unless it failed a moment ago. `spread` varies the choice among the
-    /// zone's nodes when no leader is known. `None` only when nobody is within reach.
+    /// Returns the node to try first, which is the presumed leader unless it failed recently, or `None` if no node is eligible.
+    ///
+    /// If the leader is unknown, `spread` rotates the choice among the zone's nodes.
     pub(crate) fn first(
         &self,
         keyspace: &str,
@@ -173,8 +176,10 @@ impl Routes {
         fit.or(order.first()).copied()
     }
 
-    /// Everybody who may be asked, best first: the leader, the zone's other nodes, then (only with
-    /// [`Reach::Anywhere`]) the other zones' nodes, except witnesses.
+    /// Returns all eligible nodes in order of preference.
+    ///
+    /// The leader comes first, then the other nodes of the client's zone. With [`Reach::Anywhere`], the nodes of other zones
+    /// follow, except witnesses.
     pub(crate) fn order(
         &self,
         keyspace: &str,
@@ -245,7 +250,7 @@ mod tests {
 
     use super::*;
 
-    /// Zones a and b with nodes a1, a2, b1, b2; answered by b1; shard 0 of `default` led by a2 and b2.
+    /// Returns a topology from node b1, with nodes a1 and a2 in zone a and b1 and b2 in zone b. Nodes a2 and b2 lead shard 0.
     fn topology() -> TopologyResponse {
         let node = |id, name: &str| Node {
             id,

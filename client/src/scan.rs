@@ -1,4 +1,4 @@
-//! A scan in progress: pages are asked for one at a time.
+//! Paginated range scans.
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt as _, stream};
@@ -11,21 +11,24 @@ use crate::options::ScanQuery;
 use crate::results::{Page, Versions, entries_of};
 use crate::streams::Entries;
 
-/// A scan in progress. Linearizable per shard and page; all pages come from the zone of the first.
+/// A paginated scan of a key range, returned by [`Client::scan`].
+///
+/// At the default read level, each page is linearizable per shard, but the scan as a whole is not a snapshot. All pages come from
+/// the zone that served the first page.
 pub struct Scan {
     client: Client,
     query: ScanQuery,
     token: Bytes,
-    /// What the last page has brought.
+    /// The session token returned with the last page.
     session: SessionToken,
     zone: Option<String>,
-    /// The view that is read, if it is one.
+    /// The token of the view to read from, or empty for a scan of current data.
     view: Bytes,
     done: bool,
 }
 
 impl Client {
-    /// Reads keys in order, page by page.
+    /// Creates a scan that reads keys in order, one page at a time. No request is sent until the first page is fetched.
     pub fn scan(&self, query: ScanQuery) -> Scan {
         Scan::new(self.clone(), query)
     }
@@ -44,7 +47,7 @@ impl Scan {
         }
     }
 
-    /// A scan of one zone, whether or not it answers.
+    /// Creates a scan that reads only from `zone` and never fails over.
     pub(crate) fn in_zone(client: Client, query: ScanQuery, zone: String) -> Self {
         Self {
             zone: Some(zone),
@@ -52,7 +55,7 @@ impl Scan {
         }
     }
 
-    /// A scan of an open view.
+    /// Creates a scan that reads from an open view.
     pub(crate) fn of_view(client: Client, query: ScanQuery, view: Bytes) -> Self {
         Self {
             view,
@@ -60,12 +63,14 @@ impl Scan {
         }
     }
 
-    /// The session token of the last page, if the query bore one: it covers all that the nodes which answered had received.
+    /// Returns the session token of the last page, which is empty unless the query had a token.
+    ///
+    /// The token covers all writes that the serving nodes had received.
     pub const fn session(&self) -> &SessionToken {
         &self.session
     }
 
-    /// The next page, `None` after the last one. After an error the same page may be asked for again.
+    /// Fetches the next page, or returns `None` after the last page. After an error, call it again to retry the same page.
     pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
         let entries = self.next_entries().await?;
         Ok(entries.map(|entries| Page {
@@ -73,7 +78,7 @@ impl Scan {
         }))
     }
 
-    /// The next page, with the time that each version has left.
+    /// Fetches the next page like [`Scan::next_page`], but includes expiry times and map fields.
     pub async fn next_entries(&mut self) -> Result<Option<Vec<Entry>>, Error> {
         if self.done {
             return Ok(None);
@@ -97,12 +102,12 @@ impl Scan {
         Ok(Some(entries))
     }
 
-    /// All entries, one by one, fetching pages as they are needed. Ends after the first error.
+    /// Converts the scan into a stream of entries that fetches pages on demand. The stream ends after the first error.
     pub fn entries(self) -> impl Stream<Item = Result<Versions, Error>> + Send + Unpin {
         self.into_entries().map_ok(Versions::from)
     }
 
-    /// The same, with the time that each version has left.
+    /// Converts the scan into a stream like [`Scan::entries`], but includes expiry times and map fields.
     pub fn into_entries(self) -> Entries {
         let nothing = Vec::new().into_iter();
         Entries::new(stream::unfold(Some((self, nothing)), |state| async move {

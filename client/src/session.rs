@@ -1,10 +1,10 @@
-//! A session in the hands of many tasks: the tokens that its answers have brought.
+//! A session that concurrent tasks can share.
 //!
-//! Tokens are opaque, so a client cannot join two of them. An answer's token covers the one that its request bore; of
-//! answers that came side by side none covers the other. So a session keeps a token for each, gives the next request all
-//! of them in one bundle, and drops those that its answer covers: the node joins them.
+//! Session tokens are opaque, so the client cannot merge them. The token in a response covers the token in its request, but the
+//! tokens of concurrent responses do not cover each other. The session therefore keeps all of them and sends them as one bundle
+//! with the next request. The node merges them, and the session drops the tokens that the response covers.
 //!
-//! Invariant: what any answer of the session has brought is covered by the tokens that are kept.
+//! Invariant: the stored tokens cover every token that any response of the session has returned.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -12,52 +12,52 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 
 use crate::ids::SessionToken;
 
-/// First byte of a bundle; a single token begins with another one.
+/// First byte of a bundle of tokens. A single token never starts with this byte.
 const BUNDLE: u8 = 255;
 
-/// Lets somebody see what he has written, whichever zone or process answers him.
+/// Provides read-your-writes and monotonic reads across zones and processes.
 ///
-/// It remembers what was seen and written of one keyspace; reads of the session wait until their node has that, too. Clones are the same
-/// session.
+/// A session records the versions that it has read and written in one keyspace. Its reads wait until the serving replica has
+/// received those versions. Clones share the same session. Attach it with [`Keyspace::in_session`](crate::Keyspace::in_session).
 #[derive(Clone, Debug, Default)]
 pub struct Session(Arc<Mutex<Kept>>);
 
 #[derive(Debug, Default)]
 struct Kept {
-    /// In the order in which they came, each with its number.
+    /// The tokens in order of arrival, each with its sequence number.
     tokens: Vec<(u64, Bytes)>,
     next: u64,
 }
 
-/// What one request bears of a session.
+/// The session token sent with one request.
 #[derive(Clone, Debug)]
 pub(crate) struct Borne {
     pub(crate) token: SessionToken,
-    /// Tokens with smaller numbers are covered by the answer.
+    /// The response covers all stored tokens with a sequence number below this one.
     below: u64,
 }
 
 impl Borne {
-    /// A token that no session keeps.
+    /// Wraps a token that does not belong to a `Session`.
     pub(crate) const fn of(token: SessionToken) -> Self {
         Self { token, below: 0 }
     }
 }
 
 impl Session {
-    /// A session that has seen nothing.
+    /// Creates an empty session.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A session that goes on with what another one, perhaps of another process or zone, has seen.
+    /// Creates a session that continues from the token of another session, which may come from another process or zone.
     pub fn from_token(token: SessionToken) -> Self {
         let session = Self::new();
         session.add(token.as_bytes());
         session
     }
 
-    /// The token by which another process, or a node of another zone, may go on.
+    /// Returns a token with which another process can continue this session, in any zone.
     pub fn token(&self) -> SessionToken {
         self.bear().token
     }
@@ -75,7 +75,7 @@ impl Session {
         }
     }
 
-    /// The answer to a request that bore this has brought `token`.
+    /// Stores the token from a response, and drops the stored tokens that were sent with its request.
     pub(crate) fn brought(&self, borne: &Borne, token: &SessionToken) {
         if token.is_empty() {
             return;
@@ -98,7 +98,7 @@ impl Session {
     }
 }
 
-/// A marker, then each token with its length in four bytes.
+/// Encodes a bundle: the marker byte, then each token with a 4-byte length prefix.
 fn bundle(tokens: &[(u64, Bytes)]) -> Bytes {
     let mut bundle = BytesMut::new();
     bundle.put_u8(BUNDLE);

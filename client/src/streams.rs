@@ -1,4 +1,4 @@
-//! Streams that need neither `pin!` nor a trait in scope.
+//! Boxed result streams that callers can use without `pin!` or importing `StreamExt`.
 
 use std::fmt;
 use std::pin::Pin;
@@ -48,19 +48,21 @@ macro_rules! streams {
 }
 
 streams! {
-    /// The entries of a scan, one by one. Ends after the first error.
+    /// A stream of the entries of a scan, in key order. It ends after the first error.
     Entries:
-    /// The next entry; `None` after the last one.
+    /// Returns the next entry, or `None` after the last one.
     Entry;
 
-    /// The changes of a watch, one by one. It goes on through outages; after an error that does not pass it ends.
+    /// A stream of the changes that a watch receives. It resumes after outages, and ends after a permanent error.
     Changes:
-    /// The next change; waits for it. A wait that is given up loses none.
+    /// Waits for the next change. This method is cancel safe: dropping the future loses no change.
     WatchEvent;
 
-    /// What a prefix holds, then its changes, from [`Keyspace::follow`](crate::Keyspace::follow). It goes on through outages; after an
-    /// error that does not pass it ends.
+    /// A stream of the current entries under a prefix and then their changes, returned by
+    /// [`Keyspace::follow`](crate::Keyspace::follow).
+    ///
+    /// It resumes after outages, and ends after a permanent error.
     Follow:
-    /// What is shown next; waits for it. A wait that is given up loses nothing.
+    /// Waits for the next item. This method is cancel safe: dropping the future loses no item.
     Followed;
 }

@@ -1,8 +1,8 @@
-//! Work in the background that ends with its owner.
+//! Background tasks that stop when their owner is dropped.
 
 use tokio::task::JoinHandle;
 
-/// See the module.
+/// A Tokio task that is aborted when this handle is dropped.
 #[derive(Debug)]
 pub(crate) struct Task(JoinHandle<()>);
 

@@ -1,4 +1,4 @@
-//! Calls that are no operation of the stream and have no effect that matters: they go to the nodes of the home zone in turn.
+//! Unary gRPC calls that are safe to repeat. They are sent round-robin to the nodes of the client's zone.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use crate::login::Channel;
 use crate::retry::{attempt_time, backoff, wait_after_refusal};
 use crate::routes::Reach;
 
-/// One attempt, as whoever makes the call is given it.
+/// The node, channel and timeout of one attempt, passed to the closure that makes the call.
 pub(crate) struct Attempt {
     pub(crate) node: String,
     pub(crate) channel: Channel,
@@ -28,14 +28,14 @@ impl Attempt {
     }
 }
 
-/// Which node is asked: the one of this name, else the one whose turn it is; none that has failed a moment ago, if there is another.
+/// Selects the node for an attempt: the node called `name`, or else round-robin by `turn`. Nodes that failed recently come last.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Whom<'a> {
     pub(crate) name: &'a str,
     pub(crate) turn: usize,
 }
 
-/// Asks one node.
+/// Makes one attempt at one node.
 pub(crate) async fn once<T, F>(
     inner: &Arc<Inner>,
     (whom, time): (Whom<'_>, Duration),
@@ -63,7 +63,7 @@ where
     answer.map(Response::into_inner)
 }
 
-/// Asks until there is an answer, a final error, or no time left. The node of this name is asked first.
+/// Retries until the call succeeds, fails with a final error, or reaches the deadline. The node called `name` is tried first.
 pub(crate) async fn until_answered<T, F>(
     inner: &Arc<Inner>,
     mut name: &str,

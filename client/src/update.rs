@@ -1,16 +1,16 @@
-//! Read, change, write: as one, as far as the zone that takes the write can tell.
+//! Read-modify-write of one key, atomic within the zone that accepts the write.
 //!
-//! An update goes on in another zone when its own does not help, as reads and plain writes do, though it writes on a condition
-//! (protocol rule 17). Why that is safe:
+//! Although its write is conditional, an update fails over to another zone like a read or a plain write (invariant 17 in
+//! `docs/internals/invariants.md`). This is safe for three reasons:
 //!
-//! * *Nothing unread is replaced.* The write is done only where the key holds nothing but what was read. What that is stands in a context,
-//!   which means the same in every zone.
-//! * *No attempt is done twice.* All attempts of a write bear one op id and one value. A zone that has heard of it answers with the receipt;
-//!   two zones that have not heard of one another's show one version once they meet.
-//! * *No result is changed again.* Once an attempt went unanswered, a refusal ends the update with `OUTCOME_UNKNOWN`. Asked anew, `change`
-//!   might be shown what that attempt has written, and add to it.
+//! * No unread version is replaced. The write succeeds only if its causal context covers all versions of the key, and a context
+//!   has the same meaning in every zone.
+//! * No write is applied twice. All attempts carry the same op id and value. A zone that already has the write returns its
+//!   receipt, and if two zones apply it independently, replication merges them into one version.
+//! * The closure never runs on its own result. After an attempt without a response, a rejection ends the update with
+//!   `OUTCOME_UNKNOWN`. Running `change` again could read the value that this attempt wrote and modify it a second time.
 //!
-//! What remains is the nature of an `async` keyspace: what was written in the zone that is gone becomes a sibling.
+//! As with any write to an `async` keyspace, unreplicated writes of the unavailable zone later become siblings.
 
 use std::time::Instant;
 
@@ -27,12 +27,14 @@ use crate::results::Written;
 use crate::retry::backoff;
 
 impl Keyspace {
-    /// Reads a key and writes what `change` makes of it: the way to change a value that others may be changing, too.
+    /// Reads a key, passes it to `change`, and writes the result. Use it for keys that other clients may write concurrently.
     ///
-    /// `change` is shown all siblings, and what it returns replaces them. When another write came to the zone meanwhile, it is
-    /// asked anew, within the client's time for one operation; so it lends or clones what it has captured (`|_| &name`).
-    /// What another zone writes at the same time becomes a sibling, which the next update is shown. `None`: `change` has kept
-    /// the key as it was.
+    /// `change` receives all siblings, and its result replaces them. If another write reaches the zone first, the key is read
+    /// again and `change` is called again, until the client's timeout. Because the closure can run several times, it must borrow
+    /// or clone its captured values (`|_| &name`). A concurrent write in another zone becomes a sibling, which the next update
+    /// receives.
+    ///
+    /// Returns `None` if `change` returned [`Change::Keep`].
     ///
     /// ```no_run
     /// # async fn example(carts: meridian_client::Keyspace) -> Result<(), meridian_client::Error> {

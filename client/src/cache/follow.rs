@@ -1,4 +1,4 @@
-//! How a cache learns of changes: it asks a node of its zone, again and again, and each question waits there for one.
+//! Cache invalidation: a loop that long-polls a node of the client's zone for changed keys.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,16 +14,16 @@ use crate::options::millis;
 use crate::retry::{attempt_time, backoff};
 use crate::unary::{self, Attempt, Whom};
 
-/// A question waits for this part of the greatest age, which leaves the rest for its way.
+/// A poll waits for at most `max_age / WAIT_DIVISOR`, which leaves the rest of `max_age` for the round trip.
 const WAIT_DIVISOR: u32 = 3;
 const WAIT_MIN: Duration = Duration::from_millis(5);
-/// So long may a node have been silent before another one is asked, beside the time of an attempt.
+/// Maximum wait of one poll. An unresponsive node is abandoned after the wait plus the timeout of one attempt.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// How the last question has ended; `None` before the first has.
+/// The result of the last poll, or `None` until the first poll has finished.
 pub(super) type Told = Option<Result<(), Error>>;
 
-/// For ever.
+/// Polls for changed keys and evicts them from the cache. Runs until its task is aborted.
 pub(super) async fn follow(
     client: Client,
     memory: Arc<Memory>,

@@ -1,11 +1,12 @@
-//! A cache: what was read is answered from memory until the zone says that it has changed.
+//! A client-side read cache that is invalidated by the nodes of the client's zone.
 //!
-//! **Invariant.** An answer from memory shows every write that the zone had acknowledged `max_age` before it was asked for, and every write
-//! that this client was told of. That rests on this machine's monotonic clock, and on nobody else's time of day.
+//! Invariant: a cache hit reflects every write that the zone acknowledged at least `max_age` before the lookup, and every write
+//! that was acknowledged to this client. This depends on the local monotonic clock, not on any wall clock.
 //!
-//! **What this is not.** One point in time over keys, nor fresher than a linearizable read in the zone.
+//! Hits for different keys do not form a consistent snapshot, and are never fresher than a linearizable read in the zone.
 //!
-//! **What to read.** `docs/internals/parallel-reads-and-caches.md`; `held` (what is in memory, pure), `follow` (how it learns), `own` (this client's writes).
+//! `held` stores the entries, `follow` polls for invalidations, and `own` evicts the keys that this client writes. The protocol
+//! is described in `docs/internals/parallel-reads-and-caches.md`.
 
 mod follow;
 mod held;
@@ -33,18 +34,23 @@ use own::Memory;
 
 pub use held::CacheStats;
 
-/// How large a cache is, and how old at most.
+/// The capacity, staleness bound and key prefix of a [`Cache`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CacheOptions {
-    /// Memory for keys and values; what was read longest ago goes first.
+    /// The memory limit for keys and values, in bytes. The least recently used entries are evicted first.
     pub bytes: usize,
-    /// A write is shown after this time at the latest; mostly after some milliseconds.
+    /// The staleness bound: a write that the client's zone has acknowledged is visible after at most this time.
+    ///
+    /// A write is usually visible within milliseconds.
     pub max_age: Duration,
-    /// Only keys that begin so are kept, and the right to read those is enough.
+    /// The prefix of the keys to cache. The cache needs read permission only for this prefix.
     pub prefix: Bytes,
 }
 
-/// Reads of a keyspace, from memory where they can be. Clones share it; it ends with the last of them.
+/// A client-side read cache with bounded staleness, created by [`Keyspace::cached`].
+///
+/// A background task evicts keys when they change in the client's zone. Clones share the cache, and the task stops when the last
+/// clone is dropped.
 ///
 /// ```no_run
 /// # async fn example(shop: meridian_client::Keyspace) -> Result<(), meridian_client::Error> {
@@ -62,7 +68,10 @@ pub struct Cache {
 }
 
 impl Keyspace {
-    /// A cache of so many bytes, none of whose answers is older than `max_age`. Fails where it could never keep anything.
+    /// Creates a read cache of `bytes` bytes whose results are at most `max_age` behind the client's zone.
+    ///
+    /// Fails if caching cannot work: for example, if this handle uses a session or the read level `Session`, `Bounded` or
+    /// `Zones`, or if the user lacks read permission.
     pub async fn cached(&self, bytes: usize, max_age: Duration) -> Result<Cache, Error> {
         let prefix = Bytes::new();
         let cache = Cache::begin(
@@ -79,7 +88,9 @@ impl Keyspace {
 }
 
 impl Cache {
-    /// A cache at once, within a runtime of tokio; [`Cache::begun`] says whether it works.
+    /// Creates a cache without waiting for a node. Use [`Cache::begun`] to check that it works.
+    ///
+    /// This function must be called within a Tokio runtime.
     pub fn begin(keyspace: &Keyspace, options: CacheOptions) -> Result<Self, Error> {
         check(keyspace, &options)?;
         let client = keyspace.client().clone();
@@ -99,7 +110,9 @@ impl Cache {
         })
     }
 
-    /// Waits for the zone's first word. An outage is no error: until it is over, every read asks the store.
+    /// Waits until the first invalidation request has finished, and returns its error if that is permanent.
+    ///
+    /// A temporary outage is not an error. While it lasts, reads bypass the cache.
     pub async fn begun(&self) -> Result<(), Error> {
         drop(self.told.clone().wait_for(Option::is_some).await);
         self.failure()
@@ -107,12 +120,14 @@ impl Cache {
             .map_or(Ok(()), Err)
     }
 
-    /// Why it does not learn of changes at present, if it does not.
+    /// Returns the error of the last invalidation request, or `None` if that request succeeded or none has finished yet.
     pub fn failure(&self) -> Option<Error> {
         self.told.borrow().clone()?.err()
     }
 
-    /// What a key holds, or that it holds nothing. From memory, `staleness` says how old that may be.
+    /// Reads a key from memory or, on a miss, from the cluster. Absent keys are cached too.
+    ///
+    /// On a hit, the entry's `staleness` field is an upper bound on how stale it is.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Entry, Error> {
         match self.in_memory(&key) {
             Some(entry) => Ok(entry),
@@ -120,18 +135,20 @@ impl Cache {
         }
     }
 
-    /// The same, where nobody need be asked.
+    /// Returns the cached entry for a key, or `None` on a miss. It never sends a request.
     pub fn in_memory(&self, key: impl AsRef<[u8]>) -> Option<Entry> {
         let found = self.memory.held().find(key.as_ref(), Instant::now());
         found.map(|found| found.shown())
     }
 
-    /// How it has done so far.
+    /// Returns the cache's hit, miss and memory statistics.
     pub fn stats(&self) -> CacheStats {
         self.memory.held().stats()
     }
 
-    /// Linearizable: what is older might lack a change that was told already.
+    /// Reads a key from the cluster and caches it.
+    ///
+    /// The read is linearizable, because a stale read could miss a write whose invalidation has already been processed.
     async fn read(&self, key: Bytes) -> Result<Entry, Error> {
         let is_kept = key.starts_with(&self.memory.prefix);
         let ticket = self

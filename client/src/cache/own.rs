@@ -1,4 +1,4 @@
-//! The caches of a client, which forget at once what it writes itself.
+//! The registry of a client's caches, used to evict the keys that the client itself writes.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
@@ -9,7 +9,7 @@ use wire::operation::Operation;
 
 use super::held::Held;
 
-/// What one cache holds, and of which keys.
+/// The entries of one cache, with its keyspace and key prefix.
 pub(super) struct Memory {
     keyspace: String,
     pub(super) prefix: Bytes,
@@ -22,7 +22,7 @@ impl Memory {
     }
 }
 
-/// See the module.
+/// Weak references to all caches of one client.
 #[derive(Default)]
 pub(crate) struct Caches(RwLock<Vec<Weak<Memory>>>);
 
@@ -39,7 +39,7 @@ impl Caches {
         memory
     }
 
-    /// The keys that an operation may write; none while there is no cache.
+    /// Returns the keys that an operation may write, or an empty list if the client has no caches.
     pub(crate) fn written_by(&self, operation: &Operation) -> Vec<Bytes> {
         if self
             .0

@@ -1,4 +1,4 @@
-//! What is said of a lease: how it is to be taken, which one is meant, and how it is held.
+//! Options and results of lease operations.
 
 use std::time::{Duration, Instant};
 
@@ -7,14 +7,15 @@ use meridian_proto::kv::v1 as wire;
 
 use crate::ids::OpId;
 
-/// How a lease is taken: for how long, and whether to wait for it.
+/// Options for acquiring a lease.
 #[derive(Clone, Debug)]
 pub struct LeaseOptions {
-    /// How long it stands without being renewed.
+    /// The time after which the lease expires unless it is renewed. The default is 10 seconds.
     pub ttl: Duration,
-    /// How long to wait while another holds it. Zero: not at all.
+    /// The maximum time to wait while another client holds the lease. With zero, the default, the call fails with `LEASE_HELD`
+    /// immediately.
     pub wait: Duration,
-    /// Given only to go on with an acquisition begun earlier; otherwise the client makes one.
+    /// The op id of an earlier acquisition to retry. If `None`, the client generates one.
     pub op_id: Option<OpId>,
 }
 
@@ -28,10 +29,10 @@ impl Default for LeaseOptions {
     }
 }
 
-/// Names one holding of a lease, for keys that are to vanish with it.
+/// Identifies one acquisition of a lease. Keys written with it are deleted when that acquisition ends.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseRef {
-    /// The lease's name.
+    /// The name of the lease.
     pub name: Bytes,
     /// The fencing token of the acquisition.
     pub token: u64,
@@ -46,30 +47,31 @@ impl LeaseRef {
     }
 }
 
-/// A lease that somebody holds, as the cluster shows it.
+/// The current state of a held lease, returned by [`Client::lease_show`](crate::Client::lease_show).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseShown {
-    /// Name and token.
+    /// The name of the lease and the fencing token of its holder.
     pub lease: LeaseRef,
-    /// How long it stands without being renewed.
+    /// The time after which the lease expires unless it is renewed.
     pub ttl: Duration,
-    /// When it was acquired, by the zone's clock, in milliseconds since 1970.
+    /// The time of the acquisition by the zone's clock, in milliseconds since the Unix epoch.
     pub acquired_at_ms: u64,
 }
 
-/// A lease that was just taken or renewed.
+/// The result of acquiring or renewing a lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseHeld {
-    /// Name and token.
+    /// The name of the lease and its fencing token.
     pub lease: LeaseRef,
-    /// How long it stands without being renewed.
+    /// The time after which the lease expires unless it is renewed.
     pub ttl: Duration,
-    /// Before this it was asked for: its time is counted from here.
+    /// The local time just before the request was sent. The client measures the TTL from this time.
     pub asked_at: Instant,
 }
 
 impl LeaseHeld {
-    /// From then on it counts as lost, unless it is renewed.
+    /// Returns the time from which the holder must treat the lease as lost unless it has renewed it: 90% of the TTL after
+    /// `asked_at`.
     pub fn good_until(&self) -> Instant {
         self.asked_at + self.ttl.mul_f64(0.9)
     }

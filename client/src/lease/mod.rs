@@ -1,16 +1,15 @@
-//! Leases: a name that at most one holds at a time, with a token that only grows.
+//! Leases: named locks with a TTL and an increasing fencing token.
 //!
-//! **What this is.** [`Client::lease`](crate::Client::lease) takes a lease or waits for it; the [`Lease`] renews itself in
-//! the background until it is ended, dropped or lost.
+//! [`Client::lease`](crate::Client::lease) acquires a lease, waiting if requested. The returned [`Lease`] renews itself in the
+//! background until it is ended, dropped or lost.
 //!
-//! **What this is not.** It does not guard anything: a holder may be stopped for longer than its time and go on without
-//! knowing. What is guarded must see the token and refuse an older one.
+//! A lease alone does not protect a resource: a holder can be paused for longer than the TTL and then continue. The resource must
+//! check the fencing token and reject older tokens.
 //!
-//! **Invariants.**
-//! * A lease counts as lost from nine tenths of its time after the last renewal that succeeded was *sent*, by this
-//!   process's own monotonic clock: before the cluster hands it to another, if no clock runs more than a tenth faster
-//!   than another.
-//! * A lost lease stays lost.
+//! Invariants:
+//! * The client treats a lease as lost 90% of the TTL after it *sent* the last successful renewal, by its own monotonic clock.
+//!   This is before the cluster grants the lease to another client, provided that clock rates differ by at most 10%.
+//! * A lost lease never becomes valid again.
 
 mod held;
 
@@ -34,19 +33,23 @@ use crate::routes::{Reach, RouteNode};
 
 pub use held::{LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 
-/// Longest time of one attempt to take a lease: a waiting request that its node has forgotten is asked again.
+/// Timeout of one attempt to acquire a lease. A waiting request is then sent again, in case its node has lost it.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
 type Node = KvClient<crate::login::Channel>;
 
-/// Has one process at a time do something: a name that at most one holds, renewed in the background.
+/// A distributed lock with a TTL and a fencing token, renewed in the background.
 ///
-/// Dropped, it is no longer renewed; [`Lease::end`] gives it up at once. A holder that was stopped may have lost it without knowing: what is
-/// guarded must refuse a [token](Lease::token) that is older than the newest it has seen.
+/// [`Lease::end`] releases the lease immediately. Dropping it only stops the renewal, so it expires after its TTL.
+///
+/// A process that was paused may have lost its lease without noticing. The protected resource must therefore reject a
+/// [token](Lease::token) that is lower than the highest it has seen.
+///
+/// In an `async` keyspace, a lease excludes only clients of the same zone. Use a `sync` keyspace for a lock across zones.
 pub struct Lease {
     client: Client,
     named: LeaseRef,
-    /// Until when it is good; `None` once it is lost.
+    /// The time until which the lease is valid, or `None` once it is lost.
     good_until: watch::Receiver<Option<Instant>>,
     renewing: JoinHandle<()>,
 }
@@ -64,24 +67,24 @@ impl Lease {
         }
     }
 
-    /// The fencing token: greater than that of every earlier holder.
+    /// Returns the fencing token, which is greater than the token of every earlier holder.
     pub fn token(&self) -> u64 {
         self.named.token
     }
 
-    /// Name and token, to attach keys to it.
+    /// Returns the lease's name and token, for attaching keys through [`WriteOptions::lease`](crate::WriteOptions::lease).
     pub fn named(&self) -> LeaseRef {
         self.named.clone()
     }
 
-    /// Whether it must be taken for lost. It never comes back.
+    /// Returns whether the lease must be treated as lost. A lost lease never becomes valid again.
     pub fn is_lost(&self) -> bool {
         self.good_until
             .borrow()
             .is_none_or(|until| Instant::now() >= until)
     }
 
-    /// Waits until it is lost.
+    /// Waits until the lease is lost.
     pub async fn lost(&self) {
         let mut good = self.good_until.clone();
         loop {
@@ -99,7 +102,7 @@ impl Lease {
         }
     }
 
-    /// Gives it up. Keys attached to it vanish. One that is lost already is no error.
+    /// Releases the lease, which deletes the keys attached to it. Releasing a lease that is already lost is not an error.
     pub async fn end(self) -> Result<(), Error> {
         self.renewing.abort();
         match self.client.lease_end(&self.named).await {
@@ -115,7 +118,7 @@ impl Drop for Lease {
     }
 }
 
-/// Renews until the lease is lost: three times within its time, more often when that fails.
+/// Renews the lease three times per TTL, and more often after a failure, until it is lost.
 async fn keep(client: Client, mut held: LeaseHeld, good: watch::Sender<Option<Instant>>) {
     let mut failures = 0;
     loop {
@@ -149,7 +152,9 @@ async fn keep(client: Client, mut held: LeaseHeld, good: watch::Sender<Option<In
 }
 
 impl Client {
-    /// Takes a lease, waiting for it as long as the options say, and renews it until it is ended, dropped or lost.
+    /// Acquires a lease and renews it in the background until it is ended, dropped or lost.
+    ///
+    /// If another client holds the lease, the call waits for up to `options.wait` and then fails with `LEASE_HELD`.
     pub fn lease<N: Into<Bytes>>(
         &self,
         name: N,
@@ -159,7 +164,9 @@ impl Client {
         async move { Ok(Lease::begin(self.clone(), acquired.await?)) }
     }
 
-    /// Takes a lease, waiting for it as long as the options say. It is not kept: the caller renews it.
+    /// Acquires a lease without renewing it. The caller must call [`Client::lease_renew`] before it expires.
+    ///
+    /// If another client holds the lease, the call waits for up to `options.wait` and then fails with `LEASE_HELD`.
     pub fn lease_acquire<N: Into<Bytes>>(
         &self,
         name: N,
@@ -236,7 +243,7 @@ impl Client {
         Ok(held)
     }
 
-    /// Gives a lease its full time again.
+    /// Renews a lease for its full TTL.
     pub async fn lease_renew(&self, lease: &LeaseRef) -> Result<LeaseHeld, Error> {
         let deadline = Instant::now() + self.inner().timeout;
         let mut failures = Failures::default();
@@ -273,7 +280,7 @@ impl Client {
         from_wire(held, asked_at)
     }
 
-    /// Gives a lease up. Keys attached to it vanish.
+    /// Releases a lease, which deletes the keys attached to it.
     pub async fn lease_end(&self, lease: &LeaseRef) -> Result<(), Error> {
         let deadline = Instant::now() + self.inner().timeout;
         let mut failures = Failures::default();
@@ -304,7 +311,7 @@ impl Client {
         Ok(())
     }
 
-    /// Who holds a lease, if anybody does.
+    /// Returns the fencing token, TTL and acquisition time of a lease, or `None` if no client holds it.
     pub async fn lease_show(&self, name: impl Into<Bytes>) -> Result<Option<LeaseShown>, Error> {
         let name = name.into();
         let deadline = Instant::now() + self.inner().timeout;
@@ -328,8 +335,9 @@ impl Client {
         Ok(None)
     }
 
-    /// One call to a node of the home zone: the believed leader first, the others in turn. Also says when the answer
-    /// was there.
+    /// Sends one request to a node of the client's zone, and returns the response and its arrival time.
+    ///
+    /// The first attempt goes to the presumed leader, and later attempts go to the other nodes round-robin.
     async fn call<Q, A, F>(
         &self,
         name: &Bytes,

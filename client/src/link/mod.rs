@@ -1,13 +1,11 @@
-//! One node, and the multiplexed stream to it.
+//! The link to one node, which multiplexes operations over a gRPC stream.
 //!
-//! **What this is.** A [`Link`] opens the `Operate` stream when it is first used, sends operations down it, and pairs
-//! answers with callers. A stream that breaks fails what was in flight; the next call opens another.
+//! A [`Link`] opens the `Operate` stream on first use, sends operations on it, and matches responses to callers. If the stream
+//! breaks, the operations in flight fail and the next call opens a new stream. Retries and failover are in `execute`.
 //!
-//! **What this is not.** It retries nothing and knows of no other node: that is `execute`'s part.
-//!
-//! **Invariants.**
-//! * At most `session::SLOTS_MAX` operations (large values count more) are queued or unanswered.
-//! * An error with `effect none` is given only for an operation that was never handed to the stream.
+//! Invariants:
+//! * At most `session::SLOTS_MAX` operations are queued or in flight. Large values count as several operations.
+//! * The link reports an error without effect only for an operation that was never written to the stream.
 
 mod session;
 
@@ -31,12 +29,12 @@ use session::Session;
 pub(crate) use session::size_of;
 
 const OPEN_TIME_MAX: Duration = Duration::from_secs(3);
-/// After a failure, others go elsewhere first for this long.
+/// How long other nodes are preferred after this node has failed.
 const SHUN_TIME: Duration = Duration::from_millis(500);
-/// Callers that waited for an attempt to open share its failure for this long.
+/// How long the error of a failed attempt to open the stream is returned to other callers without a new attempt.
 const FAILURE_SHARED: Duration = Duration::from_millis(100);
 
-/// A call that tells the node how large an answer may be.
+/// Creates a request whose metadata declares the largest response that the client accepts.
 pub(crate) fn taking_large_answers<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     let limit = MetadataValue::from(MESSAGE_SIZE_BYTES_MAX);
@@ -44,10 +42,10 @@ pub(crate) fn taking_large_answers<T>(message: T) -> tonic::Request<T> {
     request
 }
 
-/// What a node answered to one operation.
+/// A node's response to one operation.
 pub(crate) struct Reply {
     pub(crate) outcome: wire::outcome::Outcome,
-    /// Who holds the other end of the stream.
+    /// The node at the other end of the stream.
     pub(crate) via: Arc<wire::ServedBy>,
 }
 
@@ -57,7 +55,7 @@ struct LastFailure {
     error: Error,
 }
 
-/// A node, and the stream to it when there is one.
+/// The connection to one node, with its stream if one is open.
 pub(crate) struct Link {
     place: Place,
     wire: Wire,
@@ -66,7 +64,7 @@ pub(crate) struct Link {
     session: RwLock<Option<Arc<Session>>>,
     opening: tokio::sync::Mutex<Option<LastFailure>>,
     born: Instant,
-    /// Milliseconds since `born`.
+    /// The time until which other nodes are preferred, in milliseconds since `born`.
     shunned_until_ms: AtomicU64,
 }
 
@@ -97,12 +95,12 @@ impl Link {
         self.channel.clone()
     }
 
-    /// A connection of its own.
+    /// Returns a channel to the same node that uses a separate connection.
     pub(crate) fn another_channel(&self) -> Result<Channel, Error> {
         self.wire.channel(&self.place)
     }
 
-    /// It failed a moment ago: try others first.
+    /// Returns whether the node failed recently, so that other nodes should be tried first.
     pub(crate) fn is_shunned(&self) -> bool {
         let until = self.shunned_until_ms.load(Ordering::Relaxed);
         until != 0 && self.elapsed_ms() < until
@@ -117,12 +115,12 @@ impl Link {
         crate::options::millis(self.born.elapsed())
     }
 
-    /// A stamp for a new op id, as the node's zone would issue it now.
+    /// Returns the current time of the node's zone, as the timestamp for a new op id.
     pub(crate) async fn stamp_ms(&self, until: Instant) -> Result<u64, Error> {
         Ok(self.session(until).await?.stamp_ms())
     }
 
-    /// Sends one operation and waits for its outcome, until `until` at the latest.
+    /// Sends one operation and waits for its result, at most until `until`.
     pub(crate) async fn call(
         &self,
         keyspace: &Arc<str>,
@@ -197,7 +195,7 @@ impl Link {
     }
 }
 
-/// The error of a unary call to `addr`. A connection that was never made is told apart from one that broke.
+/// Converts the status of a failed unary call to `addr`. A failure to connect becomes `UNREACHABLE`, unlike a broken connection.
 pub(crate) fn explain(addr: &str, status: &tonic::Status) -> Error {
     let cause = describe(status);
     let was_never_made = causes(status).any(<dyn std::error::Error>::is::<tonic::ConnectError>);
@@ -219,7 +217,7 @@ fn causes(status: &tonic::Status) -> impl Iterator<Item = &(dyn std::error::Erro
     std::iter::successors(first, |cause| cause.source())
 }
 
-/// The innermost cause says most: "connection refused" rather than "transport error".
+/// Returns the message of the innermost cause, which is the most specific: "connection refused" instead of "transport error".
 pub(crate) fn describe(status: &tonic::Status) -> String {
     let mut cause: &dyn std::error::Error = status;
     let mut depth = 0;

@@ -1,7 +1,7 @@
-//! One open `Operate` stream: the queue towards it, the operations in flight, and the reader.
+//! One open `Operate` stream: its send queue, its operations in flight, and the task that reads responses.
 //!
-//! Operations that are queued when the transport asks for the next message travel in one message, so that a busy client
-//! pays for a message once per many operations.
+//! Operations that are queued when the transport polls for the next message are sent as one batch, which amortizes the cost per
+//! message under load.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -25,14 +25,14 @@ use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::error::Error;
 use crate::login::Channel;
 
-/// Operations queued or unanswered on one stream at most; each 16 KiB of a value count as one more.
+/// Maximum number of queued or in-flight operations on one stream. Each 16 KiB of payload counts as one more operation.
 const SLOTS_MAX: u32 = 8_192;
 const SLOT_BYTES: usize = 16 << 10;
-/// Operations in one message at most.
+/// Maximum number of operations in one message.
 const BATCH_OPERATIONS_MAX: usize = 128;
-/// A message is closed once it holds so many bytes; one operation always fits.
+/// No more operations are added to a message that has reached this size. The first operation is always included.
 const BATCH_BYTES: usize = 256 << 10;
-/// With fewer operations at hand, others that are about to be queued get one chance to join.
+/// If fewer operations than this are queued, the sender yields once so that more can join the batch.
 const BATCH_WORTH_SENDING: usize = 16;
 
 type Answer = Result<wire::outcome::Outcome, Error>;
@@ -43,7 +43,7 @@ struct Queued {
     waiter: Waiter,
 }
 
-/// A caller, and the slots its operation takes until it is answered.
+/// A caller that is waiting for a response, and the slots that its operation occupies until then.
 struct Waiter {
     reply: oneshot::Sender<Answer>,
     _slots: OwnedSemaphorePermit,
@@ -59,7 +59,7 @@ struct Shared {
     closed: AtomicBool,
     in_flight: Mutex<InFlight>,
     born: Instant,
-    /// What to add to the milliseconds since `born` to get the zone's time.
+    /// The offset to add to the milliseconds since `born` to get the zone's time.
     stamp_offset_ms: AtomicU64,
 }
 
@@ -90,12 +90,12 @@ impl Shared {
     }
 }
 
-/// A caller that stopped waiting needs no answer.
+/// Delivers a result to a caller. The result is discarded if the caller has stopped waiting.
 fn answer(waiter: Waiter, answer: Answer) {
     drop(waiter.reply.send(answer));
 }
 
-/// An open stream.
+/// An open `Operate` stream.
 pub(super) struct Session {
     queue: mpsc::UnboundedSender<Queued>,
     slots: Arc<Semaphore>,
@@ -104,7 +104,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Opens the stream and waits for the first message, which brings a stamp.
+    /// Opens the stream and waits for the node's first message, which contains the zone's time.
     pub(super) async fn open(channel: Channel) -> Result<Arc<Self>, Status> {
         let (queue, queued) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared {
@@ -154,7 +154,7 @@ impl Session {
         offset.wrapping_add(self.shared.elapsed_ms())
     }
 
-    /// Queues an operation once there is room. Its answer comes through the receiver.
+    /// Waits for queue capacity, queues the operation, and returns the receiver for its result.
     pub(super) async fn submit(
         &self,
         keyspace: &Arc<str>,
@@ -244,7 +244,7 @@ fn bytes_of(operation: &wire::Operation) -> usize {
     operation.operation.as_ref().map_or(0, size_of)
 }
 
-/// Bytes of an operation that grow with what the caller gave.
+/// Returns the size of an operation's variable-length fields, in bytes.
 pub(crate) fn size_of(operation: &Operation) -> usize {
     let sum = |parts: &[&Bytes]| parts.iter().map(|part| part.len()).sum();
     match operation {
@@ -271,13 +271,13 @@ pub(crate) fn size_of(operation: &Operation) -> usize {
     }
 }
 
-/// What the transport pulls messages from.
+/// The stream of request messages that the transport polls.
 struct Outbound {
     greeted: bool,
-    /// Others have had their chance to join the message.
+    /// True if the sender has already yielded once for the current batch.
     lingered: bool,
     queued: mpsc::UnboundedReceiver<Queued>,
-    /// Taken from the queue already, first of the next message.
+    /// An operation that was already dequeued and starts the next message.
     held: Option<Queued>,
     shared: Arc<Shared>,
 }
@@ -340,7 +340,7 @@ impl Outbound {
         }
     }
 
-    /// Gives ids to the operations whose callers still wait, and drops the others unsent.
+    /// Assigns ids to the operations and records them as in flight. Operations whose callers have stopped waiting are dropped.
     fn register(&self, batch: Vec<Queued>) -> Vec<wire::Operation> {
         let mut in_flight = self.shared.in_flight();
         let mut operations = Vec::with_capacity(batch.len());
@@ -359,7 +359,7 @@ impl Outbound {
 }
 
 impl Drop for Outbound {
-    /// The transport has let go: nothing more will be sent, and what is queued never was.
+    /// Fails the queued operations without effect. The transport has dropped the stream, so they will never be sent.
     fn drop(&mut self) {
         self.shared.closed.store(true, Ordering::Release);
         self.queued.close();

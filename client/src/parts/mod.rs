@@ -1,11 +1,12 @@
-//! A keyspace in parts, which many threads, processes or machines read side by side.
+//! Parallel reads: a keyspace is divided into parts that different threads, processes or machines read concurrently.
 //!
-//! **Invariants.** Every key of the range is in exactly one part. A page is of the point in time at which the parts were made, or says that
-//! it is not.
+//! Invariants: every key of the range is in exactly one part. A page either belongs to the snapshot taken when the parts were
+//! created, or is marked as not belonging to it.
 //!
-//! **What this is not.** A scan: there is no order over parts, and no context to write with.
+//! Unlike a scan, a parallel read has no order across parts and returns no causal contexts.
 //!
-//! **What to read.** `docs/internals/parallel-reads-and-caches.md`; `part` (what travels), `rows` (reading one), `split` (several for each shard).
+//! `part` defines the serializable descriptor, `rows` reads one part, and `split` divides shards. The protocol is described in
+//! `docs/internals/parallel-reads-and-caches.md`.
 
 mod part;
 mod rows;
@@ -24,21 +25,25 @@ use crate::unary::{self, Attempt};
 pub use part::{Moment, Part};
 pub use rows::{PartRows, RowPage};
 
-/// More parts of one shard would only wait for its node.
+/// Maximum number of parts per shard. More parts would only queue at the shard's node.
 const PER_SHARD_MAX: u32 = 1024;
 
-/// Which parts are wanted.
+/// The key range, granularity and consistency of a parallel read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartsQuery {
-    /// Which keys.
+    /// The keys to read.
     pub range: KeyRange,
-    /// So many for each shard at most; 0 as 1. For more than one, the keys of one shard are read to find where they end.
+    /// The maximum number of parts per shard, up to 1024. 0 is treated as 1.
+    ///
+    /// With more than one part per shard, the client first reads the keys of one shard to choose the split points.
     pub per_shard: u32,
-    /// Whether they are of one point in time.
+    /// Whether all parts must be read from the same snapshot.
     pub moment: Moment,
 }
 
-/// The parts of a keyspace. Their point in time is kept while this lives or a part is read, and for 20 s after.
+/// The parts of a parallel read, returned by [`Keyspace::parts`].
+///
+/// Their snapshot is kept while this value exists or any part is being read, and for 20 seconds afterwards.
 pub struct Parts {
     client: Client,
     moment: wire::Moment,
@@ -47,7 +52,9 @@ pub struct Parts {
 }
 
 impl Keyspace {
-    /// The keyspace in parts, for [`Client::read_part`]: all of one point in time, each at a node of this zone that holds it.
+    /// Divides the keyspace into parts that can be read in parallel with [`Client::read_part`].
+    ///
+    /// By default, all parts belong to one consistent snapshot. Each part is read from a node of the client's zone.
     pub async fn parts(&self, query: &PartsQuery) -> Result<Parts, Error> {
         if query.per_shard > PER_SHARD_MAX {
             let message = format!(
@@ -90,17 +97,17 @@ impl Keyspace {
 }
 
 impl Parts {
-    /// All of them.
+    /// Returns all parts.
     pub fn all(&self) -> &[Part] {
         &self.all
     }
 
-    /// Their point in time, in milliseconds since 1970; `None`: they have none.
+    /// Returns the time of the snapshot in milliseconds since the Unix epoch, or `None` if the parts have no snapshot.
     pub fn time_ms(&self) -> Option<u64> {
         Some(self.moment.time_ms).filter(|time_ms| *time_ms > 0)
     }
 
-    /// Nobody reads them any more: nodes need not keep what has changed since.
+    /// Releases the snapshot, so that nodes can discard the data that has been overwritten since it was taken.
     pub async fn close(self) -> Result<(), Error> {
         let view = self.moment.view;
         if view.is_empty() {

@@ -1,4 +1,4 @@
-//! One part, as it travels to whoever reads it.
+//! The serializable descriptor of one part of a parallel read.
 
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
@@ -6,31 +6,35 @@ use prost::Message as _;
 
 use crate::error::Error;
 
-/// Whether all parts are read at one point in time.
+/// Specifies whether all parts of a parallel read must come from one consistent snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Moment {
-    /// They are, or reading fails with `VIEW_LOST`.
+    /// Reads all parts from one snapshot, and fails with `VIEW_LOST` if the snapshot is lost.
     #[default]
     Required,
-    /// While that can be kept; then reading goes on as with `Any`, and its pages say so.
+    /// Reads from one snapshot while it is available, then continues as with `Any`.
+    ///
+    /// [`RowPage::is_of_moment`](crate::RowPage::is_of_moment) is false for the pages that were read without the snapshot.
     Preferred,
-    /// Each page is what the nearest whole replica holds as it is read. That needs no leader.
+    /// Reads each page from the current data of the nearest complete replica. This works without a leader.
     Any,
 }
 
-/// Some keys of one shard. It holds no connection and no credentials: any client of its zone reads it.
+/// A key range within one shard, which is the unit of work of a parallel read.
+///
+/// A part contains no connection or credentials. Any client in the zone where it was created can read it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Part(pub(super) Described);
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Described {
-    /// Of its first page.
+    /// The request for the first page.
     #[prost(message, required, tag = "1")]
     pub(super) request: wire::PartReadRequest,
-    /// Who is best asked.
+    /// The preferred node to read from.
     #[prost(string, tag = "2")]
     pub(super) node: String,
-    /// It is read on when its point in time is gone.
+    /// Whether reading continues after the snapshot is lost.
     #[prost(bool, tag = "3")]
     pub(super) goes_on: bool,
 }
@@ -51,22 +55,22 @@ impl Part {
         })
     }
 
-    /// Its shard.
+    /// Returns the number of the shard that contains this part.
     pub const fn shard(&self) -> u32 {
         self.0.request.shard
     }
 
-    /// The node that holds it; empty where any will do.
+    /// Returns the name of the node that should serve this part, or an empty string if any node can.
     pub fn node(&self) -> &str {
         &self.0.node
     }
 
-    /// For another process.
+    /// Serializes the part, so that it can be sent to another process.
     pub fn to_bytes(&self) -> Bytes {
         self.0.encode_to_vec().into()
     }
 
-    /// What [`Part::to_bytes`] has made.
+    /// Deserializes a part from the output of [`Part::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let described = Described::decode(bytes).ok();
         let described = described.filter(|described| described.request.moment.is_some());

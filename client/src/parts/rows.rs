@@ -1,4 +1,4 @@
-//! Reading one part: pages are fetched a few ahead, and its point in time is kept meanwhile.
+//! Reads one part of a parallel read, prefetching pages and keeping the snapshot alive.
 
 use std::time::{Duration, Instant};
 
@@ -14,26 +14,26 @@ use crate::reason;
 use crate::task::Task;
 use crate::unary::{self, Attempt};
 
-/// Pages that wait for their reader, of 3 MiB at most.
+/// Maximum number of prefetched pages. A page is at most 3 MiB.
 const PAGES_AHEAD: usize = 8;
 
-/// Nodes keep a view for 30 s: two such calls may fail.
+/// Interval between snapshot renewals. Nodes keep a view for 30 seconds, so two consecutive renewals may fail.
 const KEEP_EVERY: Duration = Duration::from_secs(8);
 
-/// How long a page is asked for of a node that has no room for more readers.
+/// How long to retry a page while the node responds with `RATE_LIMITED`.
 const TURN_WAIT_MAX: Duration = Duration::from_mins(10);
 
-/// Rows in the order of their keys; all versions of a key are in one page.
+/// One page of a part, with rows in key order. All versions of a key are in the same page.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct RowPage {
-    /// One for each version that holds a value.
+    /// The rows of the page: one for each version that has a value.
     pub rows: Vec<wire::Row>,
-    /// They are of the point in time of all parts.
+    /// Whether the page was read from the snapshot that all parts share.
     pub is_of_moment: bool,
 }
 
-/// A part that is being read.
+/// A reader for the pages of one part, returned by [`Client::read_part`].
 pub struct PartRows {
     pages: mpsc::Receiver<Result<Option<RowPage>, Error>>,
     ended: Option<Result<(), Error>>,
@@ -41,7 +41,9 @@ pub struct PartRows {
 }
 
 impl Client {
-    /// Begins to read a part, of whatever keyspace. The client is to be of the zone in which the part was made.
+    /// Starts reading a part in the background.
+    ///
+    /// The part may belong to any keyspace, but the client must be in the zone where the part was created.
     pub fn read_part(&self, part: &Part) -> PartRows {
         let (sender, pages) = mpsc::channel(PAGES_AHEAD);
         let keeping = keep(self.clone(), part.0.request.clone());
@@ -70,7 +72,7 @@ impl Client {
 }
 
 impl PartRows {
-    /// The next page; `None` once the part was read whole. An error is its end, and is given again.
+    /// Returns the next page, or `None` after the last page. An error ends the read, and later calls return the same error.
     pub async fn next_page(&mut self) -> Result<Option<RowPage>, Error> {
         if let Some(ended) = &self.ended {
             return ended.clone().map(|()| None);
@@ -90,7 +92,7 @@ impl PartRows {
 
 struct Reading {
     client: Client,
-    /// What is still to be read.
+    /// The rest of the part, or `None` after the last page.
     left: Option<Described>,
 }
 
@@ -124,7 +126,7 @@ impl Reading {
     }
 }
 
-/// The node that holds a view may be gone for good, and then nobody says that it is lost.
+/// Returns whether an error may mean that the snapshot is lost. If the node that held it is down, no node reports `VIEW_LOST`.
 fn is_lost(error: &Error) -> bool {
     error.reason() == reason::VIEW_LOST
         || (error.may_pass() && error.reason() != reason::RATE_LIMITED)
@@ -134,7 +136,7 @@ fn is_fixed(moment: &wire::Moment) -> bool {
     !moment.view.is_empty() || moment.generation > 0
 }
 
-/// False where there was none to leave.
+/// Removes the snapshot from a request. Returns false if the request had none.
 fn leave_moment(request: &mut wire::PartReadRequest) -> bool {
     let Some(moment) = request.moment.as_mut().filter(|moment| is_fixed(moment)) else {
         return false;
@@ -144,7 +146,7 @@ fn leave_moment(request: &mut wire::PartReadRequest) -> bool {
     true
 }
 
-/// With the node that has answered.
+/// Fetches one page, and returns it with the name of the node that served it.
 async fn page(
     client: &Client,
     part: &Described,
@@ -167,7 +169,7 @@ async fn page(
     }
 }
 
-/// Keeps the view of all parts, from now on and for ever. Whoever needs what could not be kept is told when they read it.
+/// Renews the snapshot periodically and never returns. If renewal fails, readers get an error on a later read.
 pub(super) async fn keep(client: Client, of: wire::PartReadRequest) {
     let moment = of.moment.filter(|moment| !moment.view.is_empty());
     if moment.is_none() {

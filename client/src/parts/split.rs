@@ -1,4 +1,6 @@
-//! Several parts for each shard. Keys fall on shards by their hash, so those that divide one shard evenly divide all.
+//! Divides each shard into several parts.
+//!
+//! Keys are assigned to shards by hash, so split points that divide one shard evenly also divide the others evenly.
 
 use bytes::Bytes;
 
@@ -6,10 +8,10 @@ use super::part::Part;
 use crate::client::Client;
 use crate::error::Error;
 
-/// Keys kept for each part that is wanted: parts then differ by a sixteenth at most.
+/// Number of sampled keys per requested part. Part sizes then differ by at most one sixteenth.
 const SAMPLES_PER_PART: usize = 32;
 
-/// Divides each shard. Parts that follow one another are of different shards, so whoever reads a few at a time asks many nodes.
+/// Splits every shard. Consecutive parts belong to different shards, so that reading a few at a time spreads the load over nodes.
 pub(super) async fn each(
     client: &Client,
     shards: Vec<Part>,
@@ -37,7 +39,7 @@ pub(super) async fn each(
     Ok(parts.collect())
 }
 
-/// Every n-th of keys in order, however many they turn out to be.
+/// A bounded sample of every n-th key in a sorted sequence of unknown length.
 struct Sample {
     parts: usize,
     keys: Vec<Bytes>,
@@ -66,7 +68,7 @@ impl Sample {
         }
     }
 
-    /// Where all parts but the first begin, ascending.
+    /// Returns the first key of every part except the first, in ascending order.
     fn borders(&self) -> Vec<Bytes> {
         let places = (1..self.parts).map(|part| part * self.keys.len() / self.parts);
         let borders = places.filter_map(|place| self.keys.get(place));

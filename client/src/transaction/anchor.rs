@@ -1,17 +1,17 @@
-//! Where a transaction is sent: the leader of the shard that decides is the node that has least to forward.
+//! Routes a transaction to the leader of its anchor shard, which decides the commit. This minimizes forwarding.
 //!
-//! The node computes the shard itself; a wrong guess here costs a forward and nothing else.
+//! The node determines the anchor shard itself, so a wrong guess by the client costs only one extra hop.
 
 use meridian_proto::kv::v1 as wire;
 
-/// A shard, by its number or by a key that it holds.
+/// A shard, identified by its number or by one of its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place<'a> {
     Key(&'a [u8]),
     Shard(u32),
 }
 
-/// That of the first key written, else of the first thing compared, else of the first key read.
+/// Returns the shard of the first written key, or else of the first comparison, or else of the first key that is read.
 pub(crate) fn place_of_transact(transact: &wire::Transact) -> Option<Place<'_>> {
     let actions = || transact.then.iter().chain(&transact.otherwise);
     let written = actions().find_map(|action| place_of_action(action, Reads::Skipped));
@@ -20,7 +20,7 @@ pub(crate) fn place_of_transact(transact: &wire::Transact) -> Option<Place<'_>> 
         .or_else(|| actions().find_map(|action| place_of_action(action, Reads::Taken)))
 }
 
-/// That of the first thing compared.
+/// Returns the shard of the first comparison.
 pub(crate) fn place_of_compare(compare: &[wire::Compare]) -> Option<Place<'_>> {
     use wire::compare::Compare;
     Some(match compare.first()?.compare.as_ref()? {

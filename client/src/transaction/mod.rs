@@ -1,19 +1,18 @@
-//! Transactions: interactive ones with buffered writes, one-shot ones, and views for those that only read.
+//! Interactive transactions, one-shot transactions and read-only views.
 //!
-//! **What this is.** A [`Txn`] remembers what it read and what it is to write. Each read is followed by a question
-//! whether all earlier reads still hold, so that everything a transaction has seen was true at one point in time; the
-//! commit sends reads as comparisons and writes as actions, as one. [`Client::txn`](crate::Client::txn) begins anew
-//! when the commit meets a conflict.
+//! A [`Txn`] records its reads and buffers its writes. Each read also validates the earlier reads, so the transaction always sees
+//! a consistent state. The commit sends the reads as comparisons and the writes as actions in one request.
+//! [`Client::txn`](crate::Client::txn) restarts the transaction after a conflict.
 //!
-//! **What this is not.** It locks nothing before the commit, and knows nothing of how nodes bring shards together.
+//! Nothing is locked before the commit. The nodes, not the client, coordinate a commit across shards.
 //!
-//! **Invariants.**
-//! * A transaction is begun anew only after an error `CONFLICT` with effect none; never after an unknown outcome.
-//! * Comparisons and writes, their bytes, the attempts and the time of a transaction are bounded.
-//! * All operations of a transaction stay in the client's zone: stamps mean nothing elsewhere.
+//! Invariants:
+//! * A transaction is restarted only after a `CONFLICT` error without effect, never after an unknown outcome.
+//! * The number of comparisons and writes, their size, the number of attempts and the duration are all limited.
+//! * All operations of a transaction stay in the client's zone, because version stamps are not valid in other zones.
 //!
-//! **What to read.** `txn` (reads and commit), `run` (attempts), `reads` and `writes` (what is remembered), `once`
-//! (one-shot), `view`.
+//! `txn` implements reads and the commit, `run` the retry loop, `reads` and `writes` the read and write sets, `once` one-shot
+//! transactions, and `view` read-only snapshots.
 
 mod anchor;
 mod once;

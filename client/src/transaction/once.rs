@@ -1,4 +1,4 @@
-//! One-shot transactions: what must hold, what is done when it does, and what when it does not.
+//! One-shot transactions, which consist of comparisons, actions for success, and actions for failure.
 
 use std::time::Instant;
 
@@ -17,41 +17,41 @@ use crate::ids::{Context, OpId};
 use crate::keys::bytes_of;
 use crate::options::Intent;
 
-/// Something that must hold.
+/// A condition on one key in a [`Transaction`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compare {
-    /// The key has no live version.
+    /// Requires that the key does not exist.
     Absent(Bytes),
-    /// The key has a live version.
+    /// Requires that the key exists.
     Exists(Bytes),
-    /// The key holds exactly one version, with this value.
+    /// Requires that the key has exactly one version, with the given value.
     Value {
-        /// The key.
+        /// The key to check.
         key: Bytes,
-        /// The value.
+        /// The expected value.
         value: Bytes,
     },
-    /// The context covers every sibling of the key.
+    /// Requires that a causal context covers every sibling of the key, which means that the key has no newer version.
     Context {
-        /// The key.
+        /// The key to check.
         key: Bytes,
-        /// From a read or a write of this very key.
+        /// A context returned by a read or write of the same key.
         context: Context,
     },
 }
 
 impl Compare {
-    /// The key has no live version.
+    /// Returns the condition that the key does not exist.
     pub fn absent(key: impl Into<Bytes>) -> Self {
         Self::Absent(key.into())
     }
 
-    /// The key has a live version.
+    /// Returns the condition that the key exists.
     pub fn exists(key: impl Into<Bytes>) -> Self {
         Self::Exists(key.into())
     }
 
-    /// The key holds exactly one version, with this value.
+    /// Returns the condition that the key has exactly one version, with this value.
     pub fn value(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         Self::Value {
             key: key.into(),
@@ -59,7 +59,7 @@ impl Compare {
         }
     }
 
-    /// The context covers every sibling of the key.
+    /// Returns the condition that `context` covers every sibling of the key.
     pub fn context(key: impl Into<Bytes>, context: Context) -> Self {
         Self::Context {
             key: key.into(),
@@ -92,36 +92,36 @@ impl Compare {
     }
 }
 
-/// Something to be done to one key.
+/// A read or write of one key in a [`Transaction`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Reads it, as it is before the transaction's own writes.
+    /// Reads a key. The result does not include the transaction's own writes.
     Get(Bytes),
     /// Stores a value.
     Put {
-        /// The key.
+        /// The key to write.
         key: Bytes,
-        /// Its value.
+        /// The value to store.
         value: Bytes,
-        /// What it replaces. When a condition does not hold, the transaction is refused.
+        /// The versions to replace. If the intent has a condition that is not met, the whole transaction is rejected.
         intent: Intent,
     },
-    /// Removes it.
+    /// Deletes a key.
     Delete {
-        /// The key.
+        /// The key to delete.
         key: Bytes,
-        /// What it replaces. When a condition does not hold, the transaction is refused.
+        /// The versions to delete. If the intent has a condition that is not met, the whole transaction is rejected.
         intent: Intent,
     },
 }
 
 impl Action {
-    /// Reads a key.
+    /// Returns an action that reads a key.
     pub fn get(key: impl Into<Bytes>) -> Self {
         Self::Get(key.into())
     }
 
-    /// Stores a value.
+    /// Returns an action that stores a value unconditionally.
     pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         Self::Put {
             key: key.into(),
@@ -130,7 +130,7 @@ impl Action {
         }
     }
 
-    /// Removes a key.
+    /// Returns an action that deletes a key unconditionally.
     pub fn delete(key: impl Into<Bytes>) -> Self {
         Self::Delete {
             key: key.into(),
@@ -181,60 +181,63 @@ impl Action {
     }
 }
 
-/// A transaction that is sent whole: if all comparisons hold the first list is done, otherwise the second.
+/// A one-shot transaction, similar to etcd's `Txn`. Execute it with [`Client::transact`].
+///
+/// If all comparisons are true, the `then` actions are executed atomically. If any is false, the `otherwise` actions are
+/// executed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transaction {
     compare: Vec<Compare>,
     then: Vec<Action>,
     otherwise: Vec<Action>,
-    /// What is added when all comparisons hold.
+    /// The counter adds to execute if all comparisons are true.
     adds: Vec<(Bytes, i64)>,
     op_id: Option<OpId>,
     options: TxnOptions,
 }
 
 impl Transaction {
-    /// One that does nothing yet.
+    /// Creates an empty transaction.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// This must hold.
+    /// Adds a comparison that must be true for the `then` actions to be executed.
     #[must_use]
     pub fn when(mut self, compare: Compare) -> Self {
         self.compare.push(compare);
         self
     }
 
-    /// Done when all comparisons hold. A key is written once at most.
+    /// Adds an action to execute if all comparisons are true. Each key may be written at most once.
     #[must_use]
     pub fn then(mut self, action: Action) -> Self {
         self.then.push(action);
         self
     }
 
-    /// Adds to a number when all comparisons hold, after what else is done then.
+    /// Adds `by` to a counter if all comparisons are true. Adds are executed after the other `then` actions.
     #[must_use]
     pub fn then_add(mut self, key: impl AsRef<[u8]>, by: i64) -> Self {
         self.adds.push((bytes_of(key), by));
         self
     }
 
-    /// Done when one does not. Without any such action the transaction fails with `CONFLICT`.
+    /// Adds an action to execute if a comparison is false. Without such actions, a false comparison fails with `CONFLICT`.
     #[must_use]
     pub fn otherwise(mut self, action: Action) -> Self {
         self.otherwise.push(action);
         self
     }
 
-    /// Goes on with a transaction sent earlier, whose outcome is not known.
+    /// Sets the op id, to retry an earlier transaction whose outcome is unknown.
     #[must_use]
     pub const fn op_id(mut self, op_id: OpId) -> Self {
         self.op_id = Some(op_id);
         self
     }
 
-    /// Other bounds than usual; time and attempts are not looked at.
+    /// Sets the size limits of the transaction. `duration_max` and `attempts_max` are ignored.
     #[must_use]
     pub const fn options(mut self, options: TxnOptions) -> Self {
         self.options = options;
@@ -268,9 +271,11 @@ impl Transaction {
 }
 
 impl Client {
-    /// Does a transaction as one. It is repeated with the same op id when an attempt goes unanswered. One without
-    /// comparisons can only have met another transaction when it is refused with `CONFLICT`, and is begun anew, as often
-    /// as [`TxnOptions`] has it by default; with comparisons it never is: one that does not hold is an answer.
+    /// Executes a one-shot transaction atomically. If an attempt gets no response, it is retried with the same op id.
+    ///
+    /// A transaction without comparisons is also retried after `CONFLICT`, within the default limits of [`TxnOptions`], because
+    /// the only possible cause is a concurrent transaction. With comparisons, `CONFLICT` is returned to the caller, because it
+    /// can mean that a comparison was false.
     pub async fn transact(&self, transaction: Transaction) -> Result<TransactionOutcome, Error> {
         transaction.check()?;
         let wire = transaction.to_wire();

@@ -1,31 +1,32 @@
-//! What bounds a transaction.
+//! Size, time and retry limits of transactions.
 
 use std::time::Duration;
 
 use crate::error::{Error, ErrorKind};
 use crate::reason;
 
-/// Comparisons and actions that a node takes in one transaction.
+/// Maximum number of comparisons and actions that a node accepts in one transaction.
 const OPERATIONS_MAX: usize = 4096;
-/// Comparisons and actions of a transaction that does not say otherwise: more is mostly a mistake, and each of them
-/// makes a conflict more likely.
+/// Default limit on comparisons and actions. A larger transaction is usually a mistake, and is more likely to conflict.
 const OPERATIONS_DEFAULT: usize = 128;
-/// Bytes of keys, values and contexts that a node takes in one transaction.
+/// Maximum total size of the keys, values and contexts that a node accepts in one transaction.
 const BYTES_MAX: usize = 2 << 20;
 const DURATION_DEFAULT: Duration = Duration::from_secs(10);
 const ATTEMPTS_DEFAULT: u32 = 16;
 
-/// Bounds of a transaction.
+/// The size, time and retry limits of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TxnOptions {
-    /// Keys and ranges read, and keys written, at most. More than 4096 counts as 4096. A scan reads one range of each
-    /// shard in each page.
+    /// The maximum number of keys read, ranges read and keys written. The default is 128, and values above 4096 are treated as
+    /// 4096.
+    ///
+    /// A scan counts as one range per shard and page.
     pub operations_max: usize,
-    /// Bytes of keys and values at most. More than 2 MiB counts as 2 MiB.
+    /// The maximum total size of keys and values, in bytes. The default is 2 MiB, and larger values are treated as 2 MiB.
     pub bytes_max: usize,
-    /// Time from the beginning to the commit, attempts that met a conflict included.
+    /// The maximum time from the start to the commit, including retries after conflicts. The default is 10 seconds.
     pub duration_max: Duration,
-    /// Attempts at most when they meet conflicts, the first included.
+    /// The maximum number of attempts when conflicts occur, including the first. The default is 16.
     pub attempts_max: u32,
 }
 
@@ -41,7 +42,7 @@ impl Default for TxnOptions {
 }
 
 impl TxnOptions {
-    /// Refuses what is too large, before anything is sent.
+    /// Rejects a transaction that exceeds the size limits, before it is sent.
     pub(super) fn check(&self, operations: usize, bytes: usize) -> Result<(), Error> {
         let operations_max = self.operations_max.min(OPERATIONS_MAX);
         if operations > operations_max {

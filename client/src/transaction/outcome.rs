@@ -1,4 +1,4 @@
-//! What became of a transaction.
+//! Result types of transactions.
 
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
@@ -7,51 +7,52 @@ use crate::error::Error;
 use crate::ids::OpId;
 use crate::results::{Receipt, ServedBy, Versions};
 
-/// A transaction that was done.
+/// The result of an executed transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionOutcome {
-    /// All comparisons held, and `then` was done; otherwise `otherwise` was.
+    /// True if all comparisons were true and the `then` actions were executed, false if the `otherwise` actions were executed.
     pub succeeded: bool,
-    /// One per action of the list that was done. Empty when `repeated`.
+    /// One result per executed action. The list is empty if `repeated` is true.
     pub results: Vec<ActionOutcome>,
-    /// Shards it took part in.
+    /// The number of shards that took part in the transaction.
     pub parts: u32,
-    /// Mode of the keyspace in force.
+    /// The replication mode of the keyspace at the time of the commit: `async`, `sync` or `snapshot`.
     pub mode: String,
-    /// Zones that hold it durably.
+    /// The zones in which the transaction is durable.
     pub zones: Vec<String>,
-    /// Fewer safeguards held than the mode promises.
+    /// Whether a keyspace with `--ack all` committed the transaction with only a majority, because zones were unavailable.
     pub degraded: bool,
-    /// The operation.
+    /// The op id of the transaction.
     pub op_id: Option<OpId>,
-    /// An earlier attempt had already taken effect; what it read is no longer known.
+    /// Whether an earlier attempt had already been committed. If so, the results of its reads are no longer available.
     pub repeated: bool,
-    /// Who answered.
+    /// The node that served the transaction.
     pub served_by: ServedBy,
 }
 
-/// What one action did.
+/// The result of one [`Action`](crate::Action) of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ActionOutcome {
-    /// What was read, before the transaction's own writes.
+    /// The result of a read, which does not include the transaction's own writes.
     Got(Versions),
-    /// It was written.
+    /// The result of a write.
     Written {
-        /// The key.
+        /// The key that was written.
         key: Bytes,
-        /// Its acknowledgement. Without a dot where another shard assigns it a moment later.
+        /// The acknowledgement of the write. Its `dot` is empty if the key is in another shard that assigns the dot after the
+        /// commit.
         receipt: Receipt,
     },
 }
 
-/// A committed transaction and what its body returned.
+/// The result of a committed interactive transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed<T> {
-    /// What the body returned.
+    /// The value that the transaction closure returned.
     pub value: T,
-    /// What the commit did; `None` when nothing was written.
+    /// The details of the commit, or `None` if the transaction wrote nothing.
     pub outcome: Option<TransactionOutcome>,
-    /// Attempts it took, the last included.
+    /// The number of attempts, including the successful one.
     pub attempts: u32,
 }
 

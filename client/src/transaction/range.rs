@@ -1,20 +1,20 @@
-//! Which keys a transaction scans.
+//! Key ranges for transactional scans and parallel reads.
 
 use bytes::Bytes;
 
-/// Keys in order: all that begin with a prefix, within bounds.
+/// A range of keys, defined by a prefix and optional bounds. The default contains all keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyRange {
-    /// Keys that begin with it.
+    /// The prefix that all keys in the range have.
     pub prefix: Bytes,
-    /// First key, inclusive. Empty: from the start.
+    /// The first key of the range, inclusive. If empty, the range has no lower bound.
     pub from: Bytes,
-    /// End, exclusive. Empty: to the end.
+    /// The end of the range, exclusive. If empty, the range has no upper bound.
     pub to: Bytes,
 }
 
 impl KeyRange {
-    /// All keys that begin with it.
+    /// Returns the range of all keys that start with `prefix`.
     pub fn prefix(prefix: impl Into<Bytes>) -> Self {
         Self {
             prefix: prefix.into(),
@@ -22,7 +22,7 @@ impl KeyRange {
         }
     }
 
-    /// Keys from the first to the second, which is not among them.
+    /// Returns the range from `from` (inclusive) to `to` (exclusive).
     pub fn between(from: impl Into<Bytes>, to: impl Into<Bytes>) -> Self {
         Self {
             from: from.into(),
@@ -31,7 +31,7 @@ impl KeyRange {
         }
     }
 
-    /// Whether the key is among them.
+    /// Returns whether the range contains `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         let before_end = self.to.is_empty() || key < self.to.as_ref();
         key.starts_with(&self.prefix) && key >= self.from.as_ref() && before_end

@@ -1,4 +1,4 @@
-//! What a transaction has read, and how it is checked that it still holds.
+//! The read set of a transaction, and the comparisons that validate it.
 
 use std::collections::BTreeMap;
 
@@ -9,52 +9,52 @@ use super::together::Together;
 use crate::entry::Entry;
 use crate::error::Error;
 
-/// Keys and ranges read, with their stamps.
+/// The keys and ranges that a transaction has read, with their version stamps.
 #[derive(Debug, Default)]
 pub(super) struct ReadSet {
     stamps: BTreeMap<Bytes, Bytes>,
     ranges: Vec<wire::RangeStamp>,
-    /// What was seen of each key, alone or in a range, once all that was read before was found to hold with it.
+    /// The entries returned by gets and scans. An entry is added after the earlier reads have been validated.
     seen: BTreeMap<Bytes, Entry>,
-    /// Reads of which that is not known yet.
+    /// The number of reads that have not been validated against the earlier reads yet.
     unchecked: usize,
-    /// Whether the answers alone show that.
+    /// Tracks whether the responses alone prove that the reads are consistent.
     together: Together,
 }
 
 impl ReadSet {
-    /// What was seen of the key, if it was read.
+    /// Returns the entry that the transaction has already read for `key`, if any.
     pub(super) fn seen(&self, key: &[u8]) -> Option<&Entry> {
         self.seen.get(key)
     }
 
-    /// Whether the commit compares the key.
+    /// Returns whether the commit validates `key`.
     pub(super) fn covers(&self, key: &[u8]) -> bool {
         self.stamps.contains_key(key) || self.seen.contains_key(key)
     }
 
-    /// Whether a read was given up before it was checked against the others.
+    /// Returns whether a read was canceled before it was validated against the other reads.
     pub(super) const fn is_unchecked(&self) -> bool {
         self.unchecked > 0
     }
 
-    /// Keys and ranges.
+    /// Returns the number of keys and ranges in the set.
     pub(super) fn len(&self) -> usize {
         self.stamps.len() + self.ranges.len()
     }
 
-    /// Bytes that the comparisons take.
+    /// Returns the size of the comparisons, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let keys = self.stamps.keys().map(Bytes::len).sum::<usize>();
         keys + self.ranges.iter().map(bytes_of_range).sum::<usize>()
     }
 
-    /// Whether the answers alone show that everything read stood side by side.
+    /// Returns whether the responses alone prove that all reads are consistent with one point in time.
     pub(super) fn stood_together(&self) -> bool {
         self.together.is_shown()
     }
 
-    /// Adds a key. Two reads of one key at the same time may see different states.
+    /// Adds a key. Fails with `CONFLICT` if a concurrent read of the same key returned a different stamp.
     pub(super) fn add_key(
         &mut self,
         key: Bytes,
@@ -71,7 +71,7 @@ impl ReadSet {
         Ok(())
     }
 
-    /// Adds what one scan read.
+    /// Adds the ranges that one scan has read.
     pub(super) fn add_ranges(&mut self, ranges: Vec<wire::RangeStamp>) {
         self.unchecked += 1;
         self.together.add(None);
@@ -82,7 +82,7 @@ impl ReadSet {
         }
     }
 
-    /// Takes in what one read saw, now that everything before it was found to hold with it.
+    /// Stores the entries of one read, after the earlier reads have been validated.
     pub(super) fn see(&mut self, read: &[Entry]) {
         self.unchecked = self.unchecked.saturating_sub(1);
         for entry in read {
@@ -90,7 +90,7 @@ impl ReadSet {
         }
     }
 
-    /// Everything read, as comparisons.
+    /// Returns the comparisons that validate all reads.
     pub(super) fn compare(&self) -> Vec<wire::Compare> {
         use wire::compare::Compare;
         let unchanged = |(key, stamp): (&Bytes, &Bytes)| {
@@ -112,7 +112,7 @@ pub(super) fn bytes_of_range(range: &wire::RangeStamp) -> usize {
     range.from.len() + range.to.len()
 }
 
-/// The error of a transaction whose reads do not hold any more.
+/// Returns the `CONFLICT` error for a transaction whose reads are no longer valid.
 pub(super) fn changed() -> Error {
     Error::conflict(
         "a key or range that the transaction read has since changed; nothing was written, so retry the transaction",

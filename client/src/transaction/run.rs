@@ -1,4 +1,4 @@
-//! Attempts of an interactive transaction, until one commits.
+//! The retry loop of interactive transactions.
 
 use std::time::{Duration, Instant};
 
@@ -13,20 +13,20 @@ const BACKOFF_FIRST: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 impl Client {
-    /// Begins a transaction that its caller commits; a conflict is the caller's to deal with.
+    /// Starts a transaction that the caller must commit. Unlike [`Client::txn`], it is not retried after a conflict.
     pub fn begin(&self, options: &TxnOptions) -> Txn {
         let until = Instant::now() + options.duration_max;
         Txn::new(self.clone(), *options, until)
     }
 
-    /// Runs `body` in a transaction and commits it. When something that was read has changed meanwhile, the body is run
-    /// again from its beginning, so it should have no effects of its own.
+    /// Runs `body` in an optimistic transaction and commits it.
     ///
-    /// An error of the body ends the transaction without effect, [`Error::abort`] on purpose. An unknown outcome is
-    /// returned as it is: another attempt might do everything twice.
+    /// If data that the body read has changed, the body runs again, so it should have no side effects. The body is an
+    /// `async |txn| { … }` closure, which may borrow local variables, or a closure that returns a future. Each run gets its own
+    /// clone of the captured variables.
     ///
-    /// The body is an `async |txn| { … }`, which may borrow its caller's variables, or a closure that returns a future. Each run has its
-    /// own copy of what it has captured.
+    /// If the body returns an error, the transaction ends without effect. Return [`Error::abort`] to abort on purpose. An error
+    /// with an unknown outcome is returned without running the body again, because that could apply the writes twice.
     pub fn txn<F, Fut, T>(
         &self,
         options: &TxnOptions,
@@ -41,7 +41,7 @@ impl Client {
     }
 }
 
-/// Attempts until one commits, meets no conflict, or was the last.
+/// Runs attempts until one commits, one fails with an error other than a conflict, or the limits are reached.
 async fn run<F, Fut, T>(
     client: &Client,
     options: TxnOptions,
@@ -69,7 +69,7 @@ where
     }
 }
 
-/// Waits for the next attempt, and counts it; the conflict, when there is to be none.
+/// Waits before the next attempt and returns its number. Returns the conflict error if the limits allow no further attempt.
 pub(super) async fn begin_anew(
     conflict: Error,
     attempts: u32,
@@ -99,12 +99,12 @@ where
     })
 }
 
-/// Met another transaction, or what was read has changed; nothing was done.
+/// Returns whether the error is a `CONFLICT` without effect, after which the transaction can be restarted safely.
 pub(super) fn is_conflict(error: &Error) -> bool {
     error.reason() == reason::CONFLICT && error.effect() == Effect::None
 }
 
-/// Full jitter: anything up to the doubled time, so that those who met do not meet again.
+/// Returns an exponential backoff with full jitter, so that conflicting transactions are unlikely to collide again.
 fn wait_after(attempts: u32, chance: f64) -> Duration {
     let doublings = attempts.saturating_sub(1).min(16);
     let full = BACKOFF_FIRST

@@ -1,25 +1,25 @@
-//! Whether what a transaction has read stood side by side, as far as the answers themselves show it.
+//! Determines from the responses alone whether a transaction's reads are consistent, which saves a validation request.
 //!
-//! A node says with a key from which to which index of its shard's log the key did not change. Keys of one shard whose
-//! stretches share an index were all so at that index. Where this shows nothing (another shard, a range, a key without a
-//! record, a change in between) the earlier reads have to be validated.
+//! With each key, a node returns the interval of Raft log indexes during which the key was unchanged. If the intervals of keys in
+//! one shard overlap, the keys had those values at the same index. In all other cases (several shards, a range, a key without a
+//! record, or a change between the reads), the earlier reads must be validated.
 
 use meridian_proto::kv::v1 as wire;
 
-/// What the reads so far have in common.
+/// The intersection of the log intervals of all reads so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Together {
-    /// Nothing was read.
+    /// No key has been read.
     #[default]
     Nothing,
-    /// All reads are of this shard and hold throughout this stretch of its log.
+    /// All reads are from one shard and are valid throughout this interval of its log.
     Span(wire::HeldSpan),
-    /// Not shown.
+    /// The responses do not prove that the reads are consistent.
     Unknown,
 }
 
 impl Together {
-    /// Takes in a read.
+    /// Intersects the current interval with that of another read.
     pub(super) fn add(&mut self, span: Option<wire::HeldSpan>) {
         let Some(span) = span.filter(|span| span.from <= span.through) else {
             *self = Self::Unknown;
@@ -46,7 +46,7 @@ impl Together {
         };
     }
 
-    /// Everything read stood side by side.
+    /// Returns whether the responses prove that all reads are consistent.
     pub(super) const fn is_shown(&self) -> bool {
         !matches!(self, Self::Unknown)
     }

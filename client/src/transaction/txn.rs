@@ -1,10 +1,11 @@
-//! One attempt of an interactive transaction: stamped reads that all hold at one point in time, and buffered writes.
+//! One attempt of an interactive transaction, with consistent reads and buffered writes.
 //!
-//! Where the answers themselves show that (`together`), no question is asked. Else, why one question after each read is
-//! enough: the stamp of a key that is there never comes back once it has changed. If all
-//! earlier reads hold when the newest one has been answered, they all held when it was served. (A key that was absent,
-//! was put, deleted and dropped, and is absent again, has the stamp it had: a transaction that writes is none the worse,
-//! one that only reads had better read from a view.)
+//! After each read, one request validates the earlier reads, unless the responses already prove consistency (see `together`). One
+//! validation is sufficient because an existing key never returns to an earlier version stamp. If all earlier reads are still
+//! valid after the newest read has returned, they were all valid when it was served.
+//!
+//! The exception is an absent key that is written, deleted and garbage-collected: it then has its original stamp again. This is
+//! harmless for a transaction that writes. A read-only transaction should use a view instead.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -26,11 +27,13 @@ use crate::keys::bytes_of;
 use crate::reason;
 use crate::results::{Versions, entries_of};
 
-/// Entries in one page of a scan: as many as a node gives, since each page is compared apart.
+/// Page size of a transactional scan. It is the maximum that a node allows, because each page needs its own comparisons.
 const PAGE_KEYS: u32 = 1000;
 
-/// A transaction that reads and buffers writes until it is committed. Clones are the same transaction. Dropped without
-/// a commit it leaves nothing behind.
+/// An interactive, optimistic transaction, which buffers its writes until the commit.
+///
+/// Get one from [`Client::txn`] or [`Client::begin`]. Clones refer to the same transaction. Dropping it without a commit has no
+/// effect on the data.
 #[derive(Clone)]
 pub struct Txn {
     client: Client,
@@ -47,7 +50,7 @@ struct Shared {
 struct State {
     reads: ReadSet,
     writes: WriteSet,
-    /// Why nothing more can be done with it.
+    /// The error that every further call returns once the transaction has ended.
     over: Option<Error>,
 }
 
@@ -70,7 +73,7 @@ impl Txn {
         state.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Refuses once the transaction is over or has taken too long.
+    /// Locks the state, or fails if the transaction has ended or exceeded its time limit.
     fn open(&self) -> Result<MutexGuard<'_, State>, Error> {
         let state = self.state();
         if let Some(error) = &state.over {
@@ -90,14 +93,15 @@ impl Txn {
         Ok(state)
     }
 
-    /// Reads a key: the transaction's own write of it, or what it holds. An absent key is not an error. Fails with
-    /// `CONFLICT` when something read before has changed since.
+    /// Reads a key, taking the transaction's own writes into account. An absent key is not an error.
+    ///
+    /// Fails with `CONFLICT` if data that the transaction read earlier has changed.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Versions, Error> {
         let entry = self.read(bytes_of(key)).await?;
         Ok(entry.versions)
     }
 
-    /// The same, with the time that each version has left.
+    /// Reads a key like [`Txn::get`], but includes expiry times and map fields.
     pub async fn entry(&self, key: impl AsRef<[u8]>) -> Result<Entry, Error> {
         self.read(bytes_of(key)).await
     }
@@ -129,7 +133,7 @@ impl Txn {
         Ok(entry)
     }
 
-    /// What the transaction knows of the key already.
+    /// Returns the entry for a key from the write set or the read set, if it is in either.
     fn known(&self, key: &[u8]) -> Result<Option<Entry>, Error> {
         let state = self.open()?;
         let own = state.writes.own(key);
@@ -160,14 +164,16 @@ impl Txn {
         Ok((Entry::from_wire(key, get), stamp, span))
     }
 
-    /// Reads all keys of a range, in order, with the transaction's own writes. No key of the range can appear, vanish
-    /// or change unnoticed before the commit. Fails with `CONFLICT` as [`Txn::get`] does.
+    /// Reads all keys of a range in order, taking the transaction's own writes into account.
+    ///
+    /// The commit fails if a key in the range has been created, deleted or changed since the scan. The scan itself fails with
+    /// `CONFLICT` if data that the transaction read earlier has changed.
     pub async fn scan(&self, range: &KeyRange) -> Result<Vec<Versions>, Error> {
         let entries = self.entries(range).await?;
         Ok(entries.into_iter().map(Versions::from).collect())
     }
 
-    /// The same, with the time that each version has left.
+    /// Reads a range like [`Txn::scan`], but includes expiry times and map fields.
     pub async fn entries(&self, range: &KeyRange) -> Result<Vec<Entry>, Error> {
         drop(self.open()?);
         let (entries, ranges) = self.stamped_scan(range).await?;
@@ -223,18 +229,20 @@ impl Txn {
         }
     }
 
-    /// Stores a value at the commit.
+    /// Buffers a put, which is applied at the commit.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Error> {
         self.write(bytes_of(key), |_| Ok(Own::Put(bytes_of(value))))
     }
 
-    /// Adds to a number at the commit. The key need not have been read: then other adds do not stand against the transaction.
+    /// Buffers an add to a counter, which is applied at the commit.
+    ///
+    /// Unless the transaction also reads the key, concurrent adds do not cause a conflict.
     pub fn add(&self, key: impl AsRef<[u8]>, by: i64) -> Result<(), Error> {
         let key = bytes_of(key);
         self.write(key.clone(), |writes| writes.added(&key, by))
     }
 
-    /// Removes a key at the commit.
+    /// Buffers a delete, which is applied at the commit.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<(), Error> {
         self.write(bytes_of(key), |_| Ok(Own::Delete))
     }
@@ -257,7 +265,7 @@ impl Txn {
         Ok(())
     }
 
-    /// Whether earlier reads still hold; if not, the transaction is over.
+    /// Validates earlier reads, and ends the transaction with `CONFLICT` if any of them has changed.
     async fn check(&self, earlier: Vec<wire::Compare>) -> Result<(), Error> {
         if earlier.is_empty() {
             return Ok(());
@@ -273,10 +281,11 @@ impl Txn {
         Err(changed())
     }
 
-    /// Makes all writes as one, provided that everything read still holds; otherwise fails with `CONFLICT`, without
-    /// effect. Without writes there is nothing to do: all reads held together when the last one was served.
+    /// Applies all buffered writes atomically. Fails with `CONFLICT`, without effect, if any data that was read has changed.
     ///
-    /// An error whose effect is unknown leaves the outcome open; [`Error::op_id`] names it.
+    /// A transaction without writes needs no commit request, because its reads were consistent when the last one was served.
+    ///
+    /// If the error's effect is unknown, the transaction may have been committed. [`Error::op_id`] then identifies the commit.
     pub async fn commit(self) -> Result<Committed<()>, Error> {
         let unchecked = self.open()?.reads.is_unchecked();
         let transact = self.finish()?;
@@ -295,12 +304,12 @@ impl Txn {
         }
     }
 
-    /// Ends the transaction without a trace.
+    /// Aborts the transaction and discards its buffered writes.
     pub fn abort(self) {
         self.state().end(ended());
     }
 
-    /// Ends the transaction; what is to be sent.
+    /// Marks the transaction as ended and returns the commit request.
     fn finish(&self) -> Result<wire::Transact, Error> {
         let mut state = self.open()?;
         state.over = Some(ended());
@@ -314,12 +323,12 @@ impl Txn {
 }
 
 impl State {
-    /// Ends the transaction, the first time for good.
+    /// Ends the transaction with an error. If it has already ended, the earlier error is kept and returned.
     fn end(&mut self, why: Error) -> Error {
         self.over.get_or_insert(why).clone()
     }
 
-    /// Refuses a read that makes the transaction too large.
+    /// Rejects a read that would make the transaction exceed its size limits.
     fn check_read(&self, options: &TxnOptions, more: usize, bytes: usize) -> Result<(), Error> {
         let operations = self.reads.len() + self.writes.len() + more;
         let bytes = self.reads.bytes() + self.writes.bytes() + bytes;

@@ -1,7 +1,7 @@
-//! Read-only transactions: a view of a whole keyspace at one point in time, held open by the nodes of the zone.
+//! Views: read-only snapshots of a whole keyspace, held open by the nodes of the client's zone.
 //!
-//! Reading from a view blocks no writer and is aborted by none. A view is lost when a node that holds a part of it
-//! goes, or when its time is over; what was read before stays true.
+//! A view does not block writers, and writers do not abort it. It is lost when it expires or when a node that holds part of it
+//! stops. Data that was read before the loss remains valid.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,9 @@ use crate::results::Versions;
 use crate::scan::Scan;
 use crate::unary::{self, Attempt, Whom};
 
-/// A keyspace at one point in time, for reads that must add up. It blocks nobody, and closes itself when it is dropped.
+/// A consistent, read-only snapshot of a keyspace. It does not block writers, and is closed when dropped.
+///
+/// Reads fail with `VIEW_LOST` after the view has expired or a node that holds part of it has stopped.
 pub struct View {
     client: Client,
     token: Bytes,
@@ -30,7 +32,7 @@ pub struct View {
 }
 
 impl Client {
-    /// Opens a view of the keyspace, in the client's zone. It shows every write that was acknowledged before.
+    /// Opens a snapshot of the keyspace in the client's zone. It includes every write that the zone acknowledged before the call.
     pub async fn view(&self) -> Result<View, Error> {
         let opened = open(self.inner(), self.keyspace_name()).await?;
         Ok(View {
@@ -43,12 +45,12 @@ impl Client {
 }
 
 impl View {
-    /// How long it stays open at most.
+    /// Returns the maximum time for which the view stays open.
     pub const fn open_max(&self) -> Duration {
         self.open_max
     }
 
-    /// The view itself, for calls that take one: any node of the client's zone knows it.
+    /// Returns the token that identifies the view in protobuf requests. Any node of the client's zone accepts it.
     pub const fn token(&self) -> &Bytes {
         &self.token
     }
@@ -59,7 +61,7 @@ impl View {
         Ok(entry.versions)
     }
 
-    /// The same, with the time that each version has left.
+    /// Reads a key like [`View::get`], but includes expiry times and map fields.
     pub async fn entry(&self, key: impl AsRef<[u8]>) -> Result<Entry, Error> {
         self.read(bytes_of(key)).await
     }
@@ -78,13 +80,14 @@ impl View {
         Ok(Entry::from_wire(key, get))
     }
 
-    /// Reads keys in order as they were when the view was opened. The level of the query is not looked at. The view
-    /// must stay open as long as pages are asked for.
+    /// Scans keys in order, as they were when the view was opened.
+    ///
+    /// The read level of the query is ignored. The view must stay open until the last page has been fetched.
     pub fn scan(&self, query: ScanQuery) -> Scan {
         Scan::of_view(self.client.clone(), query, self.token.clone())
     }
 
-    /// Closes it. A view that cannot be closed is closed by its nodes after its time.
+    /// Closes the view. If the call fails, the nodes release the view when it expires.
     pub async fn close(mut self) -> Result<(), Error> {
         self.closed = true;
         close(self.client.inner(), self.token.clone()).await
@@ -122,7 +125,7 @@ async fn open(inner: &Arc<Inner>, keyspace: &str) -> Result<wire::ViewOpenRespon
     unary::until_answered(inner, "", call).await
 }
 
-/// Once: a view that is not closed is closed after its time.
+/// Sends one request to close a view. It is not retried, because the view expires anyway.
 pub(crate) async fn close(inner: &Arc<Inner>, view: Bytes) -> Result<(), Error> {
     let call = |attempt: Attempt| async move {
         let request = attempt.request(wire::ViewCloseRequest { view });

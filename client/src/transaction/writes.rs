@@ -1,4 +1,4 @@
-//! What a transaction is to write: at most one thing per key, seen by its own reads, by nobody else before the commit.
+//! The write set of a transaction: at most one buffered write per key, visible only to the transaction until the commit.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::options::ReadLevel;
 use crate::reason;
 use crate::results::{ServedBy, Sibling, Versions};
 
-/// What a transaction does to a key.
+/// A buffered write to one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Own {
     Put(Bytes),
     Delete,
-    /// Added to what is there, which need not have been read.
+    /// An add to the stored counter, which the transaction need not have read.
     Add(i64),
 }
 
@@ -33,7 +33,7 @@ impl Own {
     }
 }
 
-/// The last write of each key.
+/// The last buffered write for each key.
 #[derive(Debug, Default)]
 pub(super) struct WriteSet(BTreeMap<Bytes, Own>);
 
@@ -42,7 +42,7 @@ impl WriteSet {
         self.0.insert(key, own);
     }
 
-    /// What an add makes of the transaction's own write before it.
+    /// Returns the write that results from combining an add with the buffered write for `key`.
     pub(super) fn added(&self, key: &[u8], by: i64) -> Result<Own, Error> {
         let sum = |number: i64| number.checked_add(by).ok_or_else(out_of_range);
         let text = |number: i64| Own::Put(number.to_string().into());
@@ -61,7 +61,7 @@ impl WriteSet {
         self.0.len()
     }
 
-    /// Keys and bytes once this write is added.
+    /// Returns the number of keys and bytes that the set would have with this write.
     pub(super) fn with(&self, key: &[u8], own: &Own) -> (usize, usize) {
         let added = key.len() + own.bytes();
         match self.0.get_key_value(key) {
@@ -75,7 +75,7 @@ impl WriteSet {
         self.0.iter().map(bytes).sum()
     }
 
-    /// The key as the transaction is to leave it, if that does not depend on what is there.
+    /// Returns the entry that the buffered write produces, or `None` if there is no write or it is an add.
     pub(super) fn own(&self, key: &[u8]) -> Option<Entry> {
         let (key, own) = self.0.get_key_value(key)?;
         match own {
@@ -85,7 +85,7 @@ impl WriteSet {
         }
     }
 
-    /// What was read, with what the transaction adds to it.
+    /// Applies the buffered add, if there is one, to an entry that was read.
     pub(super) fn upon(&self, read: Entry) -> Result<Entry, Error> {
         let Some(Own::Add(by)) = self.0.get(&read.key) else {
             return Ok(read);
@@ -99,7 +99,7 @@ impl WriteSet {
         Ok(own_entry(read.key.clone(), Some(sum.to_string().into())))
     }
 
-    /// What a scan shows: what was read, with the transaction's own writes.
+    /// Merges the buffered writes within `range` into the result of a scan.
     pub(super) fn over(&self, entries: Vec<Entry>, range: &KeyRange) -> Result<Vec<Entry>, Error> {
         let mut shown: BTreeMap<Bytes, Entry> = entries
             .into_iter()
@@ -122,8 +122,10 @@ impl WriteSet {
         Ok(shown.into_values().collect())
     }
 
-    /// As actions. What was read is checked by the commit, so that a write of it may replace all that is there; what
-    /// was not replaces what a single write would.
+    /// Converts the buffered writes into the actions of a commit request.
+    ///
+    /// A write to a key that was read replaces all siblings, because the commit validates that read. Any other write replaces the
+    /// same versions as a plain put.
     pub(super) fn actions(&self, reads: &ReadSet) -> Vec<wire::Action> {
         let action = |(key, own): (&Bytes, &Own)| {
             let intent = if reads.covers(key) {
@@ -162,7 +164,7 @@ fn out_of_range() -> Error {
     Error::new(ErrorKind::InvalidArgument, reason::OUT_OF_RANGE, message)
 }
 
-/// A key as its own transaction sees it: no node has given it a dot yet.
+/// Builds the entry for a buffered write. It has no dot, because no node has applied it yet.
 fn own_entry(key: Bytes, value: Option<Bytes>) -> Entry {
     let sibling = |value| Sibling {
         value,
@@ -192,7 +194,7 @@ fn own_entry(key: Bytes, value: Option<Bytes>) -> Entry {
     versions.into()
 }
 
-/// Adds to a number.
+/// Returns the protobuf action that adds to a counter.
 pub(super) fn add_action(key: Bytes, by: i64) -> wire::Action {
     wire::Action {
         action: Some(wire::action::Action::Add(wire::Add {

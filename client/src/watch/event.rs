@@ -1,4 +1,4 @@
-//! What a watch shows.
+//! The events that a watch delivers.
 
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
@@ -7,49 +7,50 @@ use crate::entry::Entry;
 use crate::ids::Revision;
 use crate::results::ServedBy;
 
-/// One change of one key: a value that was written, or its end.
+/// One change to one key: a put, a delete or an expiry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchEvent {
-    /// The key.
+    /// The key that changed.
     pub key: Bytes,
-    /// What was written; `None` when it was deleted.
+    /// The value that was written, or `None` if the key was deleted or expired.
     pub value: Option<Bytes>,
-    /// Nobody deleted it: it came to its end.
+    /// Whether the version was removed because it expired, instead of by a delete.
     pub expired: bool,
-    /// The dot of the version, as text.
+    /// The unique id (dot) of the write that created the version.
     pub dot: String,
-    /// The zone where it was written.
+    /// The zone in which the write was made.
     pub zone: String,
-    /// When, by that zone's clock, in milliseconds since 1970.
+    /// The time of the write by the clock of its zone, in milliseconds since the Unix epoch.
     pub written_at_ms: u64,
-    /// The transaction it belongs to, and in how many shards that wrote.
+    /// The id of the transaction that made the change, and the number of shards that it wrote to. `None` for a single write.
     pub transaction: Option<(u128, u32)>,
-    /// Where to go on after this event.
+    /// The revision from which to resume the watch after this event.
     pub revision: Revision,
 }
 
-/// What [`Keyspace::follow`](crate::Keyspace::follow) shows.
+/// An item of the stream that [`Keyspace::follow`](crate::Keyspace::follow) returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Followed {
-    /// What a key holds. All keys that are there come first, in order.
+    /// An existing key. All existing keys are delivered first, in key order.
     Entry(Entry),
-    /// All entries were shown: from here on changes are.
+    /// Marks the end of the existing keys. The following items are changes.
     Ready,
-    /// A write, a delete, or the end of a value.
+    /// A put, a delete or an expiry.
     Change(WatchEvent),
-    /// Changes were missed, because the zone keeps only so many: what was shown is to be forgotten. All entries come anew.
+    /// Signals that changes were missed because the zone no longer retains them. Discard all earlier items: every entry is
+    /// delivered again.
     Reset,
 }
 
-/// Changes that came together, from [`Watch::next_batch`](crate::Watch::next_batch).
+/// A batch of changes, returned by [`Watch::next_batch`](crate::Watch::next_batch).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchBatch {
-    /// The changes; there may be none.
+    /// The changes in the batch. The list may be empty.
     pub events: Vec<WatchEvent>,
-    /// Where to go on after all of them.
+    /// The revision from which to resume the watch after this batch.
     pub revision: Revision,
-    /// Who showed them.
+    /// The node that sent the batch.
     pub served_by: ServedBy,
 }
 

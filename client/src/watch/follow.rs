@@ -1,9 +1,11 @@
-//! Read all, then follow: what a prefix holds, then its changes, without a gap.
+//! Delivers the current entries under a prefix and then their changes, without a gap.
 //!
-//! The watch begins first and says its revision. Then all entries are read, linearizable and in the same zone, so they hold every change up
-//! to there. Then the watch goes on from that revision: a change is in an entry, or comes after it.
+//! A watch is started first, to obtain a revision. All entries are then read linearizably in the same zone, so they include every
+//! change up to that revision. Finally the watch resumes from the revision. Every change is thus part of an entry or is delivered
+//! after it.
 //!
-//! If the zone does not have all changes since then any more, everything is read anew, and whoever follows is told to forget the rest.
+//! If the zone no longer retains all changes since the revision, the consumer receives `Followed::Reset` and all entries are read
+//! again.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -23,25 +25,25 @@ use crate::retry::backoff;
 use crate::scan::Scan;
 use crate::streams::Follow;
 
-/// How often in a row everything is read anew because the zone has dropped changes meanwhile.
+/// Maximum number of consecutive restarts after `COMPACTED`.
 const RESETS_MAX: u32 = 8;
 
 struct Following {
     client: Client,
     query: ScanQuery,
-    /// What is read of the entries; `None` once all were.
+    /// The scan of the existing entries, or `None` once it has finished.
     scan: Option<Scan>,
-    /// `None` until it has begun.
+    /// The watch, or `None` until it has started.
     watch: Option<Watch>,
     began: Instant,
     shown: Shown,
-    /// Read, and not shown yet: a page or a batch.
+    /// The items of the current page or batch that have not been delivered yet.
     next: VecDeque<Followed>,
     outage: Outage,
     resets: u32,
 }
 
-/// Follows the keys of a query, which is linearizable.
+/// Returns the stream of entries and changes for a query, whose read level must be linearizable.
 pub(crate) fn follow(client: Client, query: ScanQuery) -> Follow {
     let following = Following::new(client, query);
     Follow::new(stream::unfold(Some(following), |following| async move {
@@ -83,7 +85,7 @@ impl Following {
         }
     }
 
-    /// Finds out from which revision on to watch.
+    /// Obtains the revision from which to watch, and creates the scan.
     async fn begin(&mut self) -> Result<(), Error> {
         self.began = Instant::now();
         let mut watch = self
@@ -98,7 +100,7 @@ impl Following {
         Ok(())
     }
 
-    /// Reads the next page of what is there.
+    /// Reads the next page of existing entries.
     async fn read(&mut self) -> Result<(), Error> {
         let Some(scan) = &mut self.scan else {
             return Ok(());
@@ -121,7 +123,7 @@ impl Following {
         Ok(())
     }
 
-    /// Waits before the same page is asked for again; or gives the error back.
+    /// Waits before a page is retried, or returns the error if it must not be retried.
     async fn wait_after(&mut self, error: Error) -> Result<(), Error> {
         if !self.outage.outlasts(&error, Instant::now(), Duration::MAX) {
             return Err(error);

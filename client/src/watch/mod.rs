@@ -1,14 +1,15 @@
-//! A watch in progress: the changes of a key or of a prefix, in one zone, as long as they are asked for.
+//! Watches: streams of the changes to a key or prefix in one zone.
 //!
-//! **What this is.** It goes on by itself from its last revision: at another node of the zone when one is lost or a link breaks, and after
-//! an outage of the whole zone, however long. What waiting cannot cure is returned, `COMPACTED` among it; and so is `WATCH_TOO_SLOW`,
-//! because who reads too slowly should know. After either, the revision says where to go on.
+//! A watch resumes automatically from its last revision. It moves to another node of the zone after a node or connection fails,
+//! and waits out a zone outage of any length. It never moves to another zone, because a revision is valid only in its own zone.
 //!
-//! **What this is not.** It does not leave its zone: a revision means nothing elsewhere.
+//! Permanent errors such as `COMPACTED` are returned to the caller. So is `WATCH_TOO_SLOW`, because a slow consumer should know
+//! about it. After either error, the revision still marks the end of the delivered changes.
 //!
-//! **Invariant.** Between two batches nothing is left out and nothing is repeated, whatever happens to nodes.
+//! Invariant: no change is skipped or repeated between two batches, even if nodes fail.
 //!
-//! **What to read.** `docs/internals/watch.md`; `outage` (how long it tries on), `follow` (read all, then watch).
+//! `outage` implements the retry policy, and `follow` combines a scan with a watch. The protocol is described in
+//! `docs/internals/watch.md`.
 
 mod event;
 mod follow;
@@ -40,32 +41,36 @@ pub use event::{Followed, WatchBatch, WatchEvent};
 pub(crate) use follow::follow;
 pub use query::{WatchKeys, WatchQuery};
 
-/// A node that does not even say where it stands within this time is left.
+/// Timeout for opening a watch stream on a node.
 const OPEN_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// A node that says nothing for this long is left: it says where it stands every 5 s.
+/// The watch moves to another node after this long without a message. A healthy node reports its revision every 5 seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(12);
 
-/// Shows changes as they come, from [`Client::watch`](crate::Client::watch). It outlasts nodes, links and outages of its zone.
+/// A subscription to the changes of a key or prefix, returned by [`Client::watch`](crate::Client::watch).
 ///
-/// [`Watch::events`] is all that most programs need.
+/// It resumes automatically after node failures, broken connections and outages of the client's zone. Most programs only need
+/// [`Watch::events`].
 pub struct Watch {
     inner: Arc<Inner>,
     keyspace: Arc<str>,
     keys: WatchKeys,
     revision: Revision,
     open: Option<Streaming<wire::WatchResponse>>,
-    /// The open stream has said something.
+    /// Whether the open stream has delivered a message.
     heard: bool,
-    /// Varies the node that is asked.
+    /// Rotates the choice of node.
     turn: usize,
     outage: Outage,
     patience: Duration,
 }
 
 impl Client {
-    /// Shows the changes of a key or of a prefix, of whatever zone, as the home zone comes to hold them.
-    /// [`Keyspace::follow`](crate::Keyspace::follow) also shows what is there already.
+    /// Creates a watch on a key or prefix. It delivers writes from all zones in the order in which the client's zone receives
+    /// them.
+    ///
+    /// The watch starts when it is first polled. Use [`Keyspace::follow`](crate::Keyspace::follow) to receive the existing
+    /// entries too.
     pub fn watch(&self, query: WatchQuery) -> Watch {
         Watch::new(Arc::clone(self.inner()), self.keyspace_name().into(), query)
     }
@@ -87,21 +92,25 @@ impl Watch {
         }
     }
 
-    /// The same watch, which gives an error back once its zone has not served it for so long: to tell somebody, and then to ask for the
-    /// next batch again. Without it a watch waits as long as an outage lasts.
+    /// Makes [`Watch::next_batch`] return an error once the zone has been unavailable for `patience`.
+    ///
+    /// The caller can report the outage and then call `next_batch` again. By default, a watch waits until the outage ends.
     #[must_use]
     pub fn patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }
 
-    /// Where to go on after all that was returned so far; empty until the first batch of a watch that began at the
-    /// present.
+    /// Returns the revision from which to resume after all batches returned so far.
+    ///
+    /// If the watch was created without a revision, the result is empty until the first batch.
     pub const fn revision(&self) -> &Revision {
         &self.revision
     }
 
-    /// The next changes; waits for them, through outages too. The first batch of a watch that begins at the present may be
-    /// empty: it says that the watch has begun. May be called again after an error, and dropped while it waits.
+    /// Waits for the next batch of changes, also across outages.
+    ///
+    /// If the watch was created without a revision, the first batch may be empty and only confirms that the watch has started.
+    /// This method is cancel safe, and can be called again after an error.
     pub async fn next_batch(&mut self) -> Result<WatchBatch, Error> {
         loop {
             match self.message().await {
@@ -115,7 +124,7 @@ impl Watch {
         }
     }
 
-    /// All changes, one by one. Whoever reads them slowly misses none that the zone still has.
+    /// Converts the watch into a stream of single changes. A slow consumer misses no change that the zone still retains.
     pub fn events(self) -> Changes {
         let nothing = Vec::new().into_iter();
         Changes::new(stream::unfold(Some((self, nothing)), |state| async move {
@@ -134,13 +143,13 @@ impl Watch {
         }))
     }
 
-    /// Leaves the node until the next batch is asked for.
+    /// Closes the stream to the node. The next call to `next_batch` opens a new one.
     pub(crate) fn rest(&mut self) {
         self.open = None;
         self.heard = false;
     }
 
-    /// Notes where the watch stands; `None` if there is nothing new.
+    /// Records the revision of a batch, and returns the batch unless it has neither events nor a new revision.
     fn take(&mut self, batch: WatchBatch) -> Option<WatchBatch> {
         let has_moved = batch.revision != self.revision;
         // Where nodes end each time after their first message, the watch does not get on.
@@ -169,7 +178,7 @@ impl Watch {
         }
     }
 
-    /// Asks the next node of the home zone.
+    /// Opens a watch stream on the next node of the client's zone.
     async fn begin(&self) -> Result<Streaming<wire::WatchResponse>, Error> {
         let routes = self.inner.routes();
         let order = routes.order(&self.keyspace, None, &Reach::Home, self.turn);
@@ -186,7 +195,8 @@ impl Watch {
         })
     }
 
-    /// A connection of its own: a watcher that reads slowly must not fill the window of the one that operations share.
+    /// Opens a watch stream on a separate connection, so that a slow consumer cannot fill the HTTP/2 window that other operations
+    /// use.
     async fn open(&self, node: &RouteNode) -> Result<Streaming<wire::WatchResponse>, Error> {
         let mut client = KvClient::new(node.link.another_channel()?)
             .max_decoding_message_size(MESSAGE_SIZE_BYTES_MAX);
@@ -205,7 +215,7 @@ impl Watch {
         }
     }
 
-    /// Leaves the node, and waits before the next is asked; or gives the error back.
+    /// Closes the stream and waits before the next node is tried, or returns the error if it must not be retried.
     async fn give_way(&mut self, error: Error) -> Result<(), Error> {
         self.rest();
         self.turn = self.turn.wrapping_add(1);

@@ -1,4 +1,4 @@
-//! How long a watch tries on when nodes fail it. Pure: time comes in.
+//! The retry policy of a watch. This module does no I/O, and takes the time as an argument.
 
 use std::time::{Duration, Instant};
 
@@ -6,23 +6,23 @@ use crate::error::{Error, ErrorKind};
 use crate::reason;
 use crate::retry::ATTEMPTS_MAX;
 
-/// What has failed since a watch last got on.
+/// The failures since a watch last made progress.
 #[derive(Debug, Default)]
 pub(super) struct Outage {
     failures: u32,
-    /// Of these, those that may last for ever.
+    /// The number of those failures that may be permanent.
     doubtful: u32,
     began: Option<Instant>,
 }
 
-/// What becomes of an error when it is waited for.
+/// Classifies an error by whether retrying can fix it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Prospect {
-    /// It passes: a restart, a link that is down, a change of leader.
+    /// A temporary error, such as a restart, a broken connection or a leader change.
     Passes,
-    /// It may: another node may know better.
+    /// An error that may be permanent, but that another node may not have.
     Doubtful,
-    /// It does not, or the caller should know.
+    /// A permanent error, or one that the caller must receive.
     Stays,
 }
 
@@ -31,7 +31,7 @@ impl Outage {
         self.failures
     }
 
-    /// Counts a failure, and says whether to try on. What passes is waited for as long as `patience` lasts.
+    /// Records a failure and returns whether to retry. Temporary errors are retried until `patience` has elapsed.
     pub(super) fn outlasts(&mut self, error: &Error, now: Instant, patience: Duration) -> bool {
         self.failures = self.failures.saturating_add(1);
         let began = *self.began.get_or_insert(now);
@@ -75,7 +75,7 @@ mod tests {
         })
     }
 
-    /// How many failures, one a second, are tried on after; a thousand at most.
+    /// Returns how many failures, one per second, are retried, up to 1,000.
     fn outlasted(error: &Error, patience: Duration) -> usize {
         let (begin, mut outage) = (Instant::now(), Outage::default());
         let seconds = (0..1_000).map(Duration::from_secs);

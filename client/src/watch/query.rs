@@ -1,16 +1,16 @@
-//! What is to be watched.
+//! The keys and start revision of a watch.
 
 use bytes::Bytes;
 use meridian_proto::kv::v1 as wire;
 
 use crate::ids::Revision;
 
-/// Which keys a [`Watch`](crate::Watch) shows.
+/// The keys that a [`Watch`](crate::Watch) observes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchKeys {
-    /// This one.
+    /// A single key.
     Key(Bytes),
-    /// Those that begin so; all, when it is empty.
+    /// All keys that start with this prefix. An empty prefix matches every key.
     Prefix(Bytes),
 }
 
@@ -23,17 +23,17 @@ impl WatchKeys {
     }
 }
 
-/// What is to be watched, and from where on.
+/// The keys to watch and the revision to start from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchQuery {
-    /// Which keys.
+    /// The keys to watch.
     pub keys: WatchKeys,
-    /// After which revision; empty: from now on.
+    /// The revision after which to start. If empty, the watch delivers only future changes.
     pub from: Revision,
 }
 
 impl WatchQuery {
-    /// One key, from now on.
+    /// Returns a query for the future changes of one key.
     pub fn key(key: impl Into<Bytes>) -> Self {
         Self {
             keys: WatchKeys::Key(key.into()),
@@ -41,7 +41,7 @@ impl WatchQuery {
         }
     }
 
-    /// All keys that begin so, from now on.
+    /// Returns a query for the future changes of all keys that start with `prefix`.
     pub fn prefix(prefix: impl Into<Bytes>) -> Self {
         Self {
             keys: WatchKeys::Prefix(prefix.into()),
@@ -49,7 +49,7 @@ impl WatchQuery {
         }
     }
 
-    /// The same, after `revision`: where an earlier watch of the same keys ended.
+    /// Resumes after `revision`, which must come from an earlier watch of the same keys in the same zone.
     #[must_use]
     pub fn after(self, revision: Revision) -> Self {
         Self {

@@ -1,8 +1,9 @@
-//! Which changes an entry has shown already.
+//! Filters out watch events that the initial scan of `follow` has already delivered.
 //!
-//! A change that was made while entries were read is in its entry, and comes once more with the watch. It is left out where that can be
-//! told: dots of one incarnation come to a zone in order, so an entry with one of them holds all earlier ones. Where it cannot be told the
-//! change is shown again, and so is what follows it: the last that is shown of a key is always the last that came to the zone.
+//! A change made during the scan can appear both in its entry and in the watch. The dots of one incarnation reach a zone in
+//! order, so an entry with such a dot includes all earlier ones, and their events are skipped. If this cannot be determined, the
+//! event and all later events for the key are delivered. The last item for a key is therefore always the last write that reached
+//! the zone.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,15 +13,15 @@ use bytes::Bytes;
 use super::event::WatchEvent;
 use crate::entry::Entry;
 
-/// How much earlier than the watch began something may have been written that it still shows: a node may be behind.
+/// How long before the start of the watch a write may have been made and still be delivered, because the node was lagging.
 const BEHIND_MAX: Duration = Duration::from_secs(10);
 
-/// The newest dots of entries, by key, as long as no later change was shown.
+/// The dots of recently written entries, by key. A key is removed when a later change to it is delivered.
 #[derive(Debug, Default)]
 pub(super) struct Shown(HashMap<Bytes, Vec<String>>);
 
 impl Shown {
-    /// Notes what the watch may show again, which has been going on for so long.
+    /// Records the dots of an entry that the watch may deliver again. `watched` is the time since the watch started.
     pub(super) fn note(&mut self, entry: &Entry, watched: Duration) {
         let since = watched.saturating_add(BEHIND_MAX);
         let siblings = entry.siblings.iter();
@@ -32,7 +33,7 @@ impl Shown {
         }
     }
 
-    /// Whether the change is part of what was shown last of its key.
+    /// Returns whether the event is already included in the entry that was delivered for its key.
     pub(super) fn holds(&mut self, event: &WatchEvent) -> bool {
         let Some(dots) = self.0.get(&event.key) else {
             return false;
@@ -46,7 +47,7 @@ impl Shown {
     }
 }
 
-/// Whether the dot, INCARNATION:NUMBER, is `other` or came before it in the same incarnation.
+/// Returns whether `dot`, of the form `INCARNATION:NUMBER`, equals `other` or precedes it in the same incarnation.
 fn is_no_later(dot: &str, other: &str) -> bool {
     let parts = |dot: &str| {
         let (incarnation, number) = dot.rsplit_once(':')?;
@@ -93,7 +94,7 @@ mod tests {
         })
     }
 
-    /// Which of the changes are left out, after an entry with dot `a.1:5`.
+    /// Returns which of the events are skipped after an entry with the dot `a.1:5`.
     fn left_out<const N: usize>(events: [WatchEvent; N]) -> [bool; N] {
         let mut shown = Shown::default();
         shown.note(&entry("a.1:5", 0), Duration::ZERO);

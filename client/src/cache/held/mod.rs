@@ -1,9 +1,9 @@
-//! What a cache has in memory. Pure: time comes in.
+//! The entries of a cache and their LRU eviction. This module does no I/O, and takes the time as an argument.
 //!
 //! Invariants:
-//! * an answer is kept only if its key was not named since before it was asked for: a read takes a place first, and whatever forgets the key
-//!   takes that away;
-//! * `stats.bytes` is the sum over all places, and not above the bound.
+//! * A response is cached only if its key has not been invalidated since the request was sent. A read reserves a slot before it
+//!   sends its request, and an invalidation removes that slot.
+//! * `stats.bytes` is the sum of the sizes of all slots, and never exceeds the capacity.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,20 +16,20 @@ use prost::Message as _;
 use crate::entry::Entry;
 use crate::error::Error;
 
-/// What a key takes in memory beside its bytes; a version of it; a field of a map.
+/// Estimated memory overhead per key. The next two constants are the overhead per sibling and per map field.
 const PLACE_BYTES: usize = 512;
 const SIBLING_BYTES: usize = 320;
 const FIELD_BYTES: usize = 128;
 
-/// How a cache has done.
+/// Hit, miss and memory statistics of a [`Cache`](crate::Cache).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CacheStats {
-    /// Reads that were answered from memory.
+    /// The number of reads served from memory.
     pub hits: u64,
-    /// Reads that asked the store.
+    /// The number of reads sent to the cluster.
     pub misses: u64,
-    /// About how much memory it takes.
+    /// The approximate memory use of the cache, in bytes.
     pub bytes: usize,
 }
 
@@ -37,27 +37,27 @@ pub(super) struct Held {
     places: LruCache<Bytes, Place>,
     bytes_max: usize,
     max_age: Duration,
-    /// All that was acknowledged until then has been told; `None`: the zone does not tell at present.
+    /// Invalidations have been received for all writes acknowledged before this time. `None` while polling fails.
     told_at: Option<Instant>,
     stats: CacheStats,
 }
 
 struct Place {
-    /// Tells it from a later one of the same key.
+    /// Distinguishes this slot from a later slot for the same key.
     number: u64,
     bytes: usize,
-    /// With when it was asked for; `None`: it is still.
+    /// The cached entry and the time its read was sent, or `None` while the first read is in flight.
     read: Option<(Arc<Entry>, Instant)>,
 }
 
-/// A read that is under way.
+/// Identifies the slot that an in-flight read has reserved.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ticket {
     number: u64,
     asked_at: Instant,
 }
 
-/// An answer from memory.
+/// A cache hit.
 pub(super) struct Found {
     entry: Arc<Entry>,
     since_read: Duration,
@@ -97,7 +97,7 @@ impl Held {
         })
     }
 
-    /// The store is about to be asked for a key; `None`: for one that is not to be kept.
+    /// Records a miss and reserves a slot for the result. `key` is `None` if the key must not be cached.
     pub(super) fn ask(&mut self, key: Option<&Bytes>, asked_at: Instant) -> Option<Ticket> {
         self.stats.misses += 1;
         let key = key?;
@@ -141,7 +141,7 @@ impl Held {
         }
     }
 
-    /// These keys have changed until then; `None`: any may have.
+    /// Evicts the keys that changed before `until`, or all keys if `keys` is `None`.
     pub(super) fn told(&mut self, keys: Option<&[Bytes]>, until: Instant) {
         if let Some(keys) = keys {
             self.forget(keys);
@@ -152,7 +152,7 @@ impl Held {
         self.told_at = Some(until);
     }
 
-    /// Nothing is answered until the zone tells again.
+    /// Disables cache hits until the next poll succeeds.
     pub(super) const fn doubt(&mut self) {
         self.told_at = None;
     }
@@ -179,7 +179,7 @@ impl Held {
 }
 
 impl Found {
-    /// With its times as they are now.
+    /// Returns the entry with its staleness, ages and remaining TTLs adjusted to the time of the lookup.
     pub(super) fn shown(&self) -> Entry {
         let mut entry = Entry::clone(&self.entry);
         entry.versions.staleness = Some(self.age);
@@ -193,7 +193,9 @@ impl Found {
     }
 }
 
-/// An answer in memory of its own, with its size: as it came, it would hold on to a message with many others.
+/// Copies a response into its own allocation, and returns the entry and its size.
+///
+/// Without the copy, the entry would keep the buffer of a whole batch of responses alive.
 pub(super) fn apart(key: Bytes, get: &wire::GetResponse) -> Result<(Entry, usize), Error> {
     let copy = Bytes::from(get.encode_to_vec());
     let maps = get

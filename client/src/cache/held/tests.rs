@@ -3,7 +3,7 @@ use super::*;
 const AGE: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
 
-/// A cache that was told everything at the time that comes with it.
+/// Returns a cache that has received all invalidations up to `now`.
 fn told(bytes_max: usize) -> (Held, Instant) {
     let (mut held, begin) = (Held::new(bytes_max, AGE), Instant::now());
     held.told(None, begin);
