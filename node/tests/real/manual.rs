@@ -1,4 +1,4 @@
-//! The examples of `docs/guides/rust.md` and `README.md`, as they stand there, against a real cluster.
+//! Runs the Rust examples of `docs/guides/rust.md` and `README.md` against a real cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -33,8 +33,8 @@ fn every_example_of_the_pages_is_code_of_this_file() {
 
 async fn connected(endpoints: [String; 2]) -> Result<Client, Error> {
     let client = Client::builder()
-        .endpoints(endpoints) // HOST:PORT of a few nodes; the others are learned
-        .zone("a") // asked first; the others only when it does not answer
+        .endpoints(endpoints) // HOST:PORT of one or more nodes; the client discovers the rest
+        .zone("a") // the preferred zone; other zones are used for failover
         .connect()
         .await?;
     Ok(client)
@@ -48,7 +48,7 @@ async fn rename(users: &Keyspace, id: &str, name: &str) -> Result<bool, Error> {
     Ok(user.found)
 }
 
-/// A cart is a line for each item. Siblings are carts that were filled apart: together they hold what either holds.
+/// Adds an item to a cart, which has one item per line. Concurrent versions of the cart are merged by set union.
 async fn add(carts: &Keyspace, cart: &str, item: &str) -> Result<(), Error> {
     let added = carts.update(cart, |entry| {
         let carts = entry.values().filter_map(|cart| str::from_utf8(cart).ok());
@@ -69,7 +69,7 @@ async fn empty(carts: &Keyspace, cart: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// The closure is run again from its beginning when something it has read has changed.
+/// Decrements the stock and records the order atomically. The closure runs again if the stock changes concurrently.
 async fn sell(shop: &Keyspace, item: &str, order: &str) -> Result<u64, Error> {
     let sold = shop.txn(async |txn| {
         let stock = txn.get(item).await?;
@@ -97,7 +97,7 @@ async fn largest(carts: &Keyspace) -> Result<usize, Error> {
     Ok(largest)
 }
 
-/// Takes the last one, if there is one.
+/// Takes the last lamp from the stock. Returns false unless exactly one was left.
 async fn take(stock: &Keyspace, op_id: Option<OpId>) -> Result<bool, Error> {
     let only_if_one = WriteOptions {
         intent: Intent::IfValue("1".into()),
@@ -107,7 +107,7 @@ async fn take(stock: &Keyspace, op_id: Option<OpId>) -> Result<bool, Error> {
     match stock.client().put("lamp", "0", &only_if_one).await {
         Ok(_receipt) => Ok(true),
         Err(error) if error.reason() == reason::VERSION_MISMATCH => Ok(false),
-        // Nobody knows: the same op id again finds out, and does it at most once.
+        // The write may have been applied. A retry with the same op id applies it at most once.
         Err(error) if error.effect() == Effect::Unknown && op_id.is_none() => {
             Box::pin(take(stock, error.op_id())).await
         }
@@ -121,16 +121,16 @@ async fn order(here: &Keyspace, there: &Keyspace) -> Result<bool, Error> {
         .in_session(&session)
         .put("order/1", "tea")
         .await?;
-    let token = session.token(); // as text for a cookie or a header: token.to_string()
+    let token = session.token(); // token.to_string() returns text for a cookie or an HTTP header
 
     let session = Session::from_token(token);
     let order = there.clone().in_session(&session).get("order/1").await?;
-    Ok(order.found) // true, whatever the delay between the zones
+    Ok(order.found) // true, because the read waits for replication
 }
 
 type Prices = BTreeMap<Bytes, Option<Bytes>>;
 
-/// Keeps a copy of all prices for whoever subscribes to it. `None`: the price was deleted.
+/// Maintains a local copy of all prices and publishes it to subscribers. `None` marks a deleted price.
 async fn copy(shop: &Keyspace, prices: &watch::Sender<Prices>) -> Result<(), Error> {
     let mut shown = shop.follow("price/");
     while let Some(next) = shown.next().await {
@@ -142,15 +142,16 @@ async fn copy(shop: &Keyspace, prices: &watch::Sender<Prices>) -> Result<(), Err
             Followed::Change(change) => {
                 prices.insert(change.key, change.value);
             }
-            Followed::Reset => prices.clear(), // changes were missed: all entries come anew
-            Followed::Ready => {}              // all that was there was shown
+            Followed::Reset => prices.clear(), // changes were missed; all entries are sent again
+            Followed::Ready => {}              // all existing entries have been delivered
             _ => {}
         });
     }
     Ok(())
 }
 
-/// Handles each order once: `handle` keeps the revision of an order with what it makes of it, and `done` is the last one kept.
+/// Processes each order exactly once. `handle` must store the order's revision together with its result.
+/// `done` is the last revision that was stored.
 async fn orders(
     client: &Client,
     done: Revision,
@@ -164,11 +165,11 @@ async fn orders(
     Ok(())
 }
 
-/// Does something that only one process may do at a time. False: another may have begun meanwhile.
+/// Runs `work` while holding a lock. Returns false if the lock was lost, so that another process may have started.
 async fn alone(jobs: &Keyspace, work: impl AsyncFnOnce(u64)) -> Result<bool, Error> {
     let options = LeaseOptions {
-        ttl: Duration::from_secs(10), // how long others wait once this process is gone
-        wait: Duration::from_mins(1), // how long to wait for another; zero: `LEASE_HELD` at once
+        ttl: Duration::from_secs(10), // the lease expires this long after the last renewal
+        wait: Duration::from_mins(1), // maximum wait for the lease; zero fails immediately with `LEASE_HELD`
         ..LeaseOptions::default()
     };
     let lease = jobs.lease("nightly", &options).await?;
@@ -180,7 +181,7 @@ async fn alone(jobs: &Keyspace, work: impl AsyncFnOnce(u64)) -> Result<bool, Err
     Ok(true)
 }
 
-/// Tells the others where this worker is, as long as it is there.
+/// Registers this worker's address for service discovery. The key is deleted when the lease ends.
 async fn enlist(workers: &Keyspace, name: &str, addr: &str) -> Result<Lease, Error> {
     let lease = workers.lease(name, &LeaseOptions::default()).await?;
     let with_it = WriteOptions {
@@ -249,7 +250,7 @@ async fn the_examples_of_changes_and_locks_do_what_the_page_says() {
     locks(&client, &shop).await;
 }
 
-/// A copy holds what was there and what came; an order after another one is found wherever it was written.
+/// Checks that the copy contains existing entries and later changes, and that a watch resumes after a revision.
 async fn changes(client: &Client, shop: &Keyspace) {
     shop.put("price/lamp", "20").await.unwrap();
     let prices = watch::Sender::new(Prices::new());
@@ -270,7 +271,7 @@ async fn changes(client: &Client, shop: &Keyspace) {
     }
 
     let writes = async {
-        // The watch may begin after the first of them.
+        // Keep writing, because the watch may start after the first writes.
         for round in 0_u32.. {
             shop.put(format!("order/{round}"), "lamp").await.unwrap();
             tokio::task::yield_now().await;
@@ -312,10 +313,10 @@ async fn locks(client: &Client, jobs: &Keyspace) {
     gone.await.unwrap();
 }
 
-/// Made once, and cloned for whoever reads: no answer is more than a second older than the store's.
+/// Creates a 64 MiB cache that is at most one second stale. Create it once, and clone it for each reader.
 async fn prices(shop: &Keyspace) -> Result<Cache, Error> {
     let prices = shop.cached(64 << 20, Duration::from_secs(1)).await?;
-    prices.get("price/lamp").await?; // asks the store; the next one does not
+    prices.get("price/lamp").await?; // a cache miss; the next read of this key is served from memory
     Ok(prices)
 }
 
