@@ -46,7 +46,7 @@ pub enum DataDirError {
         path: PathBuf,
     },
     /// A newer program wrote it.
-    #[error("data directory {} has format {found}, this program reads up to {FORMAT}", path.display())]
+    #[error("data directory {} has format {found}, but this release supports formats up to {FORMAT}; run a newer release", path.display())]
     NewerFormat {
         /// The directory.
         path: PathBuf,
@@ -62,7 +62,8 @@ pub enum DataDirError {
         detail: String,
     },
     /// It belongs to somebody else.
-    #[error("data directory {} belongs to {what} {found}, this is {what} {expected}", path.display())]
+    #[error("data directory {} belongs to {what} {found}, but the configuration specifies {what} {expected}; use the directory of \
+        this node, or an empty one", path.display())]
     Foreign {
         /// The directory.
         path: PathBuf,
@@ -170,8 +171,13 @@ impl DataDir {
 
     fn make(&self, cluster: &str, node: NodeId, name: &str) -> Result<(), DataDirError> {
         let mut store = [0; 16];
-        getrandom::fill(&mut store)
-            .map_err(|error| failed("name", &self.path, io::Error::other(error.to_string())))?;
+        getrandom::fill(&mut store).map_err(|error| {
+            failed(
+                "encode the node identity for",
+                &self.path,
+                io::Error::other(error.to_string()),
+            )
+        })?;
         let identity = Identity {
             cluster: cluster.to_owned(),
             node_id: node.0,
@@ -260,9 +266,18 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         drop(open(folder.path(), "demo", 1, "n1").unwrap());
         let refused = |cluster, id, name| open(folder.path(), cluster, id, name).unwrap_err();
-        assert!(refused("prod", 1, "n1").contains("belongs to cluster demo, this is cluster prod"));
-        assert!(refused("demo", 2, "n1").contains("belongs to node id 1, this is node id 2"));
-        assert!(refused("demo", 1, "n2").contains("belongs to node n1, this is node n2"));
+        assert!(
+            refused("prod", 1, "n1")
+                .contains("belongs to cluster demo, but the configuration specifies cluster prod")
+        );
+        assert!(
+            refused("demo", 2, "n1")
+                .contains("belongs to node id 1, but the configuration specifies node id 2")
+        );
+        assert!(
+            refused("demo", 1, "n2")
+                .contains("belongs to node n1, but the configuration specifies node n2")
+        );
     }
 
     #[test]
@@ -279,7 +294,7 @@ mod tests {
         assert!(
             open(folder.path(), "demo", 1, "n1")
                 .unwrap_err()
-                .contains("format 2, this program reads up to 1")
+                .contains("format 2, but this release supports formats up to 1")
         );
         fs::write(folder.path().join("FORMAT"), "two").unwrap();
         assert!(

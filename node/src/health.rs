@@ -69,17 +69,17 @@ impl Health {
     pub(crate) fn reason(&self, catalog: &Catalog) -> String {
         let Some(refusal) = self.refusals.first() else {
             let stuck = if self.is_stuck {
-                "a core does not answer"
+                "a core thread is not responding"
             } else {
                 ""
             };
             return stuck.to_owned();
         };
         let keyspace = catalog.keyspaces.get(&refusal.keyspace);
-        let name = keyspace.map_or("a keyspace", |keyspace| &keyspace.name);
+        let name = keyspace.map_or("(unknown)", |keyspace| &keyspace.name);
         let what = if refusal.reads { "requests" } else { "writes" };
         let (count, reason) = (refusal.shards.len(), refusal.reason);
-        format!("{name} refuses {what} in {count} shards: {reason}")
+        format!("keyspace {name} rejects {what} in {count} shards: {reason}")
     }
 }
 
@@ -235,7 +235,10 @@ mod tests {
         assert_eq!(health.refusals.len(), 1);
         assert_eq!(health.refusals[0].shards, [0, 1, 2, 3].map(ShardId));
         let reason = health.reason(&catalog());
-        assert_eq!(reason, "default refuses writes in 4 shards: DISK_FULL");
+        assert_eq!(
+            reason,
+            "keyspace default rejects writes in 4 shards: DISK_FULL"
+        );
         let lost = Some("NO_QUORUM");
         assert!(after(GRACE, Some(groups(lost, lost))).refuses_reads());
         assert!(after(GRACE, Some(groups(lost, lost))).refuses_here());

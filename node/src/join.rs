@@ -42,7 +42,7 @@ pub enum JoinError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// Nobody let it in.
-    #[error("cannot join by way of {address}: {reason}")]
+    #[error("cannot join the cluster through {address}: {reason}")]
     Refused {
         /// Who was asked.
         address: String,
@@ -99,7 +99,7 @@ async fn ask_until_answered(joining: &Joining) -> Result<JoinResponse, Status> {
     let mut is_reached = false;
     loop {
         let asked = tokio::time::timeout(TIMEOUT, ask(joining, &mut is_reached)).await;
-        let late = |_elapsed| Err(Status::deadline_exceeded("no answer in time"));
+        let late = |_elapsed| Err(Status::deadline_exceeded("the request timed out"));
         let status = match asked.unwrap_or_else(late) {
             Ok(answer) => return Ok(answer),
             Err(status) if may_pass(&status) && (is_reached || begun.elapsed() < UNANSWERED) => {

@@ -322,7 +322,7 @@ impl Shared {
         if let Some(reason) = self.withheld()
             && clearance != Clearance::Asked
         {
-            tracing::error!("not serving: {reason}");
+            tracing::error!("not serving requests: {reason}");
         }
     }
 
@@ -336,16 +336,17 @@ impl Shared {
         let (data, node) = (self.data.display(), &self.node_name);
         match *self.clearance.borrow() {
             Clearance::Given => None,
-            Clearance::Asked => {
-                Some("the node asks the others whether its store is on record".to_owned())
-            }
+            Clearance::Asked => Some(
+                "the node is verifying with its peers that its data directory is current"
+                    .to_owned(),
+            ),
             Clearance::Denied(Denial::Replaced) => Some(format!(
-                "{data} is an old disk of {node}: the cluster has gone on with a newer one. Stop {node}, and put the newer \
-                 one back or start with an empty directory"
+                "{data} is an outdated data directory of node {node}: the cluster has since used a newer one. Stop {node}, then \
+                 restore the newer directory or start with an empty one"
             )),
             Clearance::Denied(Denial::Removed) => Some(format!(
-                "{node} was removed from the cluster. For it to come again: kv node add, then start it with --join and an empty \
-                 directory"
+                "node {node} was removed from the cluster. To add it again, run kv node add {node} --in ZONE --addr HOST:PORT \
+                 --peer-addr HOST:PORT, then start it with --join and an empty data directory"
             )),
         }
     }
@@ -356,7 +357,7 @@ impl Shared {
             return Some(reason);
         }
         if self.is_draining() {
-            return Some("the node is stopping".to_owned());
+            return Some("the node is shutting down".to_owned());
         }
         let is_full = self.disk() == Fitness::Full;
         let full = is_full.then(|| "the disk is full".to_owned());

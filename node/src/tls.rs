@@ -46,7 +46,7 @@ impl Tls {
             tls.judge(&credentials)?;
             // There is no other to go on with, and a node alone in its cluster needs nobody to take it.
             if let Err(error) = credentials.are_taken_by(&credentials) {
-                tracing::error!("other nodes will refuse this one: {error}");
+                tracing::error!("other nodes will reject this node's certificate: {error}");
                 tls.note(error.to_string());
             }
         }
@@ -102,7 +102,7 @@ impl Tls {
         let why = trouble.word();
         self.refused.handshakes.get_or_create(&Why { why }).inc();
         if let Some(held_back) = self.troubles.allow() {
-            tracing::warn!(port, %remote, held_back, "no connection by TLS: {trouble}");
+            tracing::warn!(port, %remote, held_back, "TLS handshake failed: {trouble}");
         }
     }
 
@@ -114,18 +114,18 @@ impl Tls {
     /// A certificate that no other node would take is worse than the one before.
     fn judge(&self, credentials: &Credentials) -> Result<(), TlsError> {
         let Some(own) = &credentials.own else {
-            return Err(TlsError::Refused("there is none".to_owned()));
+            return Err(TlsError::Refused("the node has no certificate".to_owned()));
         };
         let wanted = Identity::new(&self.cluster, Role::Node, &self.node);
         if wanted.as_ref() != Some(&own.identity) {
             let (cluster, node) = (&self.cluster, &self.node);
             let (found, of) = (&own.identity, own.identity.cluster());
             return Err(TlsError::Refused(format!(
-                "this is node {node} of cluster {cluster}, and the certificate is for {found} of {of}"
+                "this is node {node} of cluster {cluster}, but the certificate was issued to {found} of cluster {of}"
             )));
         }
         if own.ends <= SystemTime::now() {
-            return Err(TlsError::Refused("the certificate has ended".to_owned()));
+            return Err(TlsError::Refused("the certificate has expired".to_owned()));
         }
         Ok(())
     }
@@ -141,7 +141,8 @@ impl Tls {
         let known = current.is_none_or(|current| renewed.are_taken_by(&current).is_ok());
         known.then_some(()).ok_or_else(|| {
             TlsError::Refused(
-                "the other nodes do not know the CA that made it: first of all, ca.crt with the old and the new CA is put on every node"
+                "the new certificate was issued by a CA that the other nodes do not trust yet; first install a ca.crt with both the \
+                 old and the new CA on every node"
                     .to_owned(),
             )
         })
@@ -159,11 +160,13 @@ async fn look(tls: Arc<Tls>) {
         match keeper.look(|renewed| tls.may_follow(renewed)) {
             Ok(Look::Same) => {}
             Ok(Look::Renewed(_)) => {
-                tracing::info!("the certificate was renewed");
+                tracing::info!("loaded a renewed TLS certificate");
                 tls.note(String::new());
             }
             Err(error) => {
-                tracing::error!("the certificate in use is kept: {error}");
+                tracing::error!(
+                    "cannot load the new TLS files; keeping the current certificate: {error}"
+                );
                 tls.note(error.to_string());
             }
         }

@@ -13,7 +13,7 @@ use crate::{Incarnation, ZoneId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// The bytes end inside the value.
-    #[error("truncated: {needed} bytes needed where {left} are left")]
+    #[error("truncated data: expected {needed} more bytes, found {left}")]
     Truncated {
         /// At least so many more were needed.
         needed: usize,
@@ -21,13 +21,13 @@ pub enum DecodeError {
         left: usize,
     },
     /// Bytes follow the value.
-    #[error("{bytes} trailing bytes")]
+    #[error("{bytes} unexpected trailing bytes")]
     Trailing {
         /// How many.
         bytes: usize,
     },
     /// The bytes are complete and break a rule of the format, or an invariant of the value.
-    #[error("malformed: {0}")]
+    #[error("malformed data: {0}")]
     Malformed(&'static str),
 }
 

@@ -369,7 +369,7 @@ impl Tally {
         if tally.is_valid() && tally.life.is_known() == (kind & LIFE != 0) {
             Ok(tally)
         } else {
-            Err(DecodeError::Malformed("a count that breaks its invariants"))
+            Err(DecodeError::Malformed("inconsistent counter state"))
         }
     }
 }

@@ -12,19 +12,23 @@ use crate::{CausalContext, Content, Dot, Sibling, SiblingSet, Tally};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum NotCounted {
     /// Something is there that is no number.
-    #[error("what the key holds is no number")]
+    #[error("the key's value is not an integer, so it cannot be incremented")]
     NotANumber,
     /// 64 bits do not hold the sum.
-    #[error("the sum would be past 64 bits")]
+    #[error("the result of the increment does not fit in a signed 64-bit integer")]
     OutOfRange,
     /// Several versions are there: which is to stay?
-    #[error("the key holds several versions")]
+    #[error(
+        "the key has several conflicting versions (siblings); resolve the conflict first: kv resolve KEY"
+    )]
     Conflict,
     /// Nothing is there that could stay.
-    #[error("the key holds nothing")]
+    #[error("the key does not exist")]
     Absent,
     /// A map is there and a number is wanted, or a value and fields are.
-    #[error("the key holds another kind of value: a map has fields, and nothing else has")]
+    #[error(
+        "wrong type for this operation: field operations require a map, and a map cannot be used as a value or counter"
+    )]
     OtherKind,
 }
 

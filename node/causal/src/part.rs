@@ -70,7 +70,10 @@ impl<'a> Part<'a> {
 
 /// How the names of all parts of a key begin.
 pub fn parts_of(key: &[u8]) -> Vec<u8> {
-    assert!(key.len() < usize::from(u16::MAX), "keys are bounded");
+    assert!(
+        key.len() < usize::from(u16::MAX),
+        "key length exceeds the limit"
+    );
     let length = u16::try_from(key.len()).unwrap_or(u16::MAX);
     [PARTS_FROM, &length.to_be_bytes(), key].concat()
 }

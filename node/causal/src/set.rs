@@ -260,7 +260,7 @@ impl SiblingSet {
     fn check(&self) {
         assert!(
             self.is_valid(),
-            "sibling set breaks its invariants: {self:?}"
+            "sibling set violates its invariants: {self:?}"
         );
     }
 }

@@ -151,7 +151,11 @@ fn read_content(reader: &mut Reader<'_>, flags: u8) -> Result<Content, DecodeErr
         (None, None) if !has(COUNT) => Content::Tombstone,
         (Some(value), Some(seen)) if seen.is_memory() => Content::ValueOver(value, seen),
         (None, Some(seen)) if seen.is_memory() => Content::TombstoneOver(seen),
-        (_, _) => return Err(DecodeError::Malformed("a count that is none")),
+        (_, _) => {
+            return Err(DecodeError::Malformed(
+                "invalid counter state for this sibling type",
+            ));
+        }
     })
 }
 

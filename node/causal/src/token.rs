@@ -58,28 +58,30 @@ pub struct TokenScope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum TokenError {
     /// More than [`TOKEN_SIZE_BYTES_MAX`] bytes.
-    #[error("token of {bytes} bytes exceeds {TOKEN_SIZE_BYTES_MAX}")]
+    #[error("token is {bytes} bytes long, which exceeds the limit of {TOKEN_SIZE_BYTES_MAX} bytes")]
     TooLarge {
         /// How many were given.
         bytes: usize,
     },
     /// Too short to be any token.
-    #[error("token of {bytes} bytes is too short")]
+    #[error("invalid token: {bytes} bytes is too short; pass the token exactly as it was returned")]
     TooShort {
         /// How many were given.
         bytes: usize,
     },
     /// Of a form this program does not know.
-    #[error("token version {found} is not {TOKEN_VERSION}")]
+    #[error(
+        "unsupported token version {found} (expected {TOKEN_VERSION}); pass the token exactly as it was returned"
+    )]
     Version {
         /// The version it names.
         found: u8,
     },
     /// Altered, cut, or issued for another key, keyspace or cluster.
-    #[error("token was not issued for this key")]
+    #[error("invalid token: it was modified, or was issued for another key, keyspace or cluster")]
     NotAuthentic,
     /// Authentic, and yet no context: the issuer is at fault.
-    #[error("token holds no context: {0}")]
+    #[error("cannot decode the causal context in the token: {0}")]
     Malformed(#[from] DecodeError),
 }
 

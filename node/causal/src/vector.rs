@@ -125,7 +125,9 @@ impl VersionVector {
                 return Err(DecodeError::Malformed("incarnations out of order"));
             }
             if counter == 0 {
-                return Err(DecodeError::Malformed("entry covers nothing"));
+                return Err(DecodeError::Malformed(
+                    "version vector entry covers no writes",
+                ));
             }
             vector.advance(incarnation, counter);
         }

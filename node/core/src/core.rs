@@ -75,7 +75,7 @@ impl Core {
     pub fn open(config: CoreConfig, engine: Arc<dyn Engine>, now: Now) -> Result<Self, OpenError> {
         if config.core_index >= config.core_count {
             let message = format!(
-                "core {} of {} does not exist",
+                "core index {} is out of range for {} core threads",
                 config.core_index, config.core_count
             );
             return Err(OpenError::Config { message });

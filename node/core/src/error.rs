@@ -22,34 +22,38 @@ pub enum EffectOf {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Error)]
 pub enum Error {
     /// The leader is elsewhere and the request was forwarded already, or no leader is known yet.
-    #[error("this node does not lead the shard")]
+    #[error("this node is not the leader of the shard; retry the request")]
     NotLeader {
         /// The leader, as far as it is known.
         leader: Option<NodeId>,
     },
     /// No majority of the group's replicas answers; said only when nothing was proposed.
-    #[error("no majority of the shard's replicas is reachable")]
+    #[error("no quorum: a majority of the shard's replicas is unreachable")]
     NoQuorum,
     /// The write was proposed and its commit not seen in time, or its op id is older than what is remembered.
-    #[error("the outcome of operation {op_id} is not known")]
+    #[error("the outcome of operation {op_id} is unknown: it may or may not have been applied")]
     OutcomeUnknown {
         /// The op id to retry with.
         op_id: OpId,
     },
     /// A read or a change of the catalog did not finish in time.
-    #[error("not finished in time")]
+    #[error("the request did not finish before its deadline")]
     DeadlineExceeded {
         /// Whether it may have taken effect.
         effect: EffectOf,
     },
     /// The condition of the write did not hold.
-    #[error("the key holds another version than the condition names")]
+    #[error(
+        "the condition of the write was not met: the key's current version differs from the expected one"
+    )]
     VersionMismatch {
         /// Context of what was found.
         found: CausalContext,
     },
     /// The key holds too many siblings for another one.
-    #[error("key holds {siblings} siblings, at most {limit} before they must be resolved")]
+    #[error(
+        "the key has {siblings} conflicting versions (siblings), and the limit is {limit}; resolve them first: kv resolve KEY"
+    )]
     TooManySiblings {
         /// How many it holds.
         siblings: usize,
@@ -57,16 +61,16 @@ pub enum Error {
         limit: usize,
     },
     /// A queue of the core is full.
-    #[error("overloaded: {what} is full")]
+    #[error("the node is overloaded: {what} is full; retry later")]
     Overloaded {
         /// Which queue.
         what: String,
     },
     /// The disk has no room.
-    #[error("the disk is full")]
+    #[error("not enough free disk space to accept the write; free up space or add capacity")]
     DiskFull,
     /// An argument is out of its limits.
-    #[error("{what} of {found} exceeds {limit}")]
+    #[error("{what} is {found}, which exceeds the limit of {limit}")]
     TooLarge {
         /// What is too large.
         what: String,
@@ -82,16 +86,16 @@ pub enum Error {
         message: String,
     },
     /// The op id was used for another key before.
-    #[error("operation {op_id} was used for another key")]
+    #[error("op id {op_id} was already used for another key; use a new op id for each operation")]
     OpIdReused {
         /// The op id.
         op_id: OpId,
     },
     /// No keyspace of that name or id.
-    #[error("keyspace is not known")]
+    #[error("the keyspace does not exist; to list the keyspaces: kv keyspace list")]
     KeyspaceNotFound,
     /// A keyspace of that name exists.
-    #[error("keyspace exists already")]
+    #[error("a keyspace with this name already exists")]
     KeyspaceExists,
     /// Stored bytes are damaged.
     #[error("stored data is damaged: {detail}")]
@@ -100,23 +104,28 @@ pub enum Error {
         detail: String,
     },
     /// A durable write failed; the node stops serving.
-    #[error("the store failed a write and stopped")]
+    #[error("the node has stopped serving after a storage failure; see its log")]
     Poisoned,
     /// The node has not been admitted to the cluster yet.
-    #[error("the node is not a member of the cluster yet")]
+    #[error("the node has not joined the cluster yet")]
     NotAdmitted,
     /// The shard's store is an old copy: it takes no writes until it has a new incarnation (protocol rule 5).
-    #[error("the shard was restored from an old copy and waits for a new incarnation")]
+    #[error(
+        "the shard was started from an outdated copy of its data and rejects writes until it has been assigned a new identity \
+        (incarnation); retry later"
+    )]
     Quarantined,
     /// The zone has lost its disks, and does not have back what the keyspace had acknowledged. Another zone may serve; of a
     /// snapshot keyspace none does until a mirror is promoted. No effect.
     #[error(
-        "the zone lost its disks and has not got the data of this shard back from another zone"
+        "this zone lost its disks and has not yet recovered the shard's data from another zone"
     )]
     DiskLost,
     /// The keyspace is being altered and this part of it has handed over, or has moved already. No effect; a moment later it
     /// is served where it went.
-    #[error("the keyspace is moving to another mode")]
+    #[error(
+        "the keyspace is being altered and this shard is briefly unavailable; retry the request"
+    )]
     KeyspaceMoving,
     /// A transaction met another one, or what it had read has changed. No effect; it may be tried from its beginning.
     #[error("transaction conflict: {what}")]
@@ -125,19 +134,24 @@ pub enum Error {
         what: String,
     },
     /// A view is not open here any more, or could not be opened. What was read from it before stays true.
-    #[error("the view is not open")]
+    #[error(
+        "the read view (the consistent snapshot of a read-only transaction) expired, was closed or could not be opened; start a \
+        new one"
+    )]
     ViewLost,
     /// Somebody else holds the lease. No effect.
-    #[error("the lease is held by another")]
+    #[error("the lease is held by another client")]
     LeaseHeld,
     /// The lease stands no longer, or under another token: whoever asked does not hold it. No effect.
-    #[error("the lease is lost")]
+    #[error(
+        "the lease is no longer held: it expired, was released, or was acquired by another client"
+    )]
     LeaseLost,
     /// The lease that a write was to be attached to does not stand. No effect.
-    #[error("no such lease")]
+    #[error("the lease for this write does not exist or has expired")]
     LeaseNotFound,
     /// The replica is behind the session's token or older than the bound. No effect.
-    #[error("the replica is behind{}", behind(*behind_ms))]
+    #[error("the replica is too stale for the requested read level{}", behind(*behind_ms))]
     Stale {
         /// How old its data may be, if that is known.
         behind_ms: Option<u64>,
@@ -145,10 +159,10 @@ pub enum Error {
         node: Option<NodeId>,
     },
     /// The session has seen writes that are lost.
-    #[error("the session has seen writes that are lost")]
+    #[error("the session depends on writes that the cluster has lost; start a new session")]
     SessionLost,
     /// Fewer zones are there than were asked for, or than have to have a write. No effect: nothing was proposed.
-    #[error("{} zones are there of {need} wanted", zones.len())]
+    #[error("not enough zones are reachable: {} of the {need} required", zones.len())]
     ZonesShort {
         /// Those that are.
         zones: Vec<ZoneId>,
@@ -156,7 +170,8 @@ pub enum Error {
         need: u16,
     },
     /// Fewer zones than the level asks for have the write in time. It stands, and reaches the others later.
-    #[error("the write {dot} is in {} zones in time, of {need} asked for; it stands", zones.len())]
+    #[error("write {dot} was applied, but only {} of the {need} requested zones confirmed it before the deadline; replication \
+        continues", zones.len())]
     LevelNotReached {
         /// The write.
         dot: Dot,
@@ -168,13 +183,15 @@ pub enum Error {
         op_id: OpId,
     },
     /// The keyspace's mode, or the kind of request, does not offer the level. No effect.
-    #[error("level {level} is not offered")]
+    #[error("unsupported consistency level: {level}")]
     LevelUnsupported {
         /// Which level, of what.
         level: String,
     },
     /// Another zone is further behind than the keyspace allows. No effect.
-    #[error("another zone is {lag_ms} ms behind, which is more than the keyspace allows")]
+    #[error(
+        "writes are throttled: replication to another zone lags by {lag_ms} ms, which exceeds the keyspace's --max-lag"
+    )]
     RateLimited {
         /// When it may be tried again.
         retry_after_ms: u64,
@@ -182,7 +199,9 @@ pub enum Error {
         lag_ms: u64,
     },
     /// The keyspace takes this in its home zone only; here is a mirror.
-    #[error("the home zone of the keyspace is {home}")]
+    #[error(
+        "this zone has only a read-only mirror of the keyspace; send the request to its home zone, {home}"
+    )]
     NotHomeZone {
         /// Its name.
         home: String,
@@ -191,7 +210,8 @@ pub enum Error {
     },
     /// The siblings of the key would be too large together. No effect.
     #[error(
-        "siblings of the key would be of {bytes} bytes, at most {limit} before they must be resolved"
+        "the key's conflicting versions (siblings) would total {bytes} bytes, and the limit is {limit}; resolve them first: kv \
+         resolve KEY"
     )]
     SiblingsTooLarge {
         /// Of their values.
@@ -200,7 +220,7 @@ pub enum Error {
         limit: usize,
     },
     /// Nodes are of an older release, or not connected: the upgrade cannot be finished. No effect.
-    #[error("of an older release or not connected: {}", nodes.join(", "))]
+    #[error("all nodes must be upgraded and reachable, but these run an older release or are unreachable: {}", nodes.join(", "))]
     NodesBehind {
         /// Their names.
         nodes: Vec<String>,
@@ -209,7 +229,9 @@ pub enum Error {
     #[error("{0}")]
     NotCounted(NotCounted),
     /// Somebody may hold the lease of whom the group does not know: it has lost its disks, or has an old copy of them. No effect.
-    #[error("the lease may be held by somebody of whom the shard has forgotten")]
+    #[error(
+        "the shard lost its lease records in a disk failure, so another client may still hold the lease"
+    )]
     LeasesForgotten {
         /// The keyspace, by name.
         keyspace: String,
@@ -220,7 +242,7 @@ pub enum Error {
 
 /// How far a replica is behind, in words.
 fn behind(behind_ms: Option<u64>) -> String {
-    behind_ms.map_or_else(String::new, |ms| format!(" by up to {ms} ms"))
+    behind_ms.map_or_else(String::new, |ms| format!(" (up to {ms} ms behind)"))
 }
 
 impl Error {
@@ -392,7 +414,8 @@ impl From<StorageError> for Error {
 pub enum OpenError {
     /// The store belongs to another node or cluster.
     #[error(
-        "the store belongs to node {node} of cluster {cluster:?}, not to node {wanted_node} of {wanted_cluster:?}"
+        "the store belongs to node {node} of cluster {cluster:?}, but this is node {wanted_node} of cluster {wanted_cluster:?}; \
+         check the data directory"
     )]
     ForeignStore {
         /// The cluster it belongs to.

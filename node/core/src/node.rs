@@ -128,12 +128,12 @@ impl Node {
         let names = &self.catalog.zones;
         let found = self.catalog.keyspaces.get(&keyspace);
         let Some(found) = found.filter(|found| shard.0 < found.shards) else {
-            return format!("keyspace {keyspace} has no shard {}", shard.0);
+            return format!("the keyspace with id {keyspace} has no shard {}", shard.0);
         };
         let zones = found.policy.zones.iter().filter_map(|zone| names.get(zone));
         let zones: Vec<&str> = zones.map(String::as_str).collect();
         format!(
-            "zone {} keeps nothing of keyspace {}: ask a node of {}",
+            "zone {} does not store keyspace {}; connect to a node in one of its zones: {}",
             names.get(&self.zone()).map_or("", String::as_str),
             found.name,
             zones.join(", ")

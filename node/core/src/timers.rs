@@ -135,7 +135,7 @@ impl Core {
             match founded {
                 Ok(catalog) => ops.push(ControlOp::Found(Box::new(catalog))),
                 Err(error) => self.desk.out.notices.push(Notice::Damaged {
-                    detail: format!("the keyspace default cannot be: {error}"),
+                    detail: format!("cannot create the default keyspace during bootstrap: {error}"),
                 }),
             }
         } else {

@@ -47,7 +47,7 @@ fn retire(world: &mut World, via: usize, zone: usize, force: bool) -> Result<Res
 
 fn assert_rejected(world: &mut World, via: usize, zone: usize) {
     let message = retire(world, via, zone, false).unwrap_err().to_string();
-    assert!(message.contains("is not lost"), "{message}");
+    assert!(message.contains("is still running"), "{message}");
 }
 
 #[test]

@@ -188,7 +188,7 @@ async fn whole(body: Body) -> Result<Bytes, Status> {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
         Ok(Err(error)) => Err(Status::invalid_argument(error.to_string())),
         Err(_elapsed) => Err(Status::deadline_exceeded(
-            "the request did not arrive in time",
+            "timed out while receiving the request body",
         )),
     }
 }

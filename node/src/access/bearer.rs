@@ -86,16 +86,21 @@ impl People {
         match caller {
             Caller::Anyone if self.grants_required => self.refused(
                 caller,
-                "nobody is known by plain text, and the nodes want to know: name yourself by --user, or by a certificate",
+                "this cluster requires authentication; log in with --user or use a client certificate",
             ),
             Caller::Anyone => self.unasked(caller, &Right::ALL),
-            Caller::PlainText | Caller::Stranger => self.refused(caller, "nobody is named"),
+            Caller::PlainText | Caller::Stranger => {
+                self.refused(caller, "log in with --user or use a client certificate")
+            }
             Caller::Known(identity) => self.of_certificate(caller, identity, users),
             Caller::LoggedIn(login) => match users.users.get(&login.name) {
                 Some(user) if user.password.as_ref() == Some(&login.hash) => {
                     Rights::of_roles(caller.to_string(), &user.roles, users, &self.denials)
                 }
-                Some(_) | None => self.refused(caller, "the password is not valid any more"),
+                Some(_) | None => self.refused(
+                    caller,
+                    "the password used to log in is no longer valid; log in again",
+                ),
             },
         }
     }
@@ -106,21 +111,21 @@ impl People {
             return self.of_stranger(caller, identity, users);
         };
         if user.deleted {
-            return self.refused(caller, "the name was deleted");
+            return self.refused(caller, "the user was deleted");
         }
         if user.life != identity.life() {
             let life = user.life;
             let ended = if identity.life() < life {
-                " any more"
+                "was revoked"
             } else {
-                ""
+                "is not valid"
             };
             let admin = match identity.role() {
                 Role::Operator => " --admin",
                 Role::User | Role::Node => "",
             };
             let why = format!(
-                "this certificate of {name} is not valid{ended}: kv certs user {name}{admin} --life {life}"
+                "this certificate of {name} {ended}; to issue a valid one: kv certs user {name}{admin} --life {life}"
             );
             return self.refused(caller, &why);
         }
@@ -137,7 +142,9 @@ impl People {
         let is_first = identity.role() == Role::Operator && !users.have_admin();
         if self.grants_required && identity.role() != Role::Node && !is_first {
             let name = identity.name();
-            let why = format!("grants are required: kv user create {name} --role ROLE");
+            let why = format!(
+                "this cluster requires every user to have a role; to assign one: kv user create {name} --role ROLE"
+            );
             return self.refused(caller, &why);
         }
         Rights {
@@ -156,9 +163,13 @@ impl People {
     }
 
     fn refused(&self, caller: &Caller, why: &str) -> Rights {
+        let subject = match caller {
+            Caller::Known(_) | Caller::LoggedIn(_) => format!(" for {caller}"),
+            Caller::Anyone | Caller::PlainText | Caller::Stranger => String::new(),
+        };
         Rights {
             who: caller.to_string(),
-            refusal: Some(format!("{caller} may do nothing: {why}")),
+            refusal: Some(format!("access denied{subject}: {why}")),
             denials: Some(Arc::clone(&self.denials)),
             ..Rights::default()
         }

@@ -172,12 +172,14 @@ impl Rights {
         let why = self.refusal.clone().unwrap_or_else(|| {
             let (who, name) = (&self.who, self.name());
             if self.roles.is_empty() {
-                return format!("{who} has no role: kv user roles {name} --add ROLE");
+                return format!(
+                    "{who} has no role; to assign one: kv user roles {name} --add ROLE"
+                );
             }
             let roles = self.roles.iter().map(String::as_str);
             let (roles, role) = (roles.collect::<Vec<_>>().join(", "), self.own_role());
             format!(
-                "{who} is {roles}, which may do nothing yet: kv role grant {role} RIGHT -k KEYSPACE"
+                "the roles of {who} ({roles}) have no permissions; to grant one: kv role grant {role} PERMISSION -k KEYSPACE"
             )
         });
         Err(self.denied(None, None, why))
@@ -201,7 +203,10 @@ impl Rights {
             format!("{who} may not {denied}; to allow it: kv role grant {role} {right} {on}");
         let parts = self.prefixes(right, what);
         if !parts.is_empty() {
-            why = format!("{why}. Allowed now: --prefix {}", parts.join(", --prefix "));
+            why = format!(
+                "{why}. Currently permitted: --prefix {}",
+                parts.join(", --prefix ")
+            );
         }
         Err(self.denied(Some(right), keyspace, why))
     }
@@ -293,15 +298,15 @@ fn said(right: Right, what: What<'_>) -> String {
     let verb = match right {
         Right::Read => "read",
         Right::Write => "write",
-        Right::Admin => "change",
+        Right::Admin => "administer",
         Right::Metrics => "read the metrics of",
     };
     let what = match what {
         What::Everything => "the whole cluster".to_owned(),
         What::Keyspace(keyspace) => format!("all of keyspace {}", keyspace.name),
-        What::Key(keyspace, _) => format!("this key of keyspace {}", keyspace.name),
-        What::Range(keyspace, _) => format!("all of this range of keyspace {}", keyspace.name),
-        What::Part(keyspace) => format!("anything in keyspace {}", keyspace.name),
+        What::Key(keyspace, _) => format!("this key in keyspace {}", keyspace.name),
+        What::Range(keyspace, _) => format!("this entire range in keyspace {}", keyspace.name),
+        What::Part(keyspace) => format!("any key in keyspace {}", keyspace.name),
     };
     format!("{verb} {what}")
 }
@@ -391,7 +396,7 @@ mod tests {
         assert!(told.contains("kv role grant ROLE read --all"), "{told}");
         let told = app(&["shop"]).any().unwrap_err();
         let told = told.to_status().message().to_owned();
-        assert!(told.contains("is shop, which may do nothing"), "{told}");
+        assert!(told.contains("(shop) have no permissions"), "{told}");
     }
 
     #[test]

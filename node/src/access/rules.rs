@@ -88,9 +88,9 @@ impl Needs {
     const fn words(self) -> &'static str {
         match self {
             Self::Nothing => "no certificate",
-            Self::Node => "a node's certificate",
-            Self::User => "a user's certificate",
-            Self::Operator => "an operator's certificate",
+            Self::Node => "a node certificate",
+            Self::User => "a user certificate",
+            Self::Operator => "an operator certificate",
         }
     }
 
@@ -132,7 +132,9 @@ pub(super) fn judge(bearer: &Bearer, cluster: &str, path: &str) -> Result<(), Fa
         Caller::Stranger => Err(Failure::certificate_required(needs.words())),
         Caller::Known(identity) if identity.cluster() != cluster => {
             let of = identity.cluster();
-            let message = format!("the certificate is of cluster {of}, and this is {cluster}");
+            let message = format!(
+                "the certificate was issued for cluster {of}, but this is cluster {cluster}"
+            );
             Err(Failure::permission_denied(message))
         }
         Caller::Known(identity) if identity.role() == Role::Node => certified(bearer, needs, path),
@@ -154,7 +156,7 @@ fn certified(bearer: &Bearer, needs: Needs, path: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let (method, needed) = (path.trim_start_matches('/'), needs.words());
-    let message = format!("{method} needs {needed}, and this is the one of {caller}");
+    let message = format!("{method} requires {needed}, but the caller is {caller}");
     Err(Failure::permission_denied(message))
 }
 

@@ -25,9 +25,17 @@ pub(crate) fn share(nodes: usize) -> Shares {
     let shares = Shares::of(usize::try_from(limit).unwrap_or(usize::MAX), nodes);
     let clients = shares.clients;
     if limit < u64::try_from(kept(nodes) + CONNECTIONS_MIN).unwrap_or(u64::MAX) {
-        tracing::warn!(limit, clients, "few open files are allowed (`ulimit -Hn`)");
+        tracing::warn!(
+            limit,
+            clients,
+            "the open file limit is low and allows few client connections; raise the hard limit (`ulimit -Hn`)"
+        );
     } else {
-        tracing::info!(limit, clients, "open files, and connections of clients");
+        tracing::info!(
+            limit,
+            clients,
+            "set the client connection limit from the open file limit"
+        );
     }
     shares
 }
@@ -63,7 +71,7 @@ fn raise(wanted: u64) -> u64 {
     match setrlimit(Resource::Nofile, limit) {
         Ok(()) => raised,
         Err(error) => {
-            tracing::warn!(%error, soft, raised, "the limit of open files stays as it is");
+            tracing::warn!(%error, soft, raised, "cannot raise the open file limit");
             soft
         }
     }

@@ -128,12 +128,12 @@ impl Port {
         // Without it small messages wait for one another, which is slower and no worse.
         drop(stream.set_nodelay(true));
         if let Err(error) = ask_for_life(&stream) {
-            tracing::debug!(%error, "the system does not watch a connection");
+            tracing::debug!(%error, "cannot enable TCP keepalive on a connection");
         }
         let permit = Arc::clone(&self.within).try_acquire_owned();
         let within_limit = permit.is_ok();
         if !within_limit {
-            self.note("the port has as many connections as it may");
+            self.note("the port has reached its connection limit");
         }
         let permit = permit.or_else(|_none| Arc::clone(&self.beyond).try_acquire_owned());
         let permit = permit.ok()?;
@@ -170,7 +170,7 @@ impl Port {
     fn note(&self, trouble: &str) {
         if let Some(held_back) = self.troubles.allow() {
             let port = self.what;
-            tracing::warn!(port, trouble, held_back, "connection refused");
+            tracing::warn!(port, trouble, held_back, "rejected a connection");
         }
     }
 }

@@ -56,7 +56,7 @@ async fn serve_one(mut connection: Connection, services: Services, end: watch::R
     };
     let one = once(ready(Ok::<_, Infallible>(connection))).chain(pending());
     if let Err(error) = services.serve_with_incoming_shutdown(one, ends).await {
-        tracing::error!(%error, "a connection could not be served");
+        tracing::error!(%error, "failed to serve a connection");
     }
 }
 

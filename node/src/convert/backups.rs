@@ -123,16 +123,16 @@ pub(crate) fn restored_from_wire(
     let shard = shard.filter(|shard| shard.0 < shards);
     let shard = shard.ok_or_else(|| {
         let asked = request.shard;
-        Failure::keyspace_not_found(&format!(
-            "{keyspace} that is restored, with a shard {asked}"
-        ))
+        Failure::keyspace_not_found(&format!("{keyspace} (restore target, shard {asked})"))
     })?;
     let zone = match request.zone.as_str() {
         "" => ZoneId::GLOBAL,
         name => zone_named(catalog, name)?,
     };
     if !request.versions.is_empty() && request.first == 0 {
-        return Err(invalid("versions are numbered from 1".to_owned()));
+        return Err(invalid(
+            "restored versions must be numbered from 1".to_owned(),
+        ));
     }
     let versions = request.versions.into_iter();
     Ok(Restored {
@@ -148,7 +148,7 @@ pub(crate) fn restored_from_wire(
 /// The id by which a keyspace without a name is known.
 pub(crate) fn keyspace_of(id: u64) -> Result<KeyspaceId, Failure> {
     let id = u32::try_from(id).map(KeyspaceId);
-    id.map_err(|_large| invalid("there is no such keyspace".to_owned()))
+    id.map_err(|_large| invalid("the keyspace id is out of range".to_owned()))
 }
 
 fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, Failure> {
@@ -157,7 +157,9 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, Failure> {
     check_value(&version.value)?;
     let order = u16::try_from(version.written_at_order).unwrap_or(u16::MAX);
     if version.deleted && !version.value.is_empty() {
-        return Err(invalid("a deleted version has no value".to_owned()));
+        return Err(invalid(
+            "a deleted version must not have a value".to_owned(),
+        ));
     }
     let content = if version.deleted {
         Content::Tombstone
@@ -165,7 +167,9 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, Failure> {
         Content::Value(version.value)
     };
     if !version.fields.is_empty() {
-        return Err(invalid("a map is restored part by part".to_owned()));
+        return Err(invalid(
+            "a map must be restored one field at a time".to_owned(),
+        ));
     }
     Ok(Effect {
         key: name_of(restored.key, version.part)?,
@@ -187,7 +191,7 @@ fn name_of(key: Bytes, part: Option<pb::backup_version::Part>) -> Result<Bytes, 
         Some(Wire::Field(name)) if name.len() <= FIELD_SIZE_BYTES_MAX => Label::Field(name),
         Some(Wire::Field(_)) => {
             return Err(invalid(format!(
-                "a field's name has at most {FIELD_SIZE_BYTES_MAX} bytes"
+                "a field name must be at most {FIELD_SIZE_BYTES_MAX} bytes long"
             )));
         }
     };

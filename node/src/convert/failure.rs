@@ -84,20 +84,28 @@ impl Failure {
 
     /// A part that says what is asked is not there, or is of a kind that only newer nodes know.
     pub(crate) fn missing(what: &str) -> Self {
-        Self::invalid("INVALID_ARGUMENT", format!("the {what} is missing"))
+        Self::invalid(
+            "INVALID_ARGUMENT",
+            format!("the request has no {what}, or one of a type that this node does not support"),
+        )
     }
 
     /// Something is larger than its limit.
     pub(crate) fn too_large(reason: &'static str, what: &str, found: usize, limit: usize) -> Self {
-        Self::invalid(reason, format!("{what} of {found} bytes exceeds {limit}"))
-            .with("found", found)
-            .with("limit", limit)
+        Self::invalid(
+            reason,
+            format!("{what} is {found} bytes long, which exceeds the limit of {limit} bytes"),
+        )
+        .with("found", found)
+        .with("limit", limit)
     }
 
     /// What was asked is done, and its answer is larger than whoever asked takes.
     pub(crate) fn answer_too_large<N: ToString>((found, limit): (N, N), effect: EffectOf) -> Self {
         let (found, limit) = (found.to_string(), limit.to_string());
-        let message = format!("the answer has {found} bytes, and its caller takes {limit}");
+        let message = format!(
+            "the response is {found} bytes long, which exceeds the client's limit of {limit} bytes (message-bytes-max)"
+        );
         let failure = Self::refused("ANSWER_TOO_LARGE", Code::ResourceExhausted, message);
         failure
             .with("found", found)
@@ -107,7 +115,7 @@ impl Failure {
 
     /// The same of a transaction whose results another node could not hand on.
     pub(crate) fn results_too_large(effect: EffectOf) -> Self {
-        let message = "what the transaction has read is too large to be handed on between nodes";
+        let message = "the results of the transaction's reads are too large to send between nodes; read less data in one transaction";
         Self::refused("ANSWER_TOO_LARGE", Code::ResourceExhausted, message).having(effect)
     }
 
@@ -126,7 +134,7 @@ impl Failure {
         Self::refused(
             "LEVEL_UNSUPPORTED",
             Code::FailedPrecondition,
-            format!("level {level} is not offered"),
+            format!("unsupported consistency level: {level}"),
         )
         .with("level", level)
     }
@@ -136,7 +144,7 @@ impl Failure {
         Self::refused(
             "MODE_UNSUPPORTED",
             Code::FailedPrecondition,
-            format!("mode {mode} is not offered"),
+            format!("unsupported keyspace mode {mode}: use async, sync or snapshot"),
         )
         .with("mode", mode)
     }
@@ -146,7 +154,7 @@ impl Failure {
         Self::refused(
             "INTENT_UNSUPPORTED",
             Code::FailedPrecondition,
-            format!("intent {intent} is not offered"),
+            format!("this node does not support write intent {intent}; the client may be newer than the node"),
         )
         .with("intent", intent)
     }
@@ -156,7 +164,7 @@ impl Failure {
         Self::refused(
             "WANT_UNSUPPORTED",
             Code::FailedPrecondition,
-            format!("what {want} stands for is not offered"),
+            format!("this node does not support backup selection {want} (field `want`); kv may be newer than the node"),
         )
         .with("want", want)
     }
@@ -165,7 +173,7 @@ impl Failure {
         Self::refused(
             "KEYSPACE_NOT_FOUND",
             Code::NotFound,
-            format!("keyspace {name} is not known"),
+            format!("keyspace {name} does not exist; to list the keyspaces: kv keyspace list"),
         )
         .with("keyspace", name)
     }
@@ -174,14 +182,19 @@ impl Failure {
         Self::refused(
             "ZONE_NOT_FOUND",
             Code::NotFound,
-            format!("zone {name} is not known"),
+            format!("zone {name} does not exist; to list the zones: kv status"),
         )
         .with("zone", name)
     }
 
     /// The node was told to stop.
     pub(crate) fn draining() -> Self {
-        Self::refused("DRAINING", Code::Unavailable, "the node is stopping").retryable()
+        Self::refused(
+            "DRAINING",
+            Code::Unavailable,
+            "the node is shutting down; retry on another node",
+        )
+        .retryable()
     }
 
     /// The store is not served from, or not yet.
@@ -191,39 +204,42 @@ impl Failure {
 
     /// The certificate that made the connection ends.
     pub(crate) fn parting() -> Self {
-        let message = "the connection ends with its certificate: another one serves";
+        let message =
+            "the connection is closing because its TLS certificate is expiring; reconnect";
         Self::refused("DRAINING", Code::Unavailable, message).retryable()
     }
 
     /// Changes after a watcher's revision are not kept any more.
     pub(crate) fn compacted() -> Self {
-        let message =
-            "not all changes after the revision are kept: read the keys, and watch from now on";
+        let message = "the changes after this revision have been compacted; read the keys again and start a new watch";
         Self::refused("COMPACTED", Code::OutOfRange, message)
     }
 
     /// A watcher takes its messages too slowly. It may go on from the last revision it has taken.
     pub(crate) fn watch_too_slow(timeout: Duration) -> Self {
         let seconds = timeout.as_secs();
-        let message = format!("no message was taken for {seconds} s while more waited");
+        let message = format!(
+            "the watch was closed because the client read no pending events for {seconds} s; resume from the last revision received"
+        );
         Self::refused("WATCH_TOO_SLOW", Code::ResourceExhausted, message).retryable()
     }
 
     /// Of a connection beyond the limit. Unavailable, as every client of gRPC takes it for a reason to try elsewhere or later.
     pub(crate) fn too_many_connections() -> Self {
-        let message = "the node has as many connections as it takes";
+        let message = "the node has reached its connection limit; retry later or on another node";
         Self::refused("OVERLOADED", Code::Unavailable, message).retryable()
     }
 
     /// Plain text came to a port that takes TLS alone.
     pub(crate) fn tls_required() -> Self {
-        let message = "the node speaks TLS only: give a certificate (kv --cert FILE)";
+        let message =
+            "the node accepts only TLS connections; connect with a certificate: kv --cert FILE";
         Self::refused("TLS_REQUIRED", Code::Unauthenticated, message)
     }
 
     /// A caller without a certificate of this cluster.
     pub(crate) fn certificate_required(needed: &str) -> Self {
-        let message = format!("the call needs {needed}, and none was shown");
+        let message = format!("this request requires {needed}, but the client presented none");
         Self::refused("CERTIFICATE_REQUIRED", Code::Unauthenticated, message)
     }
 
@@ -234,31 +250,36 @@ impl Failure {
 
     /// A name or a password that is not known; which of them is not said.
     pub(crate) fn login_failed() -> Self {
-        let message = "the name or its password is wrong";
+        let message = "wrong user name or password";
         Self::refused("LOGIN_FAILED", Code::Unauthenticated, message)
     }
 
     /// A password that whoever listens on the way would have heard.
     pub(crate) fn password_by_plain_text() -> Self {
-        let message = "a password is taken by TLS, or from the node's own machine";
+        let message = "passwords are accepted only over TLS or from the node's own machine";
         Self::refused("TLS_REQUIRED", Code::Unauthenticated, message)
     }
 
     /// Passwords wait to be compared, or others of this name and address do.
     pub(crate) fn too_many_logins() -> Self {
-        let message = "too many logins at a time";
+        let message = "too many concurrent login attempts; retry later";
         Self::refused("OVERLOADED", Code::Unavailable, message).retryable()
     }
 
     /// The node has as many watchers as it takes.
     pub(crate) fn too_many_watchers(limit: usize) -> Self {
-        let message = format!("the node has {limit} watchers, which is its limit");
+        let message = format!(
+            "the node has reached its limit of {limit} watchers; retry later or on another node"
+        );
         Self::refused("OVERLOADED", Code::ResourceExhausted, message).retryable()
     }
 
     /// The node cannot show the changes of a shard; another one of the zone may.
     pub(crate) fn no_replica(shard: meridian_core::ids::ShardId) -> Self {
-        let message = format!("the node has no whole replica of shard {}", shard.0);
+        let message = format!(
+            "this node has no complete replica of shard {}; retry on another node in the zone",
+            shard.0
+        );
         Self::refused("NO_REPLICA", Code::Unavailable, message)
             .retryable()
             .with("shard", shard.0)
@@ -266,33 +287,37 @@ impl Failure {
 
     /// The point in time at which parts are read cannot be had any more.
     pub(crate) fn moment_lost(why: &str) -> Self {
-        let message = format!("the point in time of these parts is gone: {why}");
+        let message = format!(
+            "the snapshot used by this parallel read is no longer available: {why}. Request the parts again"
+        );
         Self::refused(Error::ViewLost.reason(), code(&Error::ViewLost), message)
     }
 
     /// A cache is made when its program starts, which an upgrade is not to keep from that: it asks the store meanwhile.
     pub(crate) fn caches_wait() -> Self {
-        let message = "caches keep nothing until the upgrade is finished: kv upgrade finish";
+        let message = "client-side caching is disabled until the cluster upgrade is finished: kv upgrade finish";
         Self::refused("NODES_BEHIND", Code::FailedPrecondition, message).retryable()
     }
 
     /// Readers of parts take all that they may.
     pub(crate) fn readers_wait(bytes_per_s: u64) -> Self {
         let message = format!(
-            "readers of parts take {bytes_per_s} bytes a second of this node, which is its parts_bytes_per_s"
+            "parallel reads are throttled: they have reached this node's limit of {bytes_per_s} bytes per second (parts_bytes_per_s)"
         );
         Self::refused("RATE_LIMITED", Code::ResourceExhausted, message).retryable()
     }
 
     pub(crate) fn faults_disabled() -> Self {
-        let message = "the node was started without --allow-fault-injection";
+        let message =
+            "fault injection is disabled: the node was started without --allow-fault-injection";
         Self::refused("FAULTS_DISABLED", Code::FailedPrecondition, message)
     }
 
     /// Nobody is known to hold a lease, and somebody may.
     pub(crate) fn holder_forgotten(keyspace: &str) -> Self {
         let message = format!(
-            "the zone knows nobody who holds it, but somebody may, from before disks were lost: kv status says how long locks of {keyspace} wait"
+            "the lease has no known holder, but this zone lost its disks and an earlier holder may still be active; kv status shows \
+             when keyspace {keyspace} will grant locks again"
         );
         Self::refused("LEASE_HELD", Code::Aborted, message)
     }
@@ -312,7 +337,7 @@ impl Failure {
         let mut failure = Self::refused(
             "INTERNAL",
             Code::Internal,
-            "the answer is of another kind than the question",
+            "internal error: the response type does not match the request",
         );
         failure.0.effect = EffectOf::Unknown;
         failure
@@ -456,8 +481,8 @@ fn forgotten(keyspace: &str, until_ms: u64) -> String {
     let until = UNIX_EPOCH + Duration::from_millis(until_ms);
     let until = humantime::format_rfc3339_seconds(until);
     format!(
-        "somebody may hold a lock of {keyspace} from before disks were lost, or went back to an old copy: none is given until {until}. \
-         If you know that nobody does: kv keyspace unlock {keyspace}"
+        "keyspace {keyspace} grants no locks until {until}: disks were lost or rolled back to an old copy, and a client may still \
+         hold an earlier lock. If you know that no client does: kv keyspace unlock {keyspace}"
     )
 }
 
@@ -545,7 +570,10 @@ mod tests {
         let failure = Failure::too_large("KEY_TOO_LARGE", "key", 5000, 4096);
         let status = failure.to_status();
         assert!(status.get_error_details().retry_info().is_none());
-        assert_eq!(status.message(), "key of 5000 bytes exceeds 4096");
+        assert_eq!(
+            status.message(),
+            "key is 5000 bytes long, which exceeds the limit of 4096 bytes"
+        );
         assert_eq!(failure.into_wire().effect(), kv::Effect::None);
     }
 }

@@ -117,7 +117,7 @@ fn check_ttl(ttl_ms: u64) -> Result<(), Failure> {
         return Ok(());
     }
     let message = format!(
-        "a lease's time of {ttl_ms} ms is not between {LEASE_TTL_MS_MIN} and {LEASE_TTL_MS_MAX}"
+        "lease TTL of {ttl_ms} ms is out of range: it must be between {LEASE_TTL_MS_MIN} and {LEASE_TTL_MS_MAX} ms"
     );
     Err(Failure::invalid("INVALID_ARGUMENT", message))
 }
@@ -126,7 +126,7 @@ fn check_name(name: &[u8]) -> Result<(), Failure> {
     match name.len() {
         0 => Err(Failure::invalid(
             "INVALID_ARGUMENT",
-            "a lease's name has at least one byte",
+            "the lease name must not be empty",
         )),
         bytes if bytes > LEASE_NAME_BYTES_MAX => Err(Failure::too_large(
             "INVALID_ARGUMENT",

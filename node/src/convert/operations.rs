@@ -92,7 +92,7 @@ impl Scope<'_> {
         let expires_at_ms = self.end_ms(put.expires_at_ms, put.ttl_ms);
         let lease = put.lease.map(leases::lease_from_wire).transpose()?;
         if lease.is_some() && self.zones_of(put.level)?.is_some() {
-            let level = "zones or all on a write attached to a lease";
+            let level = "zones:N or all for a write that is attached to a lease";
             return Err(Failure::level_unsupported(level));
         }
         let prepared = self.write(
@@ -255,7 +255,7 @@ impl Scope<'_> {
         let ahead = op_id.stamp_ms.saturating_sub(self.times.stamp_ms);
         if ahead > OP_ID_AHEAD_MS_MAX {
             let message = format!(
-                "op id is stamped {ahead} ms in the future, at most {OP_ID_AHEAD_MS_MAX} is allowed"
+                "the op id's timestamp is {ahead} ms in the future, and the limit is {OP_ID_AHEAD_MS_MAX} ms; check the client's clock"
             );
             return Err(Failure::invalid("BAD_OP_ID", message));
         }
@@ -275,13 +275,13 @@ impl Scope<'_> {
         if !needs_context && !context.is_empty() {
             return Err(Failure::invalid(
                 "INVALID_ARGUMENT",
-                "a context is given and the intent uses none",
+                "the write has a causal context, but its intent is neither INTENT_CONTEXT nor INTENT_IF_CONTEXT",
             ));
         }
         if intent != kv::Intent::IfValue && !expected.is_empty() {
             return Err(Failure::invalid(
                 "INVALID_ARGUMENT",
-                "an expected value is given and the intent uses none",
+                "the write has an expected value, but its intent is not INTENT_IF_VALUE",
             ));
         }
         Ok(match intent {
@@ -337,7 +337,10 @@ fn op_id_from_wire(op_id: &kv::OpId) -> Result<OpId, Failure> {
     let id = <[u8; 16]>::try_from(op_id.id.as_ref()).map_err(|_size| {
         Failure::invalid(
             "BAD_OP_ID",
-            format!("op id of {} bytes is not of 16", op_id.id.len()),
+            format!(
+                "the id in an op id must be 16 bytes long, not {}",
+                op_id.id.len()
+            ),
         )
     })?;
     Ok(OpId {
@@ -349,7 +352,7 @@ fn op_id_from_wire(op_id: &kv::OpId) -> Result<OpId, Failure> {
 /// A key that may be stored.
 pub(crate) fn check_key(key: &[u8]) -> Result<(), Failure> {
     match key.len() {
-        0 => Err(Failure::invalid("KEY_EMPTY", "a key has at least one byte")),
+        0 => Err(Failure::invalid("KEY_EMPTY", "the key must not be empty")),
         bytes if bytes > KEY_SIZE_BYTES_MAX => Err(Failure::too_large(
             "KEY_TOO_LARGE",
             "key",
@@ -394,7 +397,7 @@ pub(crate) fn check_stamped(stamped: bool, level: ReadLevel) -> Result<(), Failu
         | ReadLevel::Zones { .. }
         | ReadLevel::Mirror { .. } => Err(Failure::invalid(
             "INVALID_ARGUMENT",
-            "stamps are given at the level linearizable only",
+            "stamped reads, which transactions use to detect conflicts, require the linearizable read level",
         )),
     }
 }
@@ -434,7 +437,12 @@ fn zone_count(zones: u32) -> Result<u16, Failure> {
     u16::try_from(zones)
         .ok()
         .filter(|zones| *zones > 0)
-        .ok_or_else(|| Failure::invalid("INVALID_ARGUMENT", format!("a level of {zones} zones")))
+        .ok_or_else(|| {
+            Failure::invalid(
+                "INVALID_ARGUMENT",
+                format!("invalid level zones:{zones}: the number of zones is out of range"),
+            )
+        })
 }
 
 impl Scope<'_> {

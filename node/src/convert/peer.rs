@@ -219,11 +219,11 @@ fn snapshot_from_wire(body: pb::image::Body) -> RaftSnapshot {
 }
 
 fn detour_from_wire(detour: pb::Detour) -> Result<Detour, WireError> {
-    let message = *kind("message of a detour", detour.message)?;
+    let message = *kind("relayed message", detour.message)?;
     // A hello that is passed on would tell of a link that is not there.
     if let Some(Wire::Detour(_) | Wire::Admission(_)) = message.message {
         return Err(WireError::Kind {
-            what: "message of a detour",
+            what: "relayed message",
         });
     }
     Ok(Detour {

@@ -23,7 +23,9 @@ pub(crate) fn from_wire(
         (name, "") | ("", name) => name,
         (name, other) if name == other => name,
         (name, other) => {
-            return Err(invalid(format!("both mode {name} and mode {other}")));
+            return Err(invalid(format!(
+                "the request specifies two different modes: {name} and {other}"
+            )));
         }
     };
     let mode = match mode {
@@ -62,7 +64,9 @@ pub(crate) fn change_from_wire(
     };
     let named = |ms: u64| (ms > 0).then_some(ms);
     if no_max_lag && policy.max_lag_ms > 0 {
-        return Err(invalid("both a bound on the lag and none".to_owned()));
+        return Err(invalid(
+            "max_lag_ms cannot be combined with no_max_lag".to_owned(),
+        ));
     }
     Ok(PolicyChange {
         mode,
@@ -102,10 +106,10 @@ pub(crate) fn conflicts_from_wire(
         "newest" => Ok(Some(Conflicts::Newest { keep_ms })),
         "siblings" if policy.keep_losers_ms.is_none() => Ok(Some(Conflicts::Siblings)),
         "" | "siblings" => Err(invalid(
-            "where siblings are shown nothing loses that could be kept: keep_losers_ms goes with conflicts newest".to_owned(),
+            "keep_losers_ms applies only when conflicts is newest (last-writer-wins)".to_owned(),
         )),
         word => Err(invalid(format!(
-            "conflicts is siblings or newest, not {word:?}"
+            "invalid value {word:?} for conflicts: use siblings or newest"
         ))),
     }
 }
@@ -131,7 +135,8 @@ pub(crate) fn ask_from_wire(
     ];
     if asked.into_iter().filter(|asked| *asked).count() > 1 || (request.force && !promote) {
         return Err(invalid(
-            "a change, cancel, promote and give_up_return exclude one another, and force goes with promote".to_owned(),
+            "specify only one of a policy change, cancel, promote and give_up_return; force is valid only with promote"
+                .to_owned(),
         ));
     }
     if request.cancel {
@@ -158,19 +163,22 @@ fn default_level(policy: &pb::Policy) -> Result<Option<DefaultLevel>, Failure> {
         "eventual" => Some(DefaultLevel::Eventual),
         "bounded" => Some(DefaultLevel::Bounded { max_age_ms }),
         "zones" => Some(DefaultLevel::Zones {
-            count: u16::try_from(zones)
-                .map_err(|_out_of_range| invalid(format!("a read level of {zones} zones")))?,
+            count: u16::try_from(zones).map_err(|_out_of_range| {
+                invalid(format!(
+                    "invalid read level zones:{zones}: the number of zones is out of range"
+                ))
+            })?,
         }),
         word => {
             return Err(invalid(format!(
-                "read_level is linearizable, session, bounded, eventual or zones, not {word:?}"
+                "invalid value {word:?} for read_level: use linearizable, session, bounded, eventual or zones"
             )));
         }
     };
     let bounded = matches!(level, Some(DefaultLevel::Bounded { .. }));
     let of_zones = matches!(level, Some(DefaultLevel::Zones { .. }));
     if (max_age_ms > 0 && !bounded) || (zones > 0 && !of_zones) {
-        let message = "an age or a number of zones for a read level that has none";
+        let message = "a maximum age applies only to the read level bounded, and a number of zones only to the read level zones";
         return Err(invalid(message.to_owned()));
     }
     Ok(level)
@@ -348,7 +356,7 @@ fn choice<T: Copy>(field: &str, word: &str, words: &Words<T>) -> Result<T, Failu
         word if word == first => Ok(default),
         word if word == second => Ok(other),
         word => Err(invalid(format!(
-            "{field} is {first} or {second}, not {word:?}"
+            "invalid value {word:?} for {field}: use {first} or {second}"
         ))),
     }
 }

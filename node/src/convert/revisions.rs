@@ -56,10 +56,14 @@ pub(crate) fn open(
 ) -> Result<Positions, Failure> {
     let revision = authentic(scope, token)?;
     if revision.zone != zone.0 {
-        return Err(bad_token("a revision is valid in its zone"));
+        return Err(bad_token(
+            "the watch revision was issued in another zone and is valid only there",
+        ));
     }
     if KeyspaceId(revision.lineage) != scope.keyspace.lineage {
-        return Err(bad_token("a revision is valid in its keyspace"));
+        return Err(bad_token(
+            "the watch revision was issued for another keyspace",
+        ));
     }
     if KeyspaceId(revision.keyspace) != scope.keyspace.id {
         // The keyspace was altered since: its groups are others, and count from the beginning.
@@ -77,11 +81,15 @@ pub(crate) fn open(
     let known: Positions = revision.shards.into_iter().map(entry).collect();
     let of = |shard| known.get(&shard).map(|position| (shard, *position));
     let found: Option<Positions> = shards.into_iter().map(of).collect();
-    found.ok_or_else(|| bad_token("the revision is of a watch of fewer keys"))
+    found.ok_or_else(|| {
+        bad_token(
+            "the watch revision was issued for a watch on fewer keys and does not cover this one",
+        )
+    })
 }
 
 fn authentic(scope: &Scope<'_>, token: &[u8]) -> Result<Revision, Failure> {
-    let foreign = || bad_token("the revision was not issued by this cluster");
+    let foreign = || bad_token("the watch revision was not issued by this cluster");
     let (version, rest) = token.split_first().ok_or_else(foreign)?;
     let (claimed, body) = rest.split_first_chunk::<MAC_BYTES>().ok_or_else(foreign)?;
     // blake3::Hash compares in constant time.

@@ -202,21 +202,21 @@ fn what_only_newer_nodes_know_costs_the_message_and_not_the_link() {
     };
     let group = Some(pb::GroupId::default());
     let cases = [
-        (None, "message is of no known kind"),
-        (Some(raft_message(NEWER, 0)), "message type 77 is not known"),
-        (Some(raft_message(0, NEWER)), "entry type 77 is not known"),
-        (Some(Message::Admission(hello)), "standing 77 is not known"),
+        (None, "message has an unknown type"),
+        (Some(raft_message(NEWER, 0)), "unknown message type 77"),
+        (Some(raft_message(0, NEWER)), "unknown entry type 77"),
+        (Some(Message::Admission(hello)), "unknown standing 77"),
         (
             Some(Message::Admission(pb::Admission::default())),
-            "admission is of no known kind",
+            "admission has an unknown type",
         ),
         (
             Some(Message::Exchange(pb::Exchange::default())),
-            "exchange is of no known kind",
+            "exchange has an unknown type",
         ),
         (
             Some(Message::Image(pb::Image { group, body: None })),
-            "image is of no known kind",
+            "image has an unknown type",
         ),
     ];
     for (message, expected) in cases {

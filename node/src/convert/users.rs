@@ -19,7 +19,7 @@ fn right(word: &str) -> Result<Right, Failure> {
     let known = Right::of_word(word);
     known.ok_or_else(|| {
         invalid(&format!(
-            "{word:?} is no right: read, write, admin or metrics"
+            "unknown permission {word:?}: use read, write, admin or metrics"
         ))
     })
 }
@@ -34,9 +34,9 @@ fn place(on: Option<pb::Scope>) -> Result<Where, Failure> {
     match (all, keyspace.is_empty()) {
         (true, true) if prefix.is_empty() => Ok(Where::Everything),
         (true, _) => Err(invalid(
-            "rights are on everything, or on the keyspace that is named",
+            "invalid scope: `all` cannot be combined with `keyspace` or `prefix`",
         )),
-        (false, true) => Err(invalid("neither a keyspace is named nor everything")),
+        (false, true) => Err(invalid("missing scope: specify `keyspace` or `all`")),
         (false, false) if prefix.is_empty() => Ok(Where::Keyspace(keyspace)),
         (false, false) => Ok(Where::Prefix(keyspace, prefix)),
     }
@@ -53,7 +53,9 @@ pub(crate) fn rights_from_wire(
         .map(|word| right(word))
         .collect::<Result<_, _>>()?;
     if rights.is_empty() {
-        return Err(invalid("no right is named"));
+        return Err(invalid(
+            "specify at least one permission: read, write, admin or metrics",
+        ));
     }
     let on = place(on)?;
     Ok(RoleRights { role, rights, on })
@@ -184,7 +186,7 @@ pub(crate) fn check(
     let users = people.users.borrow().clone();
     let life = users.users.get(&asked.user).map_or(0, |user| user.life);
     let named = Identity::new(&catalog.cluster, Role::User, &asked.user);
-    let named = named.ok_or_else(|| invalid(&format!("{:?} is no name", asked.user)))?;
+    let named = named.ok_or_else(|| invalid(&format!("invalid user name {:?}", asked.user)))?;
     let somebody = Caller::Known(std::sync::Arc::new(named.of_life(life)));
     let rights = people.rights_of(&somebody, &users).without_note();
     let name = asked.on.as_ref().map_or("", |on| &on.keyspace);

@@ -15,16 +15,16 @@ pub(crate) enum WireError {
     #[error("{what} is missing")]
     Missing { what: &'static str },
     /// A number for which only newer programs have a meaning.
-    #[error("{what} {found} is not known")]
+    #[error("unknown {what} {found}")]
     Unknown { what: &'static str, found: i32 },
     /// It says no kind, which is what a kind looks like that only newer programs know.
-    #[error("{what} is of no known kind")]
+    #[error("{what} has an unknown type")]
     Kind { what: &'static str },
     /// A number means nothing here.
-    #[error("{what} of {found} is out of range")]
+    #[error("{what} {found} is out of range")]
     OutOfRange { what: &'static str, found: i64 },
     /// A fixed-size field has another size.
-    #[error("{what} of {found} bytes is not of 16")]
+    #[error("{what} must be 16 bytes long, not {found}")]
     Size { what: &'static str, found: usize },
     /// Causal bytes are not what they should be.
     #[error("{what}: {source}")]
@@ -33,10 +33,10 @@ pub(crate) enum WireError {
         source: DecodeError,
     },
     /// Packed bytes are not what they should be.
-    #[error("{what} does not decode")]
+    #[error("cannot decode {what}")]
     Packed { what: &'static str },
     /// Packed by a program of another version.
-    #[error("{what} has format {found}, not {PACKED_FORMAT}")]
+    #[error("{what} has unsupported format {found} (expected {PACKED_FORMAT})")]
     Format { what: &'static str, found: u8 },
 }
 

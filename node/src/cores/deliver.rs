@@ -235,35 +235,46 @@ impl CoreThread {
                 leader,
                 term,
             } => {
-                tracing::debug!(core, %group, leader = leader.map(|node| node.0), term, "leader");
+                tracing::debug!(core, %group, leader = leader.map(|node| node.0), term, "Raft leader changed");
                 self.shared.learn_leader(group, leader, term);
             }
             Notice::Wiped => tracing::warn!(
                 core,
-                "the store is empty where the cluster knows one: rejoining anew"
+                "the store is empty, but the cluster has a record of this node's earlier data; rejoining as after a disk loss"
             ),
-            Notice::Admitted => tracing::info!(core, "the node is a member of the cluster"),
+            Notice::Admitted => tracing::info!(core, "the node has joined the cluster"),
             Notice::SeedDiffers { difference } => {
                 tracing::warn!(
                     core,
                     difference,
-                    "the cluster file differs from the control group's record"
+                    "the cluster file differs from the cluster's catalog, which takes precedence"
                 );
                 self.shared.learn_difference(difference);
             }
-            Notice::Comparing { group } => tracing::info!(core, %group, "catching up by comparing"),
-            Notice::Compared { group } => tracing::info!(core, %group, "caught up by comparing"),
+            Notice::Comparing { group } => {
+                tracing::info!(core, %group, "started anti-entropy to catch up with another zone")
+            }
+            Notice::Compared { group } => {
+                tracing::info!(core, %group, "finished anti-entropy and caught up with another zone")
+            }
             Notice::SnapshotInstalled { group, index } => {
-                tracing::info!(core, %group, index, "Raft snapshot installed");
+                tracing::info!(core, %group, index, "installed a Raft snapshot");
                 self.shared.watched.changed(&[group]);
             }
             Notice::Damaged { detail } => {
                 if let Some(suppressed) = self.damage_log.allow() {
-                    tracing::error!(core, detail, suppressed, "damaged bytes");
+                    tracing::error!(
+                        core,
+                        detail,
+                        suppressed,
+                        "detected damaged or inconsistent data"
+                    );
                 }
                 self.shared.metrics.damaged();
             }
-            Notice::StoreFailed => self.shared.poison("the store failed a read".to_owned()),
+            Notice::StoreFailed => self
+                .shared
+                .poison("a read from the store failed".to_owned()),
         }
     }
 }

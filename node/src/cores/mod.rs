@@ -211,7 +211,7 @@ impl Cores {
             Some((
                 part,
                 Error::Overloaded {
-                    what: "the queue of the core".to_owned(),
+                    what: "the request queue of a core thread".to_owned(),
                 },
             ))
         } else {

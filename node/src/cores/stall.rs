@@ -28,7 +28,7 @@ impl CoreThread {
     ) -> Result<(), StorageError> {
         tracing::error!(
             core = self.index,
-            "the disk is full: writes stop until there is room"
+            "the disk is full; writes are paused until space is freed"
         );
         self.shared.stalls(true);
         loop {
@@ -42,7 +42,10 @@ impl CoreThread {
             match self.engine.write(batch, durability) {
                 Err(StorageError::DiskFull { .. }) => {}
                 outcome => {
-                    tracing::info!(core = self.index, "the disk has room again");
+                    tracing::info!(
+                        core = self.index,
+                        "disk space is available again; resuming writes"
+                    );
                     self.shared.stalls(false);
                     break outcome;
                 }

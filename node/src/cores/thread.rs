@@ -33,7 +33,7 @@ use crate::shared::Shared;
 #[derive(Debug, ThisError)]
 pub enum StartError {
     /// A core found its store unusable.
-    #[error("cannot open core {index}: {source}")]
+    #[error("cannot open the store for core thread {index}: {source}")]
     Open {
         /// Which core.
         index: u32,
@@ -209,7 +209,8 @@ fn spawn(thread: CoreThread) -> Result<JoinHandle<()>, StartError> {
 impl Drop for CoreThread {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.shared.poison(format!("core {} panicked", self.index));
+            self.shared
+                .poison(format!("core thread {} panicked", self.index));
         }
     }
 }
@@ -377,7 +378,10 @@ impl CoreThread {
             let now = self.shared.clock.now();
             let Some(turn) = self.core.turn(now, &mut self.out) else {
                 if self.core.is_poisoned() {
-                    self.stop_node(format!("core {} could not apply an entry", self.index));
+                    self.stop_node(format!(
+                        "core thread {} could not apply a Raft log entry",
+                        self.index
+                    ));
                     return Next::Stop;
                 }
                 self.deliver_all();
@@ -418,9 +422,9 @@ impl CoreThread {
 
     /// A write failed with unknown outcome: everybody who waits is told, and the node stops serving.
     fn fail(&mut self, error: &StorageError) -> Flow {
-        tracing::error!(core = self.index, %error, "the store failed a write: the node stops");
+        tracing::error!(core = self.index, %error, "a write to the store failed; stopping the node");
         self.core.failed(self.shared.clock.now(), &mut self.out);
-        self.stop_node(format!("the store failed a write: {error}"));
+        self.stop_node(format!("a write to the store failed: {error}"));
         Flow::Stop
     }
 

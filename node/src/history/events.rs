@@ -21,6 +21,25 @@ impl Events {
         one.what == other.what && meets(one, other) && meets(other, one)
     }
 
+    /// Returns the text that the console displays for an event. `what` itself must not change between releases, because
+    /// [`Self::are_one`] compares it across nodes.
+    pub(crate) fn label(event: &Event) -> String {
+        const ENDINGS: [(&str, &str); 7] = [
+            ("is not heard", "is not reachable"),
+            ("has no room for puts", "is low on disk space"),
+            ("is added", "was added"),
+            ("is removed", "was removed"),
+            ("begins to drain", "started draining"),
+            ("takes part again", "is back in service"),
+            ("is altered", "was altered"),
+        ];
+        let label = ENDINGS.iter().find_map(|(ending, shown)| {
+            let subject = event.what.strip_suffix(ending)?;
+            Some(format!("{subject}{shown}"))
+        });
+        label.unwrap_or_else(|| event.what.clone())
+    }
+
     /// What still lasts is noted again and again.
     pub(crate) fn note(&mut self, event: Event) {
         if let Some(known) = self.0.iter_mut().find(|known| Self::are_one(known, &event)) {

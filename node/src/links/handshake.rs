@@ -16,26 +16,30 @@ pub(super) const PROTOCOL: u32 = 1;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum Refusal {
     /// The first frame is something else.
-    #[error("the first frame is not a handshake")]
+    #[error("the peer's first frame is not a handshake")]
     NoHandshake,
     /// Another version.
-    #[error("the node speaks protocol {found}, not {PROTOCOL}")]
+    #[error(
+        "the connecting node uses peer protocol version {found}, but version {PROTOCOL} is required"
+    )]
     Protocol { found: u32 },
     /// Another cluster.
-    #[error("the node is of cluster {found:?}, not {expected:?}")]
+    #[error("the connecting node belongs to cluster {found:?}, not to cluster {expected:?}")]
     Cluster { found: String, expected: String },
     /// An address that another node had.
-    #[error("the node means to reach node {meant}, this is node {this}")]
+    #[error(
+        "the connection was meant for node {meant} but reached node {this}; check the peer addresses"
+    )]
     NotMeant { meant: u64, this: NodeId },
     /// Nobody knows it.
-    #[error("node {node} is not known")]
+    #[error("node {node} is not a known member of the cluster")]
     UnknownNode { node: u64 },
     /// It says it is who it is not.
-    #[error("it says it is node {node}, and its certificate is the one of {found}")]
+    #[error("the connecting node claims to be {node}, but its certificate was issued to {found}")]
     Certificate { found: String, node: String },
     /// It has the id of another node.
     #[error(
-        "node {node} says it is {found:?}, and is known as {expected:?}: correct its cluster file"
+        "node {node} connects with the name {found:?} but is registered as {expected:?}; correct its cluster file"
     )]
     Name {
         node: u64,
@@ -44,7 +48,7 @@ pub(super) enum Refusal {
     },
     /// It says it is where it is not.
     #[error(
-        "node {node} says it is in zone {found:?}, and is known in zone {expected:?}: correct its cluster file"
+        "node {node} connects from zone {found:?} but is registered in zone {expected:?}; correct its cluster file"
     )]
     Zone {
         node: u64,
@@ -69,7 +73,7 @@ pub(super) fn told(refusal: &Refusal, catalog: &Catalog) -> Status {
     if let Refusal::UnknownNode { node } = refusal
         && catalog.has_removed(NodeId(*node))
     {
-        return Status::not_found(format!("node {node} is not of the cluster any more"));
+        return Status::not_found(format!("node {node} was removed from the cluster"));
     }
     Status::failed_precondition(refusal.to_string())
 }
@@ -159,7 +163,7 @@ mod tests {
         assert_eq!(may_speak_as(Some(&identity), "n2"), Ok(()));
         assert_eq!(may_speak_as(None, "n1"), Ok(()));
         let message = may_speak_as(Some(&identity), "n1").unwrap_err().to_string();
-        assert!(message.ends_with("the one of node n2"), "{message}");
+        assert!(message.ends_with("was issued to node n2"), "{message}");
     }
 
     #[test]
@@ -170,35 +174,38 @@ mod tests {
                     protocol: 9,
                     ..good()
                 },
-                "protocol 9",
+                "protocol version 9",
             ),
             (
                 Handshake {
                     cluster: "prod".into(),
                     ..good()
                 },
-                "cluster \"prod\", not \"demo\"",
+                "cluster \"prod\", not to cluster \"demo\"",
             ),
             (
                 Handshake { to: 3, ..good() },
-                "means to reach node 3, this is node 1",
+                "meant for node 3 but reached node 1",
             ),
-            (Handshake { node: 7, ..good() }, "node 7 is not known"),
+            (
+                Handshake { node: 7, ..good() },
+                "node 7 is not a known member",
+            ),
             (
                 Handshake {
                     zone: "us".into(),
                     ..good()
                 },
-                "zone \"us\", and is known in zone \"eu\"",
+                "zone \"us\" but is registered in zone \"eu\"",
             ),
             (
                 Handshake {
                     name: "n4".into(),
                     ..good()
                 },
-                "says it is \"n4\", and is known as \"n2\"",
+                "with the name \"n4\" but is registered as \"n2\"",
             ),
-            (Handshake::default(), "protocol 0"),
+            (Handshake::default(), "protocol version 0"),
         ];
         for (handshake, expected) in cases {
             let message = judged(&handshake).unwrap_err().to_string();

@@ -72,7 +72,7 @@ impl Incoming {
         if let Some(held_back) = self.refusals.allow() {
             let remote = remote.map(|remote| remote.address.to_string());
             let message = status.message();
-            tracing::warn!(remote, message, held_back, "link refused");
+            tracing::warn!(remote, message, held_back, "rejected a peer connection");
         }
         status
     }
@@ -84,7 +84,9 @@ impl Incoming {
     ) -> Result<Caller, Status> {
         let first = timeout(HANDSHAKE_TIMEOUT, frames.message())
             .await
-            .map_err(|_late| Status::deadline_exceeded("no handshake in time"))??;
+            .map_err(|_late| {
+                Status::deadline_exceeded("timed out waiting for the peer's handshake")
+            })??;
         let Some(Frame {
             frame: Some(Body::Handshake(handshake)),
         }) = first
@@ -128,7 +130,7 @@ impl Incoming {
             let batch = match frame.frame {
                 Some(Body::Batch(batch)) => batch,
                 Some(Body::Handshake(_)) => {
-                    return Err(Status::invalid_argument("a second handshake"));
+                    return Err(Status::invalid_argument("unexpected second handshake"));
                 }
                 // Of a kind that only newer nodes know.
                 None => {
@@ -146,7 +148,7 @@ impl Incoming {
             }
             if self.shared.catalog().has_removed(from) {
                 // It hears why when it connects again.
-                return Err(Status::not_found("the node was removed"));
+                return Err(Status::not_found("the node was removed from the cluster"));
             }
             if batch.wall_ms > 0 {
                 let clocks = clocks::from_wire(batch.wall_ms, batch.clocks);
@@ -233,7 +235,8 @@ impl Peer for Incoming {
         request: Request<ScriptsRequest>,
     ) -> Result<Response<ScriptsResponse>, Status> {
         let action = request.into_inner().action;
-        let action = action.ok_or_else(|| Status::invalid_argument("the action is missing"))?;
+        let action = action
+            .ok_or_else(|| Status::invalid_argument("the script file request has no action"))?;
         match self.shared.script_files.execute(action).await {
             Ok(text) => Ok(Response::new(ScriptsResponse { text })),
             Err(error) => {

@@ -47,7 +47,9 @@ impl Incoming {
     ) -> Result<JoinResponse, Status> {
         let identity = caller.identity();
         if let Some(identity) = identity.filter(|identity| identity.name() != request.node) {
-            let message = format!("the certificate is the one of {identity}");
+            let message = format!(
+                "the certificate was issued to {identity}, which is not the name of the joining node"
+            );
             return Err(Status::failed_precondition(message));
         }
         let catalog = self.shared.catalog();
@@ -61,7 +63,8 @@ impl Incoming {
         if identity.is_none() {
             let node = &request.node;
             return Err(Status::permission_denied(format!(
-                "node {node} was not added: kv node add {node} --in ZONE --addr HOST:PORT --peer-addr HOST:PORT"
+                "node {node} is not registered in the cluster. Add it first: kv node add {node} --in ZONE --addr HOST:PORT \
+                 --peer-addr HOST:PORT"
             )));
         }
         self.add(&catalog, &request).await?;
@@ -69,7 +72,9 @@ impl Incoming {
         let here = catalogs.wait_for(|catalog| known(catalog));
         match tokio::time::timeout(TIMEOUT, here).await {
             Ok(Ok(catalog)) => Ok(cluster_of(&self.shared.cluster, &catalog)),
-            Ok(Err(_)) | Err(_) => Err(Status::unavailable("the node is added; join again")),
+            Ok(Err(_)) | Err(_) => Err(Status::unavailable(
+                "the node was added, but the change has not reached the contacted node yet; retry the join",
+            )),
         }
     }
 
@@ -79,7 +84,7 @@ impl Incoming {
         let Some((zone, _)) = zone else {
             let zone = &request.zone;
             return Err(Status::invalid_argument(format!(
-                "there is no zone {zone:?}"
+                "zone {zone:?} does not exist; to add it: kv zone add {zone}"
             )));
         };
         let ask = NodeAsk::Add(NodeAdd {
@@ -91,7 +96,8 @@ impl Incoming {
         });
         if catalog.level < Level::MEMBERS {
             return Err(Status::unavailable(
-                "the cluster has yet to rise to the feature level at which nodes join: it does so by itself, or by kv upgrade finish",
+                "the cluster's feature level is still too low for nodes to join. Wait for it to be raised automatically, or run: kv \
+                 upgrade finish",
             ));
         }
         let calls = Calls {
@@ -109,7 +115,9 @@ impl Incoming {
         };
         match calls.ask_one(ask, TIMEOUT).await {
             Ok(CoreResponse::NodeChanged(_)) => Ok(()),
-            Ok(_) => Err(Status::internal("an unexpected answer")),
+            Ok(_) => Err(Status::internal(
+                "internal error: the response type does not match the request",
+            )),
             Err(error) if error.is_retryable() => Err(Status::unavailable(error.to_string())),
             Err(error) => Err(Status::failed_precondition(error.to_string())),
         }

@@ -225,16 +225,16 @@ impl Links {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         let links = outgoing.values();
         let mut refusals = links.filter_map(|link| Some((link.place().name, link.refusal()?.1)));
-        let yet = "the node is not a member of the cluster yet";
+        let yet = "the node has not joined the cluster yet";
         if let Some((node, refusal)) = refusals.next() {
-            return format!("{yet}: {node} refuses it: {refusal}");
+            return format!("{yet}: {node} rejected its connection: {refusal}");
         }
         let silent = outgoing.values().filter(|link| !link.is_connected());
         let silent: Vec<String> = silent.map(|link| link.place().name).collect();
         if silent.is_empty() {
             return yet.to_owned();
         }
-        format!("{yet}: it waits for {}", silent.join(", "))
+        format!("{yet}: waiting for a connection to {}", silent.join(", "))
     }
 
     /// Every other node, and whether the link to it stands.

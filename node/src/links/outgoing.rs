@@ -148,7 +148,14 @@ impl Outgoing {
             if let Some(held_back) = self.troubles.allow() {
                 let (node, addr) = (&place.name, &place.peer_addr);
                 let (code, message) = (status.code(), status.message());
-                tracing::warn!(node, addr, ?code, message, held_back, "no link to node");
+                tracing::warn!(
+                    node,
+                    addr,
+                    ?code,
+                    message,
+                    held_back,
+                    "no connection to peer"
+                );
             }
             // What waited meanwhile is older than anything its protocol still waits for.
             self.drop_waiting();
@@ -194,7 +201,7 @@ impl Outgoing {
         tracing::info!(
             node = place.name,
             addr = place.peer_addr,
-            "link to node stands"
+            "connected to peer"
         );
         let frames = Frames {
             sender: frames,
@@ -277,10 +284,12 @@ impl Outgoing {
             Some(welcome) => {
                 let (node, protocol) = (welcome.node, welcome.protocol);
                 Err(Status::failed_precondition(format!(
-                    "node {node} of protocol {protocol} answered"
+                    "unexpected peer at this address: node {node} with protocol version {protocol}"
                 )))
             }
-            None => Err(Status::unavailable("no welcome")),
+            None => Err(Status::unavailable(
+                "the peer closed the connection during the handshake",
+            )),
         }
     }
 
@@ -298,7 +307,7 @@ impl Outgoing {
                     node,
                     limit,
                     held_back,
-                    "a message is larger than the node takes"
+                    "dropped a message that exceeds the peer's size limit"
                 );
             }
         }
@@ -325,7 +334,7 @@ impl Outgoing {
                 _ = clocks_due.tick() => {
                     let is_elsewhere = !self.place().is_at(&place.peer_addr);
                     if is_elsewhere || self.ended.load(Ordering::Relaxed) {
-                        return Err(Status::unavailable("the node is not there any more"));
+                        return Err(Status::unavailable("the peer was removed or has a new address"));
                     }
                     let rule = self.rule(place);
                     if rule.blocked {
@@ -357,7 +366,7 @@ impl Outgoing {
                 }
                 end = answers.message() => {
                     end?;
-                    return Err(Status::unavailable("the node closed the link"));
+                    return Err(Status::unavailable("the peer closed the connection"));
                 }
             }
         }
@@ -391,11 +400,11 @@ async fn send(frames: &mpsc::Sender<Frame>, body: Body) -> Result<(), Status> {
     frames
         .send(frame)
         .await
-        .map_err(|_closed| Status::unavailable("the link is closed"))
+        .map_err(|_closed| Status::unavailable("the peer connection is closed"))
 }
 
 fn late(_elapsed: tokio::time::error::Elapsed) -> Status {
-    Status::deadline_exceeded("no answer to the handshake")
+    Status::deadline_exceeded("timed out waiting for the handshake response")
 }
 
 /// Jitter and loss need no secrecy; without entropy they are the same at each start.

@@ -16,7 +16,8 @@ pub(super) fn config(words: &[Bytes], databases: usize) -> Result<Reply, Reply> 
         return Err(super::refusals::arity("config"));
     };
     if !is(action, "GET") {
-        let message = "ERR settings of a node stand in its configuration file";
+        let message =
+            "ERR only CONFIG GET is supported; change settings in the node's configuration file";
         return Ok(Reply::error(message));
     }
     if patterns.is_empty() {
@@ -89,7 +90,7 @@ pub(super) fn no_such_part(command: &str, part: &Bytes, known: &[&str]) -> Reply
     }
     let command = command.to_ascii_uppercase();
     Reply::error(format!(
-        "ERR unknown subcommand '{}'. {command} of Meridian has fewer than that of Redis.",
+        "ERR unknown subcommand '{}'. Meridian supports only some {command} subcommands.",
         part.escape_ascii()
     ))
 }

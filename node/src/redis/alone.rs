@@ -61,7 +61,8 @@ impl Session {
         let database = database.ok_or_else(|| Reply::error("ERR DB index is out of range"))?;
         if database != self.database {
             if !self.watched.is_empty() {
-                let message = "ERR keys of another database are watched: UNWATCH first";
+                let message =
+                    "ERR cannot select another database while keys are watched; send UNWATCH first";
                 return Err(Reply::error(message));
             }
             self.database = database;
@@ -78,7 +79,9 @@ impl Session {
             .filter(|name| service.zones_of(name) > 0)
             .collect();
         if let Some(name) = databases.iter().find(|name| service.mirrors(name)) {
-            let message = format!("READONLY {name} is written in another zone: nothing was done");
+            let message = format!(
+                "READONLY keyspace {name} accepts writes only in its home zone; nothing was done"
+            );
             return Err(Reply::error(message));
         }
         for (flushed, name) in databases.into_iter().enumerate() {

@@ -14,7 +14,8 @@ pub(super) fn number(argument: &[u8]) -> Result<i64, Reply> {
 /// A glob pattern, unless it is so long that matching it would block the thread.
 pub(super) fn pattern(argument: &Bytes) -> Result<&Bytes, Reply> {
     if argument.len() > REDIS_PATTERN_BYTES_MAX {
-        let message = format!("ERR a pattern has at most {REDIS_PATTERN_BYTES_MAX} bytes");
+        let message =
+            format!("ERR pattern is longer than the limit of {REDIS_PATTERN_BYTES_MAX} bytes");
         return Err(Reply::error(message));
     }
     Ok(argument)

@@ -72,7 +72,7 @@ impl Asker<'_> {
         let has_unseen = view.all_unseen().next().is_some();
         match self.ask_one(Single::Transact(transact)).await {
             Ok(Worded::Transact(done)) if has_unseen && done.repeated => {
-                let message = "UNKNOWN it was done, and nobody knows the sums any more";
+                let message = "UNKNOWN the command was applied, but the resulting counter values are no longer available";
                 Err(Reply::error(message))
             }
             Ok(Worded::Transact(done)) => Ok(Ended::Done(numbers(done))),
@@ -100,7 +100,7 @@ impl Asker<'_> {
     fn read_only(&self) -> Reply {
         let keyspace = self.keyspace;
         Reply::error(format!(
-            "READONLY keyspace {keyspace} is written in another zone; nothing was done (NOT_HOME_ZONE)"
+            "READONLY keyspace {keyspace} accepts writes only in its home zone; nothing was done (NOT_HOME_ZONE)"
         ))
     }
 }

@@ -169,8 +169,8 @@ impl Asker<'_> {
                     Ok(Word::Front(front)) => front,
                     Ok(Word::Done(outcome)) => return outcome,
                     Err(_gone) => {
-                        let message =
-                            "UNKNOWN it may have been done: it went with others, who have not said";
+                        let message = "UNKNOWN the script may have been applied: it ran in a batch with other scripts, and the batch returned \
+                             no result";
                         return Err(Reply::error(message));
                     }
                 }

@@ -22,7 +22,7 @@ impl Session {
         };
         let (Ok(name), Ok(password)) = said else {
             return Err(Reply::error(
-                "WRONGPASS the name or its password is no text",
+                "WRONGPASS the user name or password is not valid UTF-8",
             ));
         };
         let (people, passwords) = (&self.door.people, &self.door.passwords);

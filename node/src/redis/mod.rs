@@ -147,7 +147,7 @@ impl Redis {
     /// Somebody should hear of it: the page that did this may try other doors.
     fn met_a_browser(&self, address: SocketAddr) {
         if let Some(held_back) = self.browsers.allow() {
-            tracing::warn!(%address, held_back, "a browser spoke HTTP to the door for Redis' clients: the connection was ended");
+            tracing::warn!(%address, held_back, "closed a connection that sent HTTP to the Redis port");
         }
     }
 

@@ -59,7 +59,7 @@ pub(super) fn refused(name: &str, parts_done: usize, refusal: Reply) -> Reply {
     }
     let keys = parts_done * KEYS_MAX;
     Reply::error(format!(
-        "UNKNOWN the first {keys} keys are gone, of the others some may be: {why}"
+        "UNKNOWN the first {keys} keys were deleted, and some of the others may have been: {why}"
     ))
 }
 
@@ -103,7 +103,7 @@ mod tests {
             panic!("no error")
         };
         assert!(
-            told.starts_with("UNKNOWN the first 2000 keys are gone"),
+            told.starts_with("UNKNOWN the first 2000 keys were deleted"),
             "{told}"
         );
     }

@@ -18,7 +18,8 @@ use crate::limits::REDIS_SCRIPT_MEMORY_MAX;
 
 pub(super) fn conflict(versions: usize) -> Reply {
     Reply::error(format!(
-        "CONFLICT the key holds {versions} versions that were written at once in several zones: settle it with kv resolve, write it anew, or let the keyspace show the newest (kv keyspace alter --conflicts newest)"
+        "CONFLICT the key has {versions} conflicting versions that were written concurrently in different zones. Overwrite it, \
+         resolve it (kv resolve KEY), or switch the keyspace to last-writer-wins (kv keyspace alter KEYSPACE --conflicts newest)"
     ))
 }
 
@@ -54,12 +55,12 @@ pub(super) fn arity(command: &str) -> Reply {
 
 pub(super) fn too_long(bytes: usize, limit: usize) -> Reply {
     Reply::error(format!(
-        "ERR an argument of {bytes} bytes is more than a key or a value may have (values: {limit})"
+        "ERR an argument of {bytes} bytes is too large for a key or value (values are limited to {limit} bytes)"
     ))
 }
 
 pub(super) fn script_memory() -> String {
-    format!("the script takes more than {REDIS_SCRIPT_MEMORY_MAX} bytes of memory")
+    format!("the script exceeded the memory limit of {REDIS_SCRIPT_MEMORY_MAX} bytes")
 }
 
 /// The reply to a command that has deleted some keys before it failed with `refusal`.

@@ -164,8 +164,7 @@ impl Asker<'_> {
                 let place = cursors
                     .find(number)
                     .filter(|place| place.keyspace == self.keyspace);
-                let unknown =
-                    "ERR invalid cursor: this node has no such scan (any more); begin anew with 0";
+                let unknown = "ERR invalid cursor: it has expired or belongs to another node or database; restart the scan with cursor 0";
                 Some(place.ok_or_else(|| Reply::error(unknown))?)
             }
         };
@@ -176,7 +175,7 @@ impl Asker<'_> {
             .as_ref()
             .map_or(!scan.prefix.is_empty(), is_wider)
         {
-            let message = "ERR the scan was begun for fewer keys; begin anew with 0";
+            let message = "ERR the cursor belongs to a scan with a narrower MATCH pattern; restart the scan with cursor 0";
             return Err(Reply::error(message));
         }
         let scan = kv::Scan {
@@ -219,7 +218,7 @@ impl Asker<'_> {
                 keys.push(key);
             }
             if bytes > bytes_max {
-                let message = "ERR these are more keys than one reply has; use SCAN";
+                let message = "ERR too many matching keys for one reply; use SCAN";
                 return Err(Reply::error(message));
             }
             scan.page_token = page.next_page_token;

@@ -79,7 +79,7 @@ impl Gathered {
     pub(super) fn take(&mut self, step: Step) -> Result<Reply, Reply> {
         if self.steps.len() >= TRANSACTION_OPERATIONS_MAX {
             let limit = TRANSACTION_OPERATIONS_MAX;
-            let message = format!("ERR a transaction has at most {limit} commands");
+            let message = format!("ERR a transaction can contain at most {limit} commands");
             return Err(Reply::error(message));
         }
         self.steps.push(step);

@@ -131,7 +131,8 @@ impl<'a> Trial<'a> {
             }
             drop(carried_out);
             if self.asker.left().is_zero() {
-                let message = "UNAVAILABLE there was no time for all keys; nothing was done";
+                let message =
+                    "UNAVAILABLE timed out before all keys could be read; nothing was done";
                 return Err(Reply::error(message));
             }
             if let Some(words) = missing_listing {
@@ -246,7 +247,8 @@ impl<'a> Trial<'a> {
         self.known.add_values(&missing.with_values);
         if self.known.all.len() > TRANSACTION_OPERATIONS_MAX {
             let limit = TRANSACTION_OPERATIONS_MAX;
-            let message = format!("ERR a transaction has at most {limit} keys; nothing was done");
+            let message =
+                format!("ERR a transaction can use at most {limit} keys; nothing was done");
             return Err(Reply::error(message));
         }
         Ok(missing)
@@ -263,6 +265,7 @@ fn valid_keys<'s>(steps: impl Iterator<Item = &'s Step>) -> Vec<Bytes> {
 }
 
 pub(super) fn contended() -> Reply {
-    let message = "CONTENDED others have changed the keys at each attempt; nothing was done";
+    let message =
+        "CONTENDED other clients modified the keys during every attempt; nothing was done";
     Reply::error(message)
 }

@@ -37,12 +37,15 @@ fn tell(shared: &Shared, told: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         tracing::warn!(
             node = name(*node),
             ahead_ms,
-            "the clock of a node differs from the others'"
+            "a node's clock differs from the clocks of the other nodes; check its time synchronization"
         );
     }
     let apart: BTreeSet<NodeId> = apart.into_iter().map(|(node, _)| node).collect();
     for node in told.difference(&apart) {
-        tracing::info!(node = name(*node), "the clock of a node is right again");
+        tracing::info!(
+            node = name(*node),
+            "a node's clock agrees with the other nodes again"
+        );
     }
     apart
 }

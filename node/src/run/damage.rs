@@ -33,7 +33,7 @@ async fn poll(calls: Arc<Calls>, engine: Arc<dyn Engine>) {
         let records = match engine.damaged_records() {
             Ok(records) => records,
             // A background thread may have hit the failure while no core is writing.
-            Err(error) => return shared.poison(format!("the store failed a write: {error}")),
+            Err(error) => return shared.poison(format!("a write to the store failed: {error}")),
         };
         for record in records
             .iter()
@@ -45,7 +45,7 @@ async fn poll(calls: Arc<Calls>, engine: Arc<dyn Engine>) {
         if records.is_empty() != logged.is_empty() {
             calls.tell_fitness();
             if records.is_empty() {
-                tracing::info!("no record refers to a known damaged value any more");
+                tracing::info!("all damaged values have been repaired, overwritten or deleted");
             }
         }
         logged = records.into_iter().map(|record| record.key).collect();
@@ -63,8 +63,8 @@ fn log(catalog: &Catalog, record: &DamagedRecord) {
         record = kind.map(tracing::field::debug),
         key = client_key(&record.key),
         error = %record.error,
-        "a stored value is damaged, so this node transfers leadership where it can. Overwrite or delete the key, restore the file, \
-         or replace the node's disk"
+        "a stored value is damaged, so this node transfers leadership to other replicas where possible. Overwrite or delete the key, \
+         restore the file, or replace the node's disk"
     );
 }
 

@@ -76,11 +76,14 @@ fn tell(fitness: Fitness, room: Room) {
     match fitness {
         Fitness::Low => tracing::error!(
             free_bytes,
-            "the disk is nearly full: others lead where they can, puts are refused where not"
+            "the disk is nearly full; transferring leadership to other replicas, and rejecting puts where that is not possible"
         ),
-        Fitness::Full => tracing::error!(free_bytes, "the disk is full: nothing is taken in"),
+        Fitness::Full => tracing::error!(
+            free_bytes,
+            "the disk is full; this node accepts no writes or replicated data until space is freed"
+        ),
         Fitness::Fit | Fitness::Stopping | Fitness::Damaged => {
-            tracing::info!(free_bytes, "the disk has room again");
+            tracing::info!(free_bytes, "enough disk space is free again");
         }
     }
 }

@@ -101,12 +101,12 @@ pub enum RunError {
 const fn advice(error: &StorageError) -> &'static str {
     match error {
         StorageError::Torn { .. } => {
-            ". Where the zone serves writes while this node is down, its other nodes hold all that was acknowledged: \
-             then start this one, once, with --accept-torn-log, which drops these bytes"
+            ". If the zone accepts writes while this node is down, its other nodes have every acknowledged write. In that case, \
+             start this node once with --accept-torn-log, which discards the incomplete end of the WAL"
         }
         StorageError::MissingValueFiles { .. } => {
-            ". No record was changed. Put the files back into store/values in the data directory. If they are lost, move the \
-             data directory away and start the node: it then recovers as after a lost disk"
+            ". No record was changed. Restore the files to store/values in the data directory. If they are lost, move the data \
+             directory aside and start the node, which then recovers as it does after a disk loss"
         }
         StorageError::Io { .. }
         | StorageError::Corruption { .. }
@@ -162,11 +162,14 @@ fn shell_threads() -> usize {
 async fn serve(config: NodeConfig) -> Result<(), RunError> {
     if config.exposed {
         tracing::warn!(
-            "serving addresses other than loopback by plain text: whoever reaches them may do anything"
+            "listening on non-loopback addresses without TLS: traffic is unencrypted, and any client that can connect may have full \
+             access"
         );
     }
     if config.fault_injection {
-        tracing::warn!("link faults may be set through admin.v1");
+        tracing::warn!(
+            "fault injection is enabled: clients of the admin.v1 API can block, delay or drop traffic between zones"
+        );
     }
     let tls = Tls::open(&config)?;
     let node = (config.node.id, config.node.name.as_str());
@@ -240,7 +243,9 @@ async fn console(config: &NodeConfig, tls: &Arc<Tls>) -> Result<Option<Port>, Ru
         Ok(port) => Ok(Some(port)),
         Err(error) if *is_wanted => Err(error),
         Err(error) => {
-            tracing::warn!("no console: {error}; console_addr names another address, or is off");
+            tracing::warn!(
+                "the web console is disabled: {error}; set console_addr to another address or to \"off\""
+            );
             Ok(None)
         }
     }

@@ -72,7 +72,7 @@ pub(super) fn announce(
 fn say(line: &str) {
     let mut out = std::io::stdout().lock();
     if let Err(error) = writeln!(out, "{line}").and_then(|()| out.flush()) {
-        tracing::warn!(%error, "cannot say so on standard output");
+        tracing::warn!(%error, "cannot write the READY line to standard output");
     }
     tracing::info!("{line}");
 }

@@ -17,7 +17,7 @@ pub(super) fn followed(mut config: NodeConfig, engine: &dyn Engine) -> NodeConfi
         tracing::warn!(
             record,
             file,
-            "the cluster has this node in another zone than its cluster file, and goes by that"
+            "the catalog and the cluster file place this node in different zones; using the zone from the catalog"
         );
     }
     let own = config.node.id;

@@ -193,7 +193,7 @@ fn client_server(
 ) -> Result<impl Future<Output = ()> + Send + use<>, RunError> {
     let services = server(access).add_routes(services);
     let services = reflection::add(services).map_err(|error| RunError::System {
-        what: "describe the services",
+        what: "set up gRPC reflection",
         detail: error.to_string(),
     })?;
     Ok(serve(port, services, end))
@@ -260,6 +260,6 @@ fn server(access: &Access) -> Server<Stack<Access, Identity>> {
 
 fn report(what: &'static str, error: Option<impl std::error::Error>) {
     if let Some(error) = error {
-        tracing::error!(what, %error, "a server ended");
+        tracing::error!(what, %error, "a server stopped with an error");
     }
 }

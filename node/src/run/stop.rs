@@ -70,7 +70,7 @@ pub(super) async fn stop(
     ended: Ended,
 ) -> Result<(), RunError> {
     let shared = &node.calls.shared;
-    tracing::info!(?ended, open = shared.in_flight(), "stopping");
+    tracing::info!(?ended, open = shared.in_flight(), "shutting down");
     set_health(&servers.health, &READY, ServingStatus::NotServing).await;
     if let Ended::Poisoned(_) = ended {
         set_health(&servers.health, &[LIVE], ServingStatus::NotServing).await;
@@ -93,7 +93,7 @@ pub(super) async fn stop(
     if timeout(left, &mut servers.clients).await.is_err() {
         tracing::warn!(
             open = shared.in_flight(),
-            "some clients did not end in time"
+            "some client requests did not finish before the shutdown timeout"
         );
         servers.clients.abort();
     }
@@ -116,6 +116,6 @@ async fn end_threads(node: Node) {
         }
     });
     if timeout(THREADS_TIMEOUT, joined).await.is_err() {
-        tracing::warn!("core threads did not end in time");
+        tracing::warn!("core threads did not stop before the shutdown timeout");
     }
 }

@@ -28,7 +28,7 @@ impl AdminService {
             to = request.to,
             request.one_way,
             for_ms,
-            "fault: block"
+            "fault injection: blocking traffic between zones"
         );
         self.conditioner()?.block(between, end(for_ms));
         Ok(())
@@ -40,7 +40,11 @@ impl AdminService {
             ("", "") => None,
             (from, to) => Some(self.between(from, to, false)?),
         };
-        tracing::warn!(from = request.from, to = request.to, "fault: heal");
+        tracing::warn!(
+            from = request.from,
+            to = request.to,
+            "fault injection: removing faults"
+        );
         conditioner.heal(pair);
         Ok(())
     }
@@ -51,7 +55,10 @@ impl AdminService {
         for_ms: u64,
     ) -> Result<(), Failure> {
         if request.delay_ms > DELAY_MS_MAX {
-            let message = format!("delay of {} ms exceeds {DELAY_MS_MAX}", request.delay_ms);
+            let message = format!(
+                "a delay of {} ms exceeds the limit of {DELAY_MS_MAX} ms",
+                request.delay_ms
+            );
             return Err(Failure::invalid("INVALID_ARGUMENT", message));
         }
         let between = self.between(&request.from, &request.to, request.one_way)?;
@@ -61,7 +68,7 @@ impl AdminService {
             request.delay_ms,
             request.one_way,
             for_ms,
-            "fault: delay"
+            "fault injection: delaying traffic between zones"
         );
         let delay = Duration::from_millis(request.delay_ms);
         self.conditioner()?.delay(between, delay, end(for_ms));
@@ -71,7 +78,7 @@ impl AdminService {
     pub(super) fn lose(&self, request: &pb::FaultLossRequest, for_ms: u64) -> Result<(), Failure> {
         let probability = request.probability;
         if !(0.0..=1.0).contains(&probability) {
-            let message = format!("probability {probability} is not from 0 to 1");
+            let message = format!("invalid probability {probability}: it must be between 0 and 1");
             return Err(Failure::invalid("INVALID_ARGUMENT", message));
         }
         let between = self.between(&request.from, &request.to, request.one_way)?;
@@ -81,7 +88,7 @@ impl AdminService {
             probability,
             request.one_way,
             for_ms,
-            "fault: loss"
+            "fault injection: dropping messages between zones"
         );
         self.conditioner()?.lose(between, probability, end(for_ms));
         Ok(())
@@ -122,7 +129,9 @@ impl AdminService {
     fn between(&self, from: &str, to: &str, one_way: bool) -> Result<Between, Failure> {
         self.conditioner()?;
         if from == to {
-            let message = format!("links run between two zones, {from:?} is named twice");
+            let message = format!(
+                "a fault applies to the link between two different zones, but both zones are {from:?}"
+            );
             return Err(Failure::invalid("INVALID_ARGUMENT", message));
         }
         Ok(Between {

@@ -18,7 +18,7 @@ pub(super) fn asks(known: Option<&User>, kept: pb::KeptUser) -> Result<Vec<Users
     let hash = Some(kept.password_hash).filter(|hash| !hash.is_empty());
     if hash.as_ref().is_some_and(|hash| !Passwords::is_hash(hash)) {
         return invalid(format!(
-            "the password of user {user} is no hash that a node has made"
+            "the password hash of user {user} is not in the format that Meridian exports"
         ));
     }
     let roles: BTreeSet<String> = kept.roles.into_iter().collect();
@@ -32,7 +32,7 @@ pub(super) fn asks(known: Option<&User>, kept: pb::KeptUser) -> Result<Vec<Users
             let is_same = !kept.deleted && known.roles == roles && known.life <= kept.life;
             if !is_same || known.password.is_some() && known.password != hash {
                 return invalid(format!(
-                    "user {user} is there already, with other roles, another password or newer certificates"
+                    "user {user} already exists with different roles, a different password or newer certificates"
                 ));
             }
         }
@@ -110,7 +110,7 @@ mod tests {
         };
         for other in [roles, kept(3, true), kept(1, false)] {
             let refused = imported(there.clone(), other).unwrap_err();
-            assert!(refused.contains("alice is there already"), "{refused}");
+            assert!(refused.contains("alice already exists"), "{refused}");
         }
     }
 
@@ -122,7 +122,7 @@ mod tests {
                 ..kept(0, false)
             };
             let refused = imported(Users::default(), kept).unwrap_err();
-            assert!(refused.contains("no hash"), "{refused}");
+            assert!(refused.contains("password hash"), "{refused}");
         }
     }
 }

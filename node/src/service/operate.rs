@@ -296,7 +296,9 @@ fn refused(id: u64, failure: Failure) -> kv::Outcome {
 fn too_many(count: usize) -> Failure {
     Failure::invalid(
         "BATCH_TOO_LARGE",
-        format!("{count} operations in one message, at most {BATCH_OPERATIONS_MAX}"),
+        format!(
+            "the message contains {count} operations, which exceeds the limit of {BATCH_OPERATIONS_MAX}"
+        ),
     )
 }
 

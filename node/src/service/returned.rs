@@ -29,7 +29,7 @@ impl AdminService {
         let shard = shard.ok().filter(|shard| shard.0 < keyspace.shards);
         let Some(shard) = shard else {
             let message = format!(
-                "the keyspace has {} shards, no {}",
+                "the keyspace has {} shards, so shard {} does not exist",
                 keyspace.shards, asked.shard
             );
             return Err(Failure::invalid("BAD_SHARD", message));

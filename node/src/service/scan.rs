@@ -91,7 +91,8 @@ impl Source {
             return Ok(Self::Level(level));
         }
         if scan.keys_only || scan.conflicts_only {
-            let message = "a stamped scan has all live keys with their values";
+            let message =
+                "`stamped` cannot be combined with `keys_only` or `conflicts_only` in a scan";
             return Err(Failure::invalid("INVALID_ARGUMENT", message));
         }
         Ok(Self::Stamped)
@@ -258,7 +259,7 @@ impl Plan {
         let mut pinned = stamp;
         if !first {
             let (generation, from) = self.from.split_first_chunk::<8>().ok_or_else(|| {
-                let message = "the page token was not issued for a mirror";
+                let message = "the page token was not issued for a scan of a mirror";
                 Failure::invalid("BAD_PAGE_TOKEN", message)
             })?;
             pinned.generation = u64::from_be_bytes(*generation);

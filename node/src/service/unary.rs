@@ -52,7 +52,9 @@ impl KvService {
         self.admit()?;
         let count = singles.len();
         if count > BATCH_OPERATIONS_MAX {
-            let message = format!("{count} operations in one call, at most {BATCH_OPERATIONS_MAX}");
+            let message = format!(
+                "the batch contains {count} operations, which exceeds the limit of {BATCH_OPERATIONS_MAX}"
+            );
             return Err(Failure::invalid("BATCH_TOO_LARGE", message));
         }
         let catalog = self.calls.shared.catalog();

@@ -65,14 +65,15 @@ fn after_all(catalog: &Catalog, users: &Users, asks: &[UsersAsk]) -> Result<User
 fn lost(name: &str, asks: &[UsersAsk]) -> String {
     let or_stay = match asks {
         [UsersAsk::UserCreate { roles, .. }, ..] if !roles.contains("operator") => {
-            format!(", or stay one: kv user create {name} --role operator")
+            format!(", or keep the operator role: kv user create {name} --role operator")
         }
         _ => String::new(),
     };
     let whose = asks.iter().find_map(convert::user_of);
-    let whose = whose.map_or_else(String::new, |user| format!(" of user {user}"));
+    let whose = whose.map_or_else(String::new, |user| format!(" to user {user}"));
     format!(
-        "this change{whose} was not made: it would take your own right to change users and nodes. Let another operator do that{or_stay}"
+        "the change{whose} was rejected because it would remove your own permission to manage users and nodes. Have another operator \
+         make it{or_stay}"
     )
 }
 
@@ -360,7 +361,7 @@ mod tests {
     fn who_would_lose_their_right_is_told_to_stay_an_operator_only_where_that_was_not_asked() {
         let asks = |roles| kept::asks(None, kept(roles)).unwrap();
         let said = lost("alice", &asks(&["reader"]));
-        assert!(said.contains("of user alice was not made"), "{said}");
+        assert!(said.contains("to user alice was rejected"), "{said}");
         assert!(said.contains("--role operator"), "{said}");
         let said = lost("alice", &asks(&["operator"]));
         assert!(!said.contains("--role operator"), "{said}");

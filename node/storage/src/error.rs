@@ -7,7 +7,7 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
     /// The operating system failed a call. A write may or may not be on disk; the engine is poisoned from here on.
-    #[error("i/o error in the storage engine: {detail}")]
+    #[error("I/O error in the storage engine: {detail}")]
     Io {
         /// What was tried, and the system's words.
         detail: String,
@@ -27,7 +27,8 @@ pub enum StorageError {
     },
     /// The log ends in bytes that are no write, and does not say whether writes that were synced stood there. Nothing was touched.
     #[error(
-        "{} holds no writes from byte {at} on: the power went while they were written, or the disk has lost some that were acknowledged",
+        "WAL file {} has no valid records from byte {at} on: either a power failure interrupted a write, or the disk lost \
+         acknowledged writes",
         log.display()
     )]
     Torn {
@@ -37,7 +38,9 @@ pub enum StorageError {
         at: u64,
     },
     /// The write would have left less than the reserve free. Nothing was written.
-    #[error("disk full: {free_bytes} bytes free, {reserve_bytes} bytes are kept in reserve")]
+    #[error(
+        "the disk is full: {free_bytes} bytes are free, and {reserve_bytes} bytes must stay in reserve"
+    )]
     DiskFull {
         /// Free for us on the file system.
         free_bytes: u64,
@@ -45,16 +48,16 @@ pub enum StorageError {
         reserve_bytes: u64,
     },
     /// An earlier write has failed with unknown outcome. Only opening the engine again tells what is on disk.
-    #[error("storage engine poisoned by an earlier failed write")]
+    #[error("the storage engine has stopped because an earlier write failed; restart the node")]
     Poisoned,
     /// Another process, or another engine of this one, has the folder open.
-    #[error("storage folder {} is in use", path.display())]
+    #[error("storage directory {} is already in use", path.display())]
     Locked {
         /// The engine's folder.
         path: PathBuf,
     },
     /// The folder holds something that this engine does not understand: a newer format, or not an engine's folder.
-    #[error("storage format not understood: {detail}")]
+    #[error("unsupported storage format: {detail}")]
     Format {
         /// What was found.
         detail: String,

@@ -249,6 +249,6 @@ async fn a_node_speaks_for_itself_alone() {
     let refused = link(3).await.unwrap_err();
     assert_eq!(
         refused,
-        "it says it is node n3, and its certificate is the one of node n2"
+        "the connecting node claims to be n3, but its certificate was issued to node n2"
     );
 }

@@ -159,7 +159,7 @@ async fn a_follower_that_needs_a_damaged_value_to_apply_an_entry_takes_a_snapsho
         .unwrap();
     let installed = eventually(async || {
         let log = cluster.log(follower);
-        log.contains("Raft snapshot installed")
+        log.contains("installed a Raft snapshot")
             .then_some(())
             .ok_or(log)
     });

@@ -87,15 +87,15 @@ fn only_a_certificate_of_the_node_itself_lets_it_in() {
         );
     };
     certs.make(Role::User, "n2", Duration::ZERO);
-    refused("a", "needs a node's certificate");
+    refused("a", "requires a node certificate");
     certs.make(Role::Node, "n3", Duration::ZERO);
     for end in ["crt", "key"] {
         let of = |name| cluster.folder.path().join(format!("certs/{name}.{end}"));
         std::fs::copy(of("n3"), of("n2")).unwrap();
     }
-    refused("a", "the certificate is the one of");
+    refused("a", "the certificate was issued to");
     certs.nodes(2);
-    refused("elsewhere", "there is no zone");
+    refused("elsewhere", "zone \"elsewhere\" does not exist");
 }
 
 #[test]

@@ -78,7 +78,7 @@ async fn a_subscriber_gives_other_commands_in_the_newer_protocol_alone() {
     assert!(
         client
             .ask(&long)
-            .starts_with("-ERR a channel or a pattern has")
+            .starts_with("-ERR channel name or pattern is longer")
     );
     assert_eq!(client.ask("punsubscribe"), "[punsubscribe nothing :1]");
     assert_eq!(client.ask("unsubscribe"), "[unsubscribe news :0]");

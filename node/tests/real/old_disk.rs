@@ -43,14 +43,18 @@ async fn a_data_directory_that_was_replaced_serves_nobody_and_says_why() {
             let read = cluster.get(0, "k").await;
             assert!(read.is_err(), "served from the old disk: {read:?}");
             let refused = read.unwrap_err().message().to_owned();
-            let is_told = refused.contains("old disk of n1");
+            let is_told = refused.contains("outdated data directory of node n1");
             is_told.then_some(()).ok_or(refused)
         });
         told.await.unwrap();
         let status = status(&cluster, 0).await;
         assert!(!status.serving);
-        assert!(status.reason.contains("start with an empty directory"));
-        assert!(cluster.log(0).contains("old disk of n1"));
+        assert!(status.reason.contains("start with an empty one"));
+        assert!(
+            cluster
+                .log(0)
+                .contains("outdated data directory of node n1")
+        );
 
         change_disk(&mut cluster, 0, ("first", Some("second")));
         cluster.wait_ready(0);

@@ -224,7 +224,7 @@ async fn a_subscriber_of_a_removed_node_is_disconnected() {
         .unwrap();
     let notice = subscriber.reply().unwrap();
     assert!(
-        notice.starts_with("-UNAVAILABLE n4 was removed"),
+        notice.starts_with("-UNAVAILABLE node n4 was removed"),
         "{notice}"
     );
     assert_eq!(subscriber.reply(), None);

@@ -56,7 +56,7 @@ async fn commands_that_need_no_value_do_not_load_large_values() {
     };
     assert_eq!(each(r#"redis.call("exists", k)"#), ":300");
     let refusal = each(r#"#redis.call("get", k)"#);
-    assert!(refusal.contains("bytes of memory"), "{refusal}");
+    assert!(refusal.contains("memory limit"), "{refusal}");
     assert_eq!(client.ask(&format!("del {all}")), ":300");
     assert_eq!(client.ask(&format!("exists {all}")), ":0");
     let growth = cluster.peak_memory_mib(0) - before;

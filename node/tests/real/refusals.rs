@@ -261,12 +261,14 @@ async fn a_link_that_does_not_fit_or_makes_no_sense_is_closed_with_its_reason() 
     let refused = link_ends(&cluster, vec![handshake("prod", 2)]).await;
     assert_eq!(refused.code(), Code::FailedPrecondition);
     assert!(
-        refused.message().contains("cluster \"prod\", not \"test\""),
+        refused
+            .message()
+            .contains("cluster \"prod\", not to cluster \"test\""),
         "{refused:?}"
     );
     let refused = link_ends(&cluster, vec![handshake("test", 9)]).await;
     assert!(
-        refused.message().contains("node 9 is not known"),
+        refused.message().contains("node 9 is not a known member"),
         "{refused:?}"
     );
     assert_eq!(
@@ -308,7 +310,7 @@ async fn a_directory_in_use_or_of_somebody_else_is_refused_with_exit_code_1() {
     let (code, said) = run_to_end(cluster.command(1));
     assert_eq!(code, Some(1));
     assert!(
-        said.contains("belongs to node id 2, this is node id 1"),
+        said.contains("belongs to node id 2, but the configuration specifies node id 1"),
         "{said}"
     );
     std::fs::write(cluster.nodes[1].data.join("FORMAT"), "99\n").unwrap();

@@ -50,7 +50,9 @@ async fn a_running_node_keeps_its_certificate_and_repeats_nothing_of_a_renewed_k
         let mut log = String::new();
         let told = eventually(async || {
             log.push_str(&cluster.log(0));
-            log.contains("is kept").then_some(()).ok_or(())
+            log.contains("keeping the current certificate")
+                .then_some(())
+                .ok_or(())
         });
         told.await.unwrap();
         assert!(log.contains(broken.told), "{log}");

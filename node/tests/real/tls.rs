@@ -120,7 +120,7 @@ async fn taken_by_all(cluster: &Cluster) {
         let mut log = String::new();
         let taken = eventually(async || {
             log.push_str(&cluster.log(index));
-            if log.contains("the certificate was renewed") {
+            if log.contains("loaded a renewed TLS certificate") {
                 Ok(())
             } else {
                 Err(log.clone())
@@ -196,7 +196,10 @@ async fn a_certificate_that_no_other_node_would_take_is_not_used_and_status_says
     }
     for (names, told) in [
         (["n1.key", "n1.crt"].as_slice(), "another CA made it"),
-        (["ca.crt"].as_slice(), "do not know the CA that made it"),
+        (
+            ["ca.crt"].as_slice(),
+            "a CA that the other nodes do not trust yet",
+        ),
     ] {
         for name in names {
             put(&stranger, name);

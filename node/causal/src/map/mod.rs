@@ -139,7 +139,7 @@ impl Map {
         let map = Self::of(versions.clone(), seen.vector().clone());
         let map = Some(map.unwrap_or_else(|| Self::bare_of(seen.vector().clone())));
         let map = map.filter(|map| seen.dots().is_empty() && map.versions().eq(&versions));
-        map.ok_or(DecodeError::Malformed("a map that is none"))
+        map.ok_or(DecodeError::Malformed("inconsistent map state"))
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
@@ -166,7 +166,7 @@ impl Field {
         let (incarnation, counter) = (reader.incarnation()?, reader.varint()?);
         let (written_at, kind) = (Hlc(u64::from_be_bytes(reader.array()?)), reader.byte()?);
         if counter == 0 || kind > 1 {
-            return Err(DecodeError::Malformed("a field that is none"));
+            return Err(DecodeError::Malformed("invalid map field"));
         }
         Ok(Self {
             name,

@@ -12,7 +12,7 @@ pub fn check_unreserved(key: &[u8]) -> Result<(), Error> {
     if key.starts_with(PARTS_FROM) {
         let begins = PARTS_FROM.escape_ascii();
         return Err(invalid(format!(
-            "keys that begin with {begins} are the store's own"
+            "keys that start with {begins} are reserved for internal use"
         )));
     }
     Ok(())
@@ -25,21 +25,31 @@ pub fn check_fields(content: &Content) -> Result<(), Error> {
 
 fn check_change(change: &MapChange) -> Result<(), Error> {
     if change.fields.is_empty() {
-        return Err(invalid("no field is named".to_owned()));
+        return Err(invalid(
+            "a map update must specify at least one field".to_owned(),
+        ));
     }
     // All that a map has may go while as many come.
     within(
-        "fields that change",
+        "the number of fields in the map update",
         change.fields.len(),
         2 * MAP_FIELDS_MAX,
     )?;
-    within("bytes of a map", change.size_bytes(), 2 * MAP_BYTES_MAX)?;
+    within(
+        "the size of the map update in bytes",
+        change.size_bytes(),
+        2 * MAP_BYTES_MAX,
+    )?;
     let mut names = BTreeSet::new();
     for (name, _) in &change.fields {
-        within("bytes of a field's name", name.len(), FIELD_SIZE_BYTES_MAX)?;
+        within(
+            "the field name length in bytes",
+            name.len(),
+            FIELD_SIZE_BYTES_MAX,
+        )?;
         if !names.insert(name) {
             return Err(invalid(format!(
-                "the field {} is named twice",
+                "field {} appears twice in the same map update",
                 name.escape_ascii()
             )));
         }

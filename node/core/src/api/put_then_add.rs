@@ -18,7 +18,9 @@ pub fn check_repeated_writes(list: &[Action]) -> Result<(), Error> {
     for action in list {
         let is_repeated = action.is_write() && !written.insert(action.key());
         if is_repeated && !previous.is_some_and(|previous| adds_to(action, previous)) {
-            let message = "a key is written twice in one list of a transaction".to_owned();
+            let message =
+                "a transaction cannot write the same key twice in one branch (`then` or `otherwise`)"
+                    .to_owned();
             return Err(Error::InvalidArgument { message });
         }
         previous = Some(action);

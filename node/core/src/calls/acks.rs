@@ -219,13 +219,14 @@ impl Group {
         let policy = &keyspace.ok_or(Error::KeyspaceNotFound)?.policy;
         if policy.mode == Mode::Snapshot && zones > 1 {
             let level = format!(
-                "zones:{zones} on writes of a snapshot keyspace (its mirrors get them with the next cut; kv mirror now waits for one)"
+                "zones:{zones} for writes to a snapshot keyspace (mirrors receive writes with the next snapshot; to take one and \
+                 wait for it: kv mirror now KEYSPACE)"
             );
             return Err(Error::LevelUnsupported { level });
         }
         if zones == 0 || usize::from(zones) > policy.zones.len() {
             let message = format!(
-                "the keyspace is in {} zones, which {zones} zones cannot be of",
+                "invalid write level zones:{zones}: the number must be between 1 and {}, the number of zones of the keyspace",
                 policy.zones.len()
             );
             return Err(Error::InvalidArgument { message });

@@ -24,7 +24,7 @@ impl Core {
     /// A proposal did not enter the log.
     pub(crate) fn refused(&mut self, proposer: Proposer) {
         if let Some(waiter) = self.desk.waiting.take(proposer.ticket) {
-            let what = "the log of uncommitted writes".to_owned();
+            let what = "the buffer of uncommitted Raft entries".to_owned();
             self.conclude(waiter, Err(Error::Overloaded { what }));
         }
     }
@@ -177,7 +177,7 @@ pub(crate) fn written(op_id: OpId, outcome: WriteOutcome) -> Result<Response, Er
         WriteOutcome::OutcomeUnknown => Err(Error::OutcomeUnknown { op_id }),
         WriteOutcome::OpIdReused => Err(Error::OpIdReused { op_id }),
         WriteOutcome::Locked => Err(Error::Overloaded {
-            what: "the queue behind a prepared transaction".to_owned(),
+            what: "the queue of writes waiting for a key locked by a transaction".to_owned(),
         }),
         WriteOutcome::LeaseNotFound => Err(Error::LeaseNotFound),
         WriteOutcome::Moving => Err(Error::KeyspaceMoving),

@@ -320,7 +320,7 @@ impl Node {
             | Request::Copies
             | Request::ViewOpen { .. }
             | Request::ViewClose { .. } => {
-                let message = "a request to be forwarded is not forwarded twice".to_owned();
+                let message = "a request must be forwarded at most once".to_owned();
                 Err(Error::InvalidArgument { message })
             }
         }

@@ -110,24 +110,28 @@ impl Node {
         check_fields(&write.content)?;
         if write.key.is_empty() {
             return Err(Error::InvalidArgument {
-                message: "a key has at least one byte".to_owned(),
+                message: "the key must not be empty".to_owned(),
             });
         }
         if write.key.len() > KEY_SIZE_BYTES_MAX {
             return Err(Error::too_large(
-                "key bytes",
+                "the key size in bytes",
                 write.key.len(),
                 KEY_SIZE_BYTES_MAX,
             ));
         }
         if !write.content.may_be_asked() {
             return Err(Error::InvalidArgument {
-                message: "nobody may ask for this".to_owned(),
+                message: "this type of write is internal and cannot be sent by a client".to_owned(),
             });
         }
         let bytes = write.content.value().map_or(0, bytes::Bytes::len);
         if bytes > VALUE_SIZE_BYTES_MAX {
-            return Err(Error::too_large("value bytes", bytes, VALUE_SIZE_BYTES_MAX));
+            return Err(Error::too_large(
+                "the value size in bytes",
+                bytes,
+                VALUE_SIZE_BYTES_MAX,
+            ));
         }
         Ok(())
     }

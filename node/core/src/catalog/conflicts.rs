@@ -84,7 +84,8 @@ impl Conflicts {
             Self::Newest { keep_ms } if keep_ms > KEEP_LOSERS_MS_MAX => {
                 Err(Error::InvalidArgument {
                     message: format!(
-                        "what loses is kept for {KEEP_LOSERS_MS_MAX} ms at most, not for {keep_ms}"
+                        "cannot keep the losing versions of last-writer-wins conflicts for {keep_ms} ms: the maximum is \
+                         {KEEP_LOSERS_MS_MAX} ms"
                     ),
                 })
             }

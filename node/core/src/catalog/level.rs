@@ -97,7 +97,8 @@ impl Level {
         }
         Err(Error::Corruption {
             detail: format!(
-                "feature level {self} is not known, {} is: a later release wrote this",
+                "the data was written by a newer release at feature level {self}, but this release supports levels up to {}; run the \
+                 newer release",
                 Self::NEWEST
             ),
         })

@@ -206,7 +206,7 @@ impl Keyspace {
         let groups = self.groups.iter().skip(usize::from(shard.0));
         let groups = groups.step_by(usize::from(self.shards).max(1));
         groups.inspect(move |group| {
-            assert!(group.id.shard == shard, "groups lie shard by shard");
+            assert!(group.id.shard == shard, "groups must be ordered by shard");
         })
     }
 

@@ -140,24 +140,28 @@ impl Policy {
             .iter()
             .find(|zone| !catalog.zones.contains_key(zone))
         {
-            return Err(refused(format!("zone {unknown} is not of this cluster")));
+            return Err(refused(format!(
+                "the cluster has no zone with id {unknown}"
+            )));
         }
         let witnesses = &catalog.zone_states.witnesses;
         if let Some(witness) = self.zones.iter().find(|zone| witnesses.contains(zone)) {
             let name = catalog.zones.get(witness).map_or("", String::as_str);
             return Err(refused(format!(
-                "zone {name} is a witness, and keeps no keys: leave it out of --zones"
+                "zone {name} is a witness (it only votes) and cannot store keys; remove it from --zones"
             )));
         }
         let peopled: Vec<ZoneId> = catalog.peopled_zones().collect();
         if let Some(empty) = self.zones.iter().find(|zone| !peopled.contains(zone)) {
+            let empty = catalog.zones.get(empty).map_or("", String::as_str);
             return Err(refused(format!(
-                "zone {empty} has no node that can hold anything"
+                "zone {empty} has no node that can store replicas; add a node to it (kv node add) or remove it from --zones"
             )));
         }
         if let Some(home) = self.home.filter(|home| !self.zones.contains(home)) {
+            let home = catalog.zones.get(&home).map_or("", String::as_str);
             return Err(refused(format!(
-                "the home zone {home} is not one of the keyspace's zones"
+                "the home zone {home} is not one of the keyspace's zones; include it in --zones or choose another --home"
             )));
         }
         self.check_read_level()?;
@@ -175,12 +179,12 @@ impl Policy {
                 if count == 0 || usize::from(count) > self.zones.len() =>
             {
                 Err(refused(format!(
-                    "the keyspace is in {} zones, which a read of {count} zones cannot be of",
+                    "invalid read level zones:{count}: the number must be between 1 and {}, the number of zones of the keyspace",
                     self.zones.len()
                 )))
             }
             DefaultLevel::Bounded { max_age_ms: 0 } => Err(refused(
-                "a bound of 0 ms on the age; linearizable is the level that means it",
+                "a bounded read level needs a maximum age above 0 ms; for reads without staleness, use linearizable",
             )),
             DefaultLevel::Linearizable
             | DefaultLevel::Session
@@ -195,12 +199,12 @@ impl Policy {
         self.only_snapshot()?;
         if self.home.is_some() {
             return Err(refused(
-                "an async keyspace has no home: every zone takes writes",
+                "--home does not apply to async keyspaces, because every zone accepts writes",
             ));
         }
         match self.max_lag_ms {
             Some(bound) if bound < MAX_LAG_MS_MIN => Err(refused(format!(
-                "a bound of {bound} ms on the lag; at least {MAX_LAG_MS_MIN} ms is possible"
+                "--max-lag of {bound} ms is too low: the minimum is {MAX_LAG_MS_MIN} ms"
             ))),
             Some(_) | None => Ok(()),
         }
@@ -211,14 +215,13 @@ impl Policy {
         self.only_snapshot()?;
         if self.zones.len() < SYNC_ZONES_MIN {
             return Err(refused(format!(
-                "a sync keyspace needs {SYNC_ZONES_MIN} zones, not {}: with fewer, one zone could commit alone",
+                "a sync keyspace needs at least {SYNC_ZONES_MIN} zones so that no single zone forms a quorum, but this one would \
+                 have {}",
                 self.zones.len()
             )));
         }
         if self.on_zone_loss == OnZoneLoss::Degrade && self.ack != Ack::All {
-            return Err(refused(
-                "--on-zone-loss degrade has a meaning with --ack all only",
-            ));
+            return Err(refused("--on-zone-loss degrade requires --ack all"));
         }
         Ok(())
     }
@@ -239,7 +242,7 @@ impl Policy {
         }
         if !(MIRROR_INTERVAL_MS_MIN..=MIRROR_INTERVAL_MS_MAX).contains(&self.interval_ms) {
             return Err(refused(format!(
-                "an interval of {} ms; between {MIRROR_INTERVAL_MS_MIN} and {MIRROR_INTERVAL_MS_MAX} are possible",
+                "--interval of {} ms is out of range: it must be between {MIRROR_INTERVAL_MS_MIN} and {MIRROR_INTERVAL_MS_MAX} ms",
                 self.interval_ms
             )));
         }
@@ -249,7 +252,7 @@ impl Policy {
     fn only_sync(&self) -> Result<(), Error> {
         if self.ack != Ack::default() || self.on_zone_loss != OnZoneLoss::default() {
             return Err(refused(format!(
-                "--ack and --on-zone-loss are of sync keyspaces, not of {} ones",
+                "--ack and --on-zone-loss apply only to sync keyspaces, but the mode is {}",
                 self.mode.name()
             )));
         }
@@ -259,7 +262,7 @@ impl Policy {
     fn only_async(&self) -> Result<(), Error> {
         if self.max_lag_ms.is_some() || self.on_breach != OnBreach::default() {
             return Err(refused(format!(
-                "--max-lag and --on-breach are of async keyspaces, not of {} ones",
+                "--max-lag and --on-breach apply only to async keyspaces, but the mode is {}",
                 self.mode.name()
             )));
         }
@@ -269,7 +272,7 @@ impl Policy {
     fn only_snapshot(&self) -> Result<(), Error> {
         if self.interval_ms != 0 {
             return Err(refused(format!(
-                "--interval is of snapshot keyspaces, not of {} ones",
+                "--interval applies only to snapshot keyspaces, but the mode is {}",
                 self.mode.name()
             )));
         }

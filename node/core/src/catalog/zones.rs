@@ -72,6 +72,15 @@ impl Catalog {
         zones.filter(|zone| !self.is_retiring(*zone)).collect()
     }
 
+    /// Returns the command that promotes the first mirror of a snapshot keyspace, for use in error messages.
+    pub(crate) fn promote_hint(&self, keyspace: &Keyspace) -> String {
+        let policy = &keyspace.policy;
+        let mirror = policy.zones.iter().find(|zone| policy.home != Some(**zone));
+        let mirror = mirror.and_then(|zone| self.zones.get(zone));
+        let mirror = mirror.map_or("ZONE", String::as_str);
+        format!("kv promote {} --zone {mirror} --force", keyspace.name)
+    }
+
     /// Whether a zone is lost for good, and some other has not finished with it.
     pub fn is_retiring(&self, zone: ZoneId) -> bool {
         self.zone_states.retiring.contains_key(&zone)

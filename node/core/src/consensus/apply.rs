@@ -115,7 +115,7 @@ impl Group {
         }
         assert!(
             self.machine.applied() == index,
-            "each entry is applied once, in order"
+            "log entries must be applied once and in order"
         );
         Ok(())
     }
@@ -155,7 +155,7 @@ impl Group {
 
     fn apply_control(&mut self, index: u64, command: ControlCommand) -> Result<(), Error> {
         let Machine::Control(control) = &mut self.machine else {
-            unreachable!("a command of the catalog is read where the catalog is");
+            unreachable!("a catalog command was applied outside the control group");
         };
         let (waiter, result) = control.apply(index, command)?;
         self.outcomes.push(Outcome::Control(waiter, result));
@@ -175,7 +175,7 @@ impl Group {
         (index, command): (u64, Command),
     ) -> Result<(), Error> {
         let Machine::Data(shard) = &mut self.machine else {
-            unreachable!("a shard's command is read where a shard is");
+            unreachable!("a shard command was applied outside a shard");
         };
         let before = shard.meta().incarnation;
         let observed = context.observe.then(|| command.clone());
@@ -222,7 +222,7 @@ impl Group {
 
     fn bad_entry(&self, index: u64, detail: &dyn std::fmt::Display) -> Error {
         Error::Corruption {
-            detail: format!("group {} entry {index}: {detail}", self.id),
+            detail: format!("Raft log entry {index} of group {}: {detail}", self.id),
         }
     }
 }

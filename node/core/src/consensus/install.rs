@@ -244,7 +244,10 @@ impl Group {
         for (key, value) in std::mem::take(&mut install.pages) {
             if !in_state(self.id, &key) {
                 return Err(Error::Corruption {
-                    detail: format!("a Raft snapshot of group {} holds a foreign key", self.id),
+                    detail: format!(
+                        "a Raft snapshot of group {} contains a key that does not belong to the group",
+                        self.id
+                    ),
                 });
             }
             work.put(key, value);

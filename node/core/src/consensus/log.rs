@@ -243,9 +243,12 @@ impl GroupLog {
         self.stored = None;
         assert!(
             first > self.truncated.index,
-            "an entry that was applied and cut is not replaced"
+            "an applied and compacted log entry must not be replaced"
         );
-        assert!(first <= self.last().saturating_add(1), "a log has no gaps");
+        assert!(
+            first <= self.last().saturating_add(1),
+            "the Raft log must have no gaps"
+        );
         let old_last = self.last();
         while self.last() >= first {
             if let Some(entry) = self.entries.pop_back() {
@@ -272,7 +275,7 @@ impl GroupLog {
         };
         assert!(
             first == self.last().saturating_add(1) && self.unlogged.is_none(),
-            "entries without records follow the log"
+            "unlogged entries must directly follow the end of the log"
         );
         if !self.entries.is_empty() {
             let begin = self.truncated.index.saturating_add(1);
@@ -547,7 +550,7 @@ fn size(entry: &Entry) -> u64 {
 fn encode<T: Serialize>(record: &T) -> Bytes {
     match postcard::to_stdvec(record) {
         Ok(bytes) => Bytes::from(bytes),
-        Err(error) => unreachable!("a record in memory always encodes: {error}"),
+        Err(error) => unreachable!("cannot encode a Raft log record: {error}"),
     }
 }
 
@@ -564,7 +567,10 @@ fn decode<'a, T: Deserialize<'a>>(
         Some(format) if formats.contains(format) => {
             postcard::from_bytes(bytes).map_err(|error| damaged(group, &error.to_string()))
         }
-        Some(other) => Err(damaged(group, &format!("format {other} is not known"))),
+        Some(other) => Err(damaged(
+            group,
+            &format!("unsupported record format {other}"),
+        )),
         None => Err(damaged(group, "a record is empty")),
     }
 }
@@ -593,7 +599,7 @@ fn decode_entry(group: GroupId, index: u64, bytes: &[u8]) -> Result<Entry, Error
 
 fn damaged(group: GroupId, detail: &str) -> Error {
     Error::Corruption {
-        detail: format!("raft log of group {group}: {detail}"),
+        detail: format!("Raft log of group {group}: {detail}"),
     }
 }
 

@@ -80,7 +80,7 @@ impl Group {
         if !self.applies_at_once(&entries) {
             assert!(
                 self.unwritten.is_empty(),
-                "an entry whose command has no bytes is applied in the turn that brings it"
+                "an unencoded entry must be applied in the turn that proposes it"
             );
             self.raft.mut_store().append(entries, work);
             return;
@@ -95,7 +95,7 @@ impl Group {
         if self.log().is_unlogged(last) {
             assert!(
                 self.raft.raft.raft_log.applied == last,
-                "an entry without a record is applied in the turn that brings it"
+                "an unlogged entry must be applied in the turn that proposes it"
             );
             self.raft.mut_store().forget_unlogged();
         }

@@ -49,21 +49,27 @@ pub(super) fn alter(
     if let Some(under_way) = same_under_way(catalog, &old, &change, asked.near)? {
         return Ok(altered(old.id, Some(under_way)));
     }
+    let name = &old.name;
     if old.alter.is_some() {
-        return Err(refused("an alter is under way: wait for it or cancel it"));
+        return Err(refused(format!(
+            "keyspace {name} is already being altered; wait for that to finish, or cancel it: kv keyspace alter {name} --cancel"
+        )));
     }
     if old.before.is_some() {
-        return Err(refused(
-            "the last writes of the home zone before a promotion have not come back: wait for them or give them up",
-        ));
+        return Err(refused(format!(
+            "cannot alter keyspace {name} while it is waiting to recover the last writes of its former home zone after a promotion. \
+             Wait for that zone to return, or abandon those writes: kv divergence {name} --give-up"
+        )));
     }
     let policy = change.apply(&old.policy, catalog, asked.near)?;
     let moves = !policy.same_walls(&old.policy);
     if moves && old.policy.mode == Mode::Snapshot && old.groups.iter().any(|group| group.disk_lost)
     {
-        return Err(refused(
-            "the home zone has lost its disks and can hand nothing over: promote a mirror",
-        ));
+        let promote = catalog.promote_hint(old);
+        return Err(refused(format!(
+            "cannot move keyspace {name}: its home zone has lost its disks and has no data to transfer. Promote a mirror instead: \
+             {promote}"
+        )));
     }
     if !moves {
         if let Some(keyspace) = catalog.keyspaces.get_mut(&old.id) {
@@ -107,7 +113,10 @@ pub(super) fn succeed(
     nonce: u64,
 ) -> Result<KeyspaceId, Error> {
     if catalog.keyspaces.len() >= KEYSPACES_MAX {
-        return Err(refused(format!("{KEYSPACES_MAX} keyspaces exist already")));
+        return Err(refused(format!(
+            "this change needs a temporary second keyspace, but the cluster has reached its limit of {KEYSPACES_MAX} keyspaces; \
+             delete an unused one first"
+        )));
     }
     let id = catalog.next_keyspace;
     catalog.next_keyspace = KeyspaceId(id.0.saturating_add(1));
@@ -136,7 +145,9 @@ pub(super) fn succeed(
 
 fn cancel(catalog: &mut Catalog, old: &Keyspace) -> Result<Response, Error> {
     if old.alter.is_none() {
-        return Err(refused("no alter is under way"));
+        return Err(refused(
+            "nothing to cancel: the keyspace is not being altered",
+        ));
     }
     give_up(catalog, old.id);
     Ok(altered(old.id, None))

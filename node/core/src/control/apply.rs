@@ -116,12 +116,14 @@ pub(super) fn place_as(
     check_name(&name)?;
     if shards == 0 || shards > SHARDS_MAX {
         return Err(Error::InvalidArgument {
-            message: format!("{shards} shards; between 1 and {SHARDS_MAX} are possible"),
+            message: format!("invalid shard count {shards}: it must be between 1 and {SHARDS_MAX}"),
         });
     }
     if catalog.keyspaces.len() >= KEYSPACES_MAX {
         return Err(Error::InvalidArgument {
-            message: format!("{KEYSPACES_MAX} keyspaces exist already"),
+            message: format!(
+                "the cluster has reached its limit of {KEYSPACES_MAX} keyspaces; delete an unused one first"
+            ),
         });
     }
     let policy = policy.settle(catalog, create.near)?;
@@ -138,7 +140,7 @@ fn check_name(name: &str) -> Result<(), Error> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     if name.is_empty() || name.len() > KEYSPACE_NAME_BYTES_MAX || !name.chars().all(allowed) {
         let message = format!(
-            "a keyspace name has 1 to {KEYSPACE_NAME_BYTES_MAX} letters, digits, '-' or '_', not {name:?}"
+            "invalid keyspace name {name:?}: use 1 to {KEYSPACE_NAME_BYTES_MAX} letters, digits, '-' or '_'"
         );
         return Err(Error::InvalidArgument { message });
     }

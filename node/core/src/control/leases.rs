@@ -34,7 +34,7 @@ pub(super) fn free(
     let mut waiting = catalog.zones_without_leases(keyspace);
     if zone.is_some() && waiting.contains(&ZoneId::GLOBAL) {
         return Err(refused(
-            "a lock of this keyspace holds in all zones together: name none of them",
+            "locks in this keyspace apply to all zones together; run the command without --zone",
         ));
     }
     if zone.is_none() && waiting.len() > 1 {
@@ -44,8 +44,11 @@ pub(super) fn free(
             .map(String::as_str)
             .collect();
         let names: Vec<&str> = names.into_iter().collect();
+        let found = catalog.keyspaces.get(&keyspace);
+        let name = found.map_or("KEYSPACE", |found| found.name.as_str());
         return Err(refused(format!(
-            "several zones have forgotten who holds locks: {}. Say of which one you know that nobody does",
+            "several zones lost their lock records and are not granting locks: {}. Specify a zone in which you know that no client \
+             still holds a lock: kv keyspace unlock {name} --zone ZONE",
             names.join(", ")
         )));
     }

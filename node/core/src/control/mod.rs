@@ -143,17 +143,17 @@ impl ControlCommand {
     pub(crate) fn encode(&self) -> Vec<u8> {
         match postcard::to_stdvec(&(FORMAT, self)) {
             Ok(bytes) => bytes,
-            Err(error) => unreachable!("a command in memory always encodes: {error}"),
+            Err(error) => unreachable!("cannot encode a catalog command: {error}"),
         }
     }
 
     pub(crate) fn decode(data: &[u8]) -> Result<Self, Error> {
         let damaged = |detail| Error::Corruption { detail };
         let (format, command): (u8, Self) = postcard::from_bytes(data)
-            .map_err(|error| damaged(format!("a command of the catalog: {error}")))?;
+            .map_err(|error| damaged(format!("cannot decode a catalog command: {error}")))?;
         if format != FORMAT {
             return Err(damaged(format!(
-                "a command of the catalog: format {format} is not known"
+                "catalog command has unsupported format {format}"
             )));
         }
         Ok(command)

@@ -29,7 +29,7 @@ pub(super) fn refused(message: impl Into<String>) -> Error {
 pub(super) fn change(catalog: &mut Catalog, ask: NodeAsk) -> Result<Response, Error> {
     if !catalog.has_members() {
         return Err(refused(
-            "nodes come and go once every node is of this release: finish the upgrade first",
+            "cannot add, change or remove nodes during an upgrade. Upgrade every node, then run: kv upgrade finish",
         ));
     }
     match ask {
@@ -60,7 +60,7 @@ pub(super) fn change(catalog: &mut Catalog, ask: NodeAsk) -> Result<Response, Er
         NodeAsk::ZoneRetire { name, .. } => retire::begin(catalog, &name),
         NodeAsk::ZoneRemove { name } => zones::remove(catalog, &name),
         // It needs chance, and is an operation of its own.
-        NodeAsk::Admit { .. } => Err(refused("a store is registered by its node")),
+        NodeAsk::Admit { .. } => Err(refused("only the node itself can register its store")),
     }
 }
 
@@ -68,7 +68,11 @@ fn named(catalog: &Catalog, name: &str) -> Result<NodeId, Error> {
     let mut nodes = catalog.nodes.iter();
     let found = nodes.find(|(_, record)| record.name == name);
     let found = found.map(|(node, _)| *node);
-    found.ok_or_else(|| refused(format!("no node is named {name:?}")))
+    found.ok_or_else(|| {
+        refused(format!(
+            "no node is named {name:?}; to list the nodes: kv node list"
+        ))
+    })
 }
 
 /// A node that is to come. It has no replicas until it has told its store, and takes part under a generation that no founder has.
@@ -86,22 +90,29 @@ fn add(catalog: &mut Catalog, node: NodeAdd) -> Result<Response, Error> {
         if same && id.is_none_or(|id| id == *known) {
             return Ok(Response::NodeChanged(*known));
         }
-        return Err(refused(format!("there is a node {name:?} already")));
+        return Err(refused(format!(
+            "node {name:?} already exists with a different zone, address or id; choose another name"
+        )));
     }
     check_name("node", &name)?;
     check_free(catalog, None, [&addr, &peer_addr])?;
     if !catalog.zones.contains_key(&zone) {
-        return Err(refused(format!("there is no zone {}", zone.0)));
+        return Err(refused(format!(
+            "the cluster has no zone with id {}",
+            zone.0
+        )));
     }
     if catalog.nodes.len() >= NODES_MAX {
-        return Err(refused(format!("{NODES_MAX} nodes are there already")));
+        return Err(refused(format!(
+            "the cluster has reached its limit of {NODES_MAX} nodes"
+        )));
     }
     let greatest = catalog.nodes.keys().next_back().copied();
     let last = greatest.unwrap_or_default().max(catalog.members.last_node);
     let id = id.unwrap_or(NodeId(last.0.saturating_add(1)));
     if id <= last || id.0 > u64::from(u32::MAX) {
         return Err(refused(format!(
-            "a node's id is never used again: take one above {last}"
+            "node ids cannot be reused: choose a 32-bit id greater than {last}"
         )));
     }
     catalog.members.last_node = id;
@@ -121,7 +132,7 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), Error> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     if name.is_empty() || name.len() > NODE_NAME_BYTES_MAX || !name.chars().all(allowed) {
         return Err(refused(format!(
-            "the name of a {what} has 1 to {NODE_NAME_BYTES_MAX} letters, digits, '-' or '_', not {name:?}"
+            "invalid {what} name {name:?}: use 1 to {NODE_NAME_BYTES_MAX} letters, digits, '-' or '_'"
         )));
     }
     Ok(())
@@ -138,7 +149,7 @@ fn check_free<'a>(
         let mut others = others.map(|(_, record)| record);
         if let Some(other) = others.find(|other| [&other.addr, &other.peer_addr].contains(&addr)) {
             return Err(refused(format!(
-                "{addr} is an address of node {}",
+                "address {addr} is already used by node {}",
                 other.name
             )));
         }
@@ -151,8 +162,11 @@ fn drain(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
     let zone = catalog.nodes.get(&node).map(|record| record.zone);
     let holds_any = holds(catalog, node).next().is_some() || mirrored(catalog, node) > 0;
     if is_last_taker(catalog, node, zone) && holds_any {
+        let zone = zone.and_then(|zone| catalog.zones.get(&zone));
+        let zone = zone.map_or("ZONE", String::as_str);
         return Err(refused(format!(
-            "{name} is the last node of its zone that can hold anything: add another one first; if the zone is lost for good: kv zone retire ZONE"
+            "cannot drain node {name}: no other node in zone {zone} can take over its replicas. Add another node first, or, if the \
+             zone is permanently lost: kv zone retire {zone}"
         )));
     }
     catalog.members.draining.insert(node);
@@ -186,20 +200,21 @@ fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
     let node = named(catalog, name)?;
     if !catalog.members.draining.contains(&node) {
         return Err(refused(format!(
-            "{name} is not drained: kv node drain {name}"
+            "node {name} is not drained; move its replicas to other nodes first: kv node drain {name}"
         )));
     }
     let is_leaving = |group: GroupId| catalog.leaving(group).any(|member| member.node() == node);
     let votes = catalog.control_voters.iter().any(|id| id.node() == node);
     if votes || is_leaving(GroupId::CONTROL) {
         return Err(refused(format!(
-            "{name} still votes on the catalog: wait until another node does"
+            "node {name} is still a voter in the control group (the Raft group that stores the catalog); retry after another node \
+             has replaced it"
         )));
     }
     let mirrored = mirrored(catalog, node);
     if mirrored > 0 {
         return Err(refused(format!(
-            "{name} still mirrors {mirrored} keyspaces: wait until the mirrors have moved"
+            "node {name} still stores mirrors of {mirrored} keyspaces; retry after they have moved to other nodes"
         )));
     }
     let held: Vec<&GroupRecord> = holds(catalog, node).collect();
@@ -210,7 +225,7 @@ fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
             format!("{keyspace}/{}", group.id.shard.0)
         });
         return Err(refused(format!(
-            "{name} still holds {} shards ({}{}): wait until they have moved",
+            "node {name} still stores replicas of {} shards ({}{}); retry after they have moved to other nodes",
             held.len(),
             named.collect::<Vec<_>>().join(", "),
             if held.len() > NAMED_MAX { ", …" } else { "" }

@@ -32,7 +32,7 @@ pub(super) fn begin(catalog: &mut Catalog, name: &str) -> Result<Response, Error
     let mut others = catalog.nodes.values().filter(|node| node.zone != zone);
     if others.next().is_none() {
         return Err(refused(format!(
-            "no other zone has a node: {name} is all there is"
+            "cannot retire zone {name}: it is the only zone that has nodes"
         )));
     }
     let obstacles = catalog.keyspaces.values();
@@ -41,7 +41,7 @@ pub(super) fn begin(catalog: &mut Catalog, name: &str) -> Result<Response, Error
     if !obstacles.is_empty() {
         let obstacles: Vec<String> = obstacles.into_iter().collect();
         return Err(refused(format!(
-            "before zone {name} is retired:\n  {}",
+            "cannot retire zone {name} until the following is resolved:\n  {}",
             obstacles.join("\n  ")
         )));
     }
@@ -72,26 +72,30 @@ fn obstacle(
         let heir = heirs.find(|heir| heir.lineage == keyspace.lineage);
         let heir = heir.map_or("NAME", |heir| heir.name.as_str());
         return Some(format!(
-            "{heir} waits for what {lost} wrote last: kv divergence {heir} --give-up"
+            "keyspace {heir} is waiting to recover the last writes of its former home zone {lost}. To abandon them: kv divergence \
+             {heir} --give-up"
         ));
     }
     if let Some(name) = keyspace.restores() {
-        return Some(format!("{name} is being restored: wait until it is"));
+        return Some(format!(
+            "keyspace {name} is being restored from a backup. Wait for the restore to finish"
+        ));
     }
     let before = keyspace.before.and_then(|id| catalog.keyspaces.get(&id));
     if !keyspace.is_at_rest() && !before.is_some_and(Keyspace::is_deposed) {
         return (!name.is_empty()).then(|| {
-            format!("{name} is being altered: wait, or kv keyspace alter {name} --cancel")
+            format!("keyspace {name} is being altered. Wait for that to finish, or cancel it: kv keyspace alter {name} --cancel")
         });
     }
     let only = policy.zones == [zone];
     match policy.mode {
-        Mode::Async if only => Some(format!(
-            "{name} is in {lost} alone, and lost with it: kv keyspace delete {name}"
+        Mode::Async | Mode::Snapshot if only => Some(format!(
+            "keyspace {name} is stored only in {lost} and is lost with it. Delete it: kv keyspace delete {name}"
         )),
         Mode::Sync => Some(sync_obstacle(catalog, keyspace, (zone, lost))),
         Mode::Snapshot if policy.home == Some(zone) => Some(format!(
-            "{lost} is the home of {name}: kv promote {name} --zone with a zone that mirrors it"
+            "{lost} is the home zone of keyspace {name}. Promote one of its mirrors, for example: {}",
+            catalog.promote_hint(keyspace)
         )),
         Mode::Async | Mode::Snapshot => None,
     }
@@ -108,18 +112,19 @@ fn sync_obstacle(catalog: &Catalog, keyspace: &Keyspace, (zone, lost): (ZoneId, 
     let names: Vec<&str> = names.map(String::as_str).collect();
     let zones = names.join(",");
     let alter = if names.len() >= SYNC_ZONES_MIN {
-        format!("or move it: kv keyspace alter {name} --zones {zones}")
+        format!("or move the keyspace to other zones: kv keyspace alter {name} --zones {zones}")
     } else {
         let home = names.first().unwrap_or(&"ZONE");
         format!(
-            "or let one zone take its writes until there is a third again: kv keyspace alter {name} --mode snapshot --home {home} \
-             --zones {zones}"
+            "or send all its writes to one zone until there is a third zone again: kv keyspace alter {name} --mode snapshot --home \
+             {home} --zones {zones}"
         )
     };
     format!(
-        "{name} is sync and needs three zones. Restart the nodes of {lost} with empty disks, on any machines, instead of retiring it;\n    \
+        "keyspace {name} is in sync mode and needs three zones. Instead of retiring {lost}, restart its nodes with empty disks, on \
+         any machines,\n    \
          {alter}\n    \
-         (not --mode async if it holds locks or takes conditional writes: each zone would decide those alone)"
+         (do not use --mode async if the keyspace has locks or conditional writes: each zone would decide them independently)"
     )
 }
 
@@ -298,7 +303,7 @@ mod tests {
                 ..Policy::default()
             })
         };
-        assert!(refusal(&mut home(LOST)).contains("kv promote default"));
+        assert!(refusal(&mut home(LOST)).contains("kv promote default --zone z1 --force"));
         let mut mirrored = home(ZoneId(1));
         begin(&mut mirrored, "z3").unwrap();
         assert!(!mirrored.zones.contains_key(&LOST), "nobody has to wait");
@@ -322,7 +327,7 @@ mod tests {
         let restart = message.find("with empty disks").unwrap();
         let snapshot = message.find("alter default --mode snapshot --home z1 --zones z1,z2");
         assert!(Some(restart) < snapshot, "{message}");
-        assert!(message.contains("not --mode async"), "{message}");
+        assert!(message.contains("do not use --mode async"), "{message}");
         let mut fourth = catalog.nodes[&NodeId(1)].clone();
         fourth.zone = ZoneId(4);
         catalog.zones.insert(fourth.zone, "z4".to_owned());

@@ -66,12 +66,15 @@ pub(super) fn change(users: &mut Users, catalog: &Catalog, ask: UsersAsk) -> Cha
 fn check_size(users: &Users) -> Changed {
     let named = users.users.values().filter(|user| !user.deleted).count();
     if named > USERS_MAX {
-        return Err(refused(format!("{USERS_MAX} users are there already")));
+        return Err(refused(format!(
+            "the cluster has reached its limit of {USERS_MAX} users; delete an unused one first"
+        )));
     }
     let bytes = postcard::to_stdvec(users).map_or(usize::MAX, |bytes| bytes.len());
     if bytes > USERS_BYTES_MAX {
-        let message =
-            format!("users and roles would take {bytes} bytes, at most {USERS_BYTES_MAX}");
+        let message = format!(
+            "users and roles would take {bytes} bytes in total, which exceeds the limit of {USERS_BYTES_MAX} bytes"
+        );
         return Err(refused(message));
     }
     Ok(())
@@ -84,7 +87,7 @@ fn check_name(name: &str) -> Changed {
         return Ok(());
     }
     Err(refused(format!(
-        "a name has 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' or '.', not {name:?}"
+        "invalid user or role name {name:?}: use 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' or '.'"
     )))
 }
 
@@ -108,12 +111,17 @@ fn role_delete(users: &mut Users, role: &str) -> Changed {
 /// A role that can be changed.
 fn own_role<'a>(users: &'a mut Users, role: &str) -> Result<&'a mut Grants, Error> {
     if built_in(role).is_some() {
-        let message =
-            format!("role {role} is there from the start and stays as it is: make another one");
+        let message = format!(
+            "role {role} is built in and cannot be changed; create a new role instead: kv role create ROLE"
+        );
         return Err(refused(message));
     }
     let known = users.roles.get_mut(role);
-    known.ok_or_else(|| refused(format!("there is no role {role:?}")))
+    known.ok_or_else(|| {
+        refused(format!(
+            "role {role:?} does not exist; to list the roles: kv role list"
+        ))
+    })
 }
 
 fn known_roles<'a>(users: &Users, roles: impl IntoIterator<Item = &'a String>) -> Changed {
@@ -121,7 +129,9 @@ fn known_roles<'a>(users: &Users, roles: impl IntoIterator<Item = &'a String>) -
         .into_iter()
         .filter(|role| users.grants_of(role).is_none());
     match unknown.next() {
-        Some(role) => Err(refused(format!("there is no role {role:?}"))),
+        Some(role) => Err(refused(format!(
+            "role {role:?} does not exist; to list the roles: kv role list"
+        ))),
         None => Ok(()),
     }
 }
@@ -146,14 +156,16 @@ fn resolved(catalog: &Catalog, on: Where) -> Result<On, Error> {
 fn check_rights(on: &On, rights: &BTreeSet<Right>) -> Changed {
     let (needs, of) = match on {
         On::Everything => return Ok(()),
-        On::Keyspace(_) => (&[Right::Metrics][..], "the whole cluster"),
+        On::Keyspace(_) => (&[Right::Metrics][..], "the whole cluster (--all)"),
         On::Prefix(..) => (
             &[Right::Admin, Right::Metrics][..],
-            "whole keyspaces or the cluster",
+            "a whole keyspace or the whole cluster, not on a prefix",
         ),
     };
     match needs.iter().find(|right| rights.contains(right)) {
-        Some(right) => Err(refused(format!("{right} is a right on {of}"))),
+        Some(right) => Err(refused(format!(
+            "the {right} permission can only be granted on {of}"
+        ))),
         None => Ok(()),
     }
 }
@@ -164,10 +176,14 @@ fn grant(users: &mut Users, catalog: &Catalog, asked: RoleRights) -> Changed {
     check_rights(&on, &rights)?;
     let grants = own_role(users, &role)?;
     if rights.is_empty() {
-        return Err(refused("no right is named".to_owned()));
+        return Err(refused(
+            "specify at least one permission: read, write, admin or metrics".to_owned(),
+        ));
     }
     if !grants.contains_key(&on) && grants.len() >= GRANTS_MAX {
-        let message = format!("role {role} has {GRANTS_MAX} grants already: make another role");
+        let message = format!(
+            "role {role} has reached the limit of {GRANTS_MAX} grants; create another role for further grants"
+        );
         return Err(refused(message));
     }
     grants.entry(on).or_default().extend(rights);
@@ -184,8 +200,9 @@ fn revoke(users: &mut Users, catalog: &Catalog, asked: RoleRights) -> Changed {
         .find(|(other, given)| **other != on && other.has(&on) && !given.is_disjoint(&rights));
     if let Some((wider, _)) = wider {
         let what = said(catalog, wider);
-        let message =
-            format!("role {role} has that by what it was granted on {what}: revoke it there");
+        let message = format!(
+            "role {role} has this permission through a broader grant on {what}; revoke that grant instead"
+        );
         return Err(refused(message));
     }
     for (_, given) in grants.iter_mut().filter(|(other, _)| on.has(other)) {
@@ -224,7 +241,11 @@ fn user_create(users: &mut Users, name: String, roles: BTreeSet<String>) -> Chan
         Some(known) if known.deleted => known.life.saturating_add(1),
         // Asked again.
         Some(known) if known.roles == roles => return Ok(()),
-        Some(_) => return Err(refused(format!("user {name} is there, with other roles"))),
+        Some(_) => {
+            return Err(refused(format!(
+                "user {name} already exists with different roles; to change them: kv user roles {name} --add ROLE"
+            )));
+        }
     };
     let user = User {
         life,
@@ -239,10 +260,10 @@ fn user_of<'a>(users: &'a mut Users, name: &str) -> Result<&'a mut User, Error> 
     match users.users.get_mut(name) {
         Some(user) if !user.deleted => Ok(user),
         Some(_) => Err(refused(format!(
-            "there is no user {name:?} any more: certificates of that name open nothing"
+            "user {name:?} was deleted, and certificates with that name are rejected"
         ))),
         None => Err(refused(format!(
-            "there is no user {name:?}; a name that only certificates bear is closed by kv user delete {name}"
+            "user {name:?} does not exist; to block certificates that were issued with this name: kv user delete {name}"
         ))),
     }
 }
@@ -315,12 +336,12 @@ mod tests {
         let mut users = with(vec![create("alice", &["reader"]), delete.clone()]);
         let alice = users.users.get(&user).unwrap();
         assert!(alice.deleted && alice.roles.is_empty());
-        assert!(refusal(&users, delete).contains("no user"));
+        assert!(refusal(&users, delete).contains("was deleted"));
         change(&mut users, &catalog(), create("alice", &[])).unwrap();
         assert_eq!(users.users.get(&user).unwrap().life, 1);
         change(&mut users, &catalog(), create("alice", &[])).unwrap();
         assert_eq!(users.users.get(&user).unwrap().life, 1, "asked again");
-        assert!(refusal(&users, create("alice", &["reader"])).contains("other roles"));
+        assert!(refusal(&users, create("alice", &["reader"])).contains("different roles"));
     }
 
     #[test]
@@ -329,7 +350,7 @@ mod tests {
             user: user.to_owned(),
         };
         let users = with(vec![]);
-        assert!(refusal(&users, delete("dora")).contains("no user"));
+        assert!(refusal(&users, delete("dora")).contains("does not exist"));
         let catalog = Catalog {
             level: Level::AGREED_TIME,
             ..catalog()
@@ -370,14 +391,20 @@ mod tests {
     fn what_makes_no_sense_is_refused() {
         let users = with(vec![]);
         let grant = |all: &[Right], on| refusal(&users, UsersAsk::Grant(rights(all, on)));
-        assert!(grant(&[Right::Admin], eu()).contains("whole keyspaces"));
+        assert!(grant(&[Right::Admin], eu()).contains("a whole keyspace"));
         assert!(grant(&[Right::Metrics], orders()).contains("whole cluster"));
-        assert!(grant(&[], orders()).contains("no right"));
-        assert!(grant(&[Right::Read], Where::Keyspace("none".to_owned())).contains("not known"));
-        assert!(refusal(&users, create("alice", &["nobody"])).contains("no role"));
-        assert!(refusal(&users, create("al ice", &[])).contains("a name has"));
+        assert!(grant(&[], orders()).contains("at least one permission"));
+        assert!(
+            grant(&[Right::Read], Where::Keyspace("none".to_owned()))
+                .contains("keyspace does not exist")
+        );
+        assert!(
+            refusal(&users, create("alice", &["nobody"]))
+                .contains("role \"nobody\" does not exist")
+        );
+        assert!(refusal(&users, create("al ice", &[])).contains("invalid user or role name"));
         let role = "reader".to_owned();
-        assert!(refusal(&users, UsersAsk::RoleDelete { role }).contains("from the start"));
+        assert!(refusal(&users, UsersAsk::RoleDelete { role }).contains("is built in"));
     }
 
     #[test]

@@ -22,12 +22,14 @@ pub(super) fn add(
             return Ok(Response::ZoneAdded(zone));
         }
         return Err(refused(format!(
-            "zone {name} is there already, and a zone does not become a witness or cease to be one: take another name"
+            "zone {name} already exists and cannot be converted to or from a witness; choose another name"
         )));
     }
     check_name("zone", &name)?;
     if catalog.zones.len() >= ZONES_MAX {
-        return Err(refused(format!("{ZONES_MAX} zones are there already")));
+        return Err(refused(format!(
+            "the cluster has reached its limit of {ZONES_MAX} zones"
+        )));
     }
     let greatest = catalog.zones.keys().next_back().copied();
     let last = greatest.unwrap_or_default().max(catalog.zone_states.last);
@@ -43,7 +45,11 @@ pub(super) fn named(catalog: &Catalog, name: &str) -> Result<ZoneId, Error> {
     let mut zones = catalog.zones.iter();
     let found = zones.find(|(_, known)| *known == name);
     let found = found.map(|(zone, _)| *zone);
-    found.ok_or_else(|| refused(format!("no zone is named {name:?}")))
+    found.ok_or_else(|| {
+        refused(format!(
+            "no zone is named {name:?}; to list the zones: kv status"
+        ))
+    })
 }
 
 /// Takes a zone off the record. Nodes of earlier releases give its number again.
@@ -62,14 +68,14 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Erro
     let zone = named(catalog, name)?;
     if catalog.is_retiring(zone) {
         return Err(refused(format!(
-            "zone {name} is being retired, and goes by itself: kv zone retire {name} tells how far that is"
+            "zone {name} is being retired and will be removed automatically; to follow the progress: kv zone retire {name}"
         )));
     }
     let nodes = catalog.nodes.values().filter(|node| node.zone == zone);
     let nodes: Vec<&str> = nodes.map(|node| node.name.as_str()).collect();
     if !nodes.is_empty() {
         return Err(refused(format!(
-            "zone {name} has nodes: {}. Drain and remove them first; if the zone is lost for good: kv zone retire {name}",
+            "zone {name} still has nodes: {}. Drain and remove them first, or, if the zone is permanently lost: kv zone retire {name}",
             nodes.join(", ")
         )));
     }
@@ -79,7 +85,8 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Erro
     if !names.is_empty() {
         let names: Vec<&str> = names.into_iter().collect();
         return Err(refused(format!(
-            "zone {name} is one of those of keyspace {}: kv keyspace alter NAME --zones … first",
+            "zone {name} is still used by these keyspaces: {}. Remove it from each of them first: kv keyspace alter KEYSPACE --zones \
+             ZONES",
             names.join(", ")
         )));
     }
@@ -146,7 +153,7 @@ mod tests {
         let keyspace = Keyspace::new(KeyspaceId(1), "orders", 1, policy);
         catalog.keyspaces.insert(keyspace.id, keyspace);
         assert!(refusal(&mut catalog, "a").contains("has nodes: n1"));
-        assert!(refusal(&mut catalog, "b").contains("keyspace orders"));
+        assert!(refusal(&mut catalog, "b").contains("keyspaces: orders"));
         assert_eq!(catalog.zones.len(), 2);
     }
 }

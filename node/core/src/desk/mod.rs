@@ -136,7 +136,7 @@ impl Desk {
             Ok(ticket) => return Some(ticket),
             Err(waiter) => *waiter,
         };
-        let what = "the queue of waiting requests".to_owned();
+        let what = "the queue of pending requests".to_owned();
         let refusal = Err(Error::Overloaded { what });
         if matches!(waiter.what, What::Own(_)) {
             // The core hears it with the answers that it gives itself.

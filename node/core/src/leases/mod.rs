@@ -128,7 +128,7 @@ impl Group {
         check_name(&acquire.name)?;
         if !(LEASE_TTL_MS_MIN..=LEASE_TTL_MS_MAX).contains(&acquire.ttl_ms) {
             let message = format!(
-                "a lease's time of {} ms is not between {LEASE_TTL_MS_MIN} and {LEASE_TTL_MS_MAX}",
+                "lease TTL of {} ms is out of range: it must be between {LEASE_TTL_MS_MIN} and {LEASE_TTL_MS_MAX} ms",
                 acquire.ttl_ms
             );
             return Err(Error::InvalidArgument { message });
@@ -141,7 +141,7 @@ impl Group {
         }
         self.gate(node, Asked::Lease)?;
         if self.lead.leases.len() >= LEASES_MAX {
-            let what = "the list of leases".to_owned();
+            let what = "the shard's lease table".to_owned();
             return Err(Error::Overloaded { what });
         }
         Ok(())
@@ -156,7 +156,7 @@ impl Group {
                 }
             }
             Err(refused) => {
-                let what = "the queue of those that wait for leases".to_owned();
+                let what = "the queue of requests waiting for a lease".to_owned();
                 desk.answer(refused.origin, Err(Error::Overloaded { what }));
             }
         }
@@ -352,12 +352,12 @@ impl Node {
 fn check_name(name: &Bytes) -> Result<(), Error> {
     if name.is_empty() {
         return Err(Error::InvalidArgument {
-            message: "a lease's name has at least one byte".to_owned(),
+            message: "the lease name must not be empty".to_owned(),
         });
     }
     if name.len() > LEASE_NAME_BYTES_MAX {
         return Err(Error::TooLarge {
-            what: "lease name bytes".to_owned(),
+            what: "the lease name length in bytes".to_owned(),
             found: u64::try_from(name.len()).unwrap_or(u64::MAX),
             limit: u64::try_from(LEASE_NAME_BYTES_MAX).unwrap_or(u64::MAX),
         });

@@ -65,7 +65,7 @@ impl Command {
     /// Reads what [`Command::encode`] wrote.
     pub fn decode(entry: &[u8]) -> Result<Self, Error> {
         let damaged = |reason: &dyn std::fmt::Display| Error::Corruption {
-            detail: format!("log entry: {reason}"),
+            detail: format!("cannot decode a log entry: {reason}"),
         };
         match entry.split_first() {
             Some((&FORMAT_WITHOUT_TIME, body)) => {
@@ -80,9 +80,9 @@ impl Command {
                 })
             }
             Some((format, _)) => Err(damaged(&format!(
-                "format {format} is not known, {COMMAND_FORMAT} is"
+                "unsupported format {format} (expected {COMMAND_FORMAT})"
             ))),
-            None => Err(damaged(&"it is empty")),
+            None => Err(damaged(&"the entry is empty")),
         }
     }
 }
@@ -696,7 +696,7 @@ mod tests {
 
     #[test]
     fn an_entry_of_another_format_is_refused_by_number() {
-        let detail = "log entry: format 9 is not known, 2 is".to_owned();
+        let detail = "cannot decode a log entry: unsupported format 9 (expected 2)".to_owned();
         assert_eq!(
             Command::decode(&[9, 1, 1]),
             Err(Error::Corruption { detail })

@@ -141,7 +141,8 @@ impl Members {
         admission.progress.went_back(earlier, node.now);
         if self.copy_since.is_none() {
             let detail = format!(
-                "the store has gone back: others knew it with {earlier} changes, it had {own}. It is an old copy"
+                "this node was started from an outdated copy of its store: it had {own} changes, but other nodes have seen it with \
+                 {earlier}"
             );
             desk.out.notices.push(Notice::Damaged { detail });
         }

@@ -299,7 +299,7 @@ impl Node {
         match Shard::load(id, &*self.engine, self.config.planted)? {
             Some(shard) => Ok(Machine::Data(Box::new(shard))),
             None => Err(Error::Corruption {
-                detail: format!("a Raft snapshot of group {id} held no state"),
+                detail: format!("a Raft snapshot of group {id} contained no state"),
             }),
         }
     }
@@ -310,21 +310,27 @@ fn seed_differences(config: &CoreConfig, catalog: &Catalog) -> Vec<String> {
     for node in &config.seed.nodes {
         match catalog.nodes.get(&node.id) {
             None => differences.push(format!(
-                "node {} ({}) stands only in the cluster file",
+                "node {} ({}) is in the cluster file but not in the catalog",
                 node.name, node.id
             )),
             Some(record) => {
                 if record.name != node.name {
                     differences.push(format!(
-                        "node {} is named {:?} there, {:?} here",
+                        "node {} is named {:?} in the catalog but {:?} in the cluster file",
                         node.id, record.name, node.name
                     ));
                 }
                 if record.zone != node.zone {
-                    differences.push(format!("node {} is in another zone there", node.name));
+                    differences.push(format!(
+                        "node {} has different zones in the catalog and the cluster file",
+                        node.name
+                    ));
                 }
                 if record.addr != node.addr || record.peer_addr != node.peer_addr {
-                    differences.push(format!("node {} has other addresses there", node.name));
+                    differences.push(format!(
+                        "node {} has different addresses in the catalog and the cluster file",
+                        node.name
+                    ));
                 }
             }
         }
@@ -340,7 +346,7 @@ fn seed_differences(config: &CoreConfig, catalog: &Catalog) -> Vec<String> {
     for zone in &config.seed.zones {
         if catalog.zones.get(&zone.id) != Some(&zone.name) {
             differences.push(format!(
-                "zone {:?} is another one or missing there",
+                "zone {:?} of the cluster file is missing from the catalog or has a different id there",
                 zone.name
             ));
         }

@@ -86,8 +86,11 @@ impl Members {
         if node.catalog.revision == 0 {
             return Err(Error::NotAdmitted);
         }
-        let finish = || Error::InvalidArgument {
-            message: "this can be done once the upgrade is finished: kv upgrade finish".to_owned(),
+        let finish = || {
+            Error::InvalidArgument {
+            message: "this operation is not available until the cluster upgrade is finished: kv upgrade finish"
+                .to_owned(),
+        }
         };
         Err(self.refuse_rise(node, level).unwrap_or_else(finish))
     }

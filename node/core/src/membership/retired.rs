@@ -21,13 +21,17 @@ fn refusal(catalog: &Catalog, old: &Keyspace, (lost, silent_ms): (ZoneId, u64)) 
         &old.name,
     );
     let way_out = if old.policy.home == Some(lost) && old.policy.mode == Mode::Snapshot {
-        format!("if it is lost for good: kv promote {name} --zone with a zone that mirrors it")
+        format!(
+            "promote one of the keyspace's mirrors, for example: {}",
+            catalog.promote_hint(old)
+        )
     } else {
-        format!("if it is lost for good: kv zone retire {zone}")
+        format!("retire it: kv zone retire {zone}")
     };
     Error::InvalidArgument {
         message: format!(
-            "zone {zone} has not been heard for {} s, and {name} can't be moved without it. Wait until it is back; {way_out}",
+            "cannot move keyspace {name}: zone {zone} has been unreachable for {} s. Wait for the zone to return. If it is \
+             permanently lost, {way_out}",
             silent_ms / 1_000
         ),
     }
@@ -119,13 +123,13 @@ impl Members {
                 let seconds = RECENT_MS / 1_000;
                 format!("was reached by {} in the last {seconds} s", peer.name)
             }
-            Some(_) | None => "leads the control group".to_owned(),
+            Some(_) | None => "is the leader of the control group".to_owned(),
         };
         Err(Error::InvalidArgument {
             message: format!(
-                "zone {name} is not lost: its node {} {evidence}. Retiring it would lose the writes that no other zone has. If it \
-                 has just failed, try again in a few seconds. To take a running zone out, alter its keyspaces to other zones, then \
-                 drain and remove its nodes. To accept the loss: kv zone retire {name} --force",
+                "zone {name} is still running: its node {} {evidence}. Retiring it would lose the writes that it has not replicated. \
+                 If it has just failed, try again in a few seconds. To remove a running zone, alter its keyspaces to use other \
+                 zones, then drain and remove its nodes. To accept the loss: kv zone retire {name} --force",
                 alive.name
             ),
         })

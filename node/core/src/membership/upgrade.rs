@@ -156,7 +156,7 @@ impl Node {
             return Ok(());
         }
         let detail = format!(
-            "the cluster is at feature level {}, this node knows {known}",
+            "the cluster is at feature level {}, but this node supports levels up to {known}; run a newer release",
             catalog.level
         );
         Err(Error::Corruption { detail })

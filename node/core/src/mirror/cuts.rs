@@ -311,7 +311,7 @@ impl Mirrors {
         let keyspace = routed.group.keyspace;
         let asked = self.cuts.get(&keyspace).map_or(0, |cuts| cuts.asked.len());
         if asked >= MIRROR_ASKED_MAX {
-            let what = "the queue of those who wait for a mirror".to_owned();
+            let what = "the queue of requests waiting for a mirror update".to_owned();
             desk.answer(routed.origin, Err(Error::Overloaded { what }));
             return;
         }
@@ -353,6 +353,7 @@ impl Mirrors {
 
 fn not_mirrored() -> Error {
     Error::InvalidArgument {
-        message: "the keyspace has no mirrors: its mode is not snapshot, or it has one zone".into(),
+        message: "the keyspace has no mirrors: it is not in snapshot mode, or it has only one zone"
+            .into(),
     }
 }

@@ -99,8 +99,7 @@ impl Read for MirrorRead<'_> {
                 }
                 // Damage in a version of another generation does not affect this one.
                 if is_damaged {
-                    let detail =
-                        format!("a value of the key {} is damaged", user_key.escape_ascii());
+                    let detail = format!("a value of key {} is damaged", user_key.escape_ascii());
                     outcome = Err(StorageError::Corruption { detail });
                     return ControlFlow::Break(());
                 }
@@ -120,7 +119,7 @@ impl Read for MirrorRead<'_> {
     ) -> Result<(), StorageError> {
         // No query that a mirror answers reads backwards.
         Err(StorageError::Corruption {
-            detail: "a mirror is not read backwards".to_owned(),
+            detail: "mirrors do not support reverse scans".to_owned(),
         })
     }
 }

@@ -302,7 +302,7 @@ impl Window<'_> {
             return Err(corrupt(
                 &ShardMetaKey::encode(group),
                 format!(
-                    "changes {} to {} are not all there: {found:?}",
+                    "the change log is incomplete between changes {} and {}; found {found:?}",
                     self.after, self.through
                 ),
             ));

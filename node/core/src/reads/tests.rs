@@ -334,7 +334,7 @@ fn a_damaged_record_is_an_error_of_the_read() {
         keys_only: true,
     };
     for query in [Query::Get { key }, scan, Query::Digest { shard: SHARD }] {
-        let detail = "Version \"a\" of shard 1/0: format 9 is not known, 2 is".to_owned();
+        let detail = "Version \"a\" of shard 1/0: unsupported format 9 (expected 2)".to_owned();
         assert_eq!(
             serve(&engine, KEYSPACE, 1, &query),
             Err(Error::Corruption { detail })

@@ -51,7 +51,8 @@ impl Group {
             return true;
         }
         let detail = format!(
-            "group {}: zone {} has writes of it beyond {given}, the last it can have from this store: an old copy",
+            "group {} was started from an outdated copy of its store: zone {} has writes from it beyond number {given}, the last one \
+             that this store can have sent",
             self.id, arrived.from.zone
         );
         context.out.notices.push(Notice::Damaged { detail });

@@ -24,7 +24,7 @@ impl Step<'_, '_, '_> {
             clippy::expect_used,
             reason = "2^64 changes of one shard do not happen; going on would repeat a number"
         )]
-        let next = next.expect("the number of a shard's changes does not overflow");
+        let next = next.expect("the shard's change counter overflowed");
         self.meta.changes = next;
         next
     }

@@ -20,8 +20,12 @@ impl From<Crowding> for Error {
                 bytes,
                 limit: SIBLINGS_BYTES_MAX,
             },
-            Crowding::Fields(fields) => Self::too_large("fields of a map", fields, MAP_FIELDS_MAX),
-            Crowding::FieldBytes(bytes) => Self::too_large("bytes of a map", bytes, MAP_BYTES_MAX),
+            Crowding::Fields(fields) => {
+                Self::too_large("the number of fields in the map", fields, MAP_FIELDS_MAX)
+            }
+            Crowding::FieldBytes(bytes) => {
+                Self::too_large("the size of the map in bytes", bytes, MAP_BYTES_MAX)
+            }
         }
     }
 }

@@ -40,7 +40,12 @@ impl DamagedValues {
             let is_there = |held: &Bytes| place_in(&record.bytes, held) == Some(value.range());
             let (dot, _) = values(&set)
                 .find(|(_, held)| is_there(held))
-                .ok_or_else(|| keys::corrupt(stored, "the damaged bytes are not a value"))?;
+                .ok_or_else(|| {
+                    keys::corrupt(
+                        stored,
+                        "the damaged byte range does not match any value in the record",
+                    )
+                })?;
             damaged.0.push((dot, value.clone()));
         }
         damaged.equalize(&mut set);
@@ -87,8 +92,8 @@ impl DamagedValues {
         let mut damaged = Vec::new();
         for (old, value) in values(&set).filter_map(|(dot, value)| Some((self.of(dot)?, value))) {
             let range = place_in(&bytes, value).filter(|range| range.len() == old.range().len());
-            let range =
-                range.ok_or_else(|| keys::corrupt(stored, "a damaged value has changed"))?;
+            let range = range
+                .ok_or_else(|| keys::corrupt(stored, "a damaged value changed unexpectedly"))?;
             damaged.push(old.moved_to(range.start));
         }
         Ok(PartialRecord { bytes, damaged })

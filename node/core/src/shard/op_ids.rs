@@ -124,7 +124,10 @@ impl Step<'_, '_, '_> {
         context: &CausalContext,
     ) {
         let beside_hash = changed.map_or(0, |changed| changed.unsigned_abs().saturating_add(1));
-        assert!(beside_hash <= CHANGED_MAX, "changes of fields are bounded");
+        assert!(
+            beside_hash <= CHANGED_MAX,
+            "the number of changed fields exceeds the limit"
+        );
         let operation = OpIdRecord {
             dot,
             context: context.clone(),
@@ -258,7 +261,12 @@ fn entered_by(
 /// The stored operations of a log entry that has entered some which are not forgotten.
 fn order_of(read: &dyn Read, place: Place, index: u64) -> Result<(Vec<u8>, Bytes), Error> {
     let stored = OpOrderKey::encode(place, index);
-    let missing = || keys::corrupt(&stored, "operations that were not forgotten are missing");
+    let missing = || {
+        keys::corrupt(
+            &stored,
+            "an op id record that should still be retained is missing",
+        )
+    };
     let record = read.get(&stored)?.ok_or_else(missing)?;
     Ok((stored, record))
 }

@@ -144,7 +144,7 @@ impl Part {
     }
 
     fn enter(&mut self, index: u64, id: u128) {
-        assert!(index >= self.last_index, "the log goes on");
+        assert!(index >= self.last_index, "log indexes must increase");
         let Some(entry) = self.entry(index) else {
             return;
         };

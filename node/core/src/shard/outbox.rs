@@ -56,7 +56,7 @@ impl Step<'_, '_, '_> {
         let kept = bytes.and_then(|bytes| self.meta.outbox_bytes.checked_sub(bytes));
         assert!(
             kept.is_some() && last > floor,
-            "the outbox drops what it holds, once"
+            "the outbox dropped an entry that it does not contain"
         );
         self.meta.outbox_bytes = kept.unwrap_or(0);
         totals.dropped = bytes_through;
@@ -73,7 +73,12 @@ fn record(read: &dyn Read, place: Place, dot: Dot) -> Result<OutboxRecord, Error
 }
 
 fn bytes_of(read: &dyn Read, stored: &[u8]) -> Result<Bytes, Error> {
-    let missing = || keys::corrupt(stored, "an effect that was not dropped is missing");
+    let missing = || {
+        keys::corrupt(
+            stored,
+            "an outbox entry that should still be retained is missing",
+        )
+    };
     TolerantRead(read).get(stored)?.ok_or_else(missing)
 }
 

@@ -93,7 +93,7 @@ impl<'s, 'w, 'e> Step<'s, 'w, 'e> {
             return Ok(());
         }
         self.get(&held.stored)?;
-        Err(keys::corrupt(&held.stored, "a value was unreadable"))
+        Err(keys::corrupt(&held.stored, "a value is unreadable"))
     }
 
     /// The counter of `dot` is taken and its effect kept for other zones.

@@ -147,7 +147,7 @@ impl Step<'_, '_, '_> {
                     ..op.op_id
                 })?
                 .is_some();
-        Ok(late.then(|| conflict("the part arrived after its transaction had ended")))
+        Ok(late.then(|| conflict("the prepare request arrived after the transaction had ended")))
     }
 
     fn vote(&self, intent: &Intent) -> Result<Vote, Error> {
@@ -342,7 +342,7 @@ impl Step<'_, '_, '_> {
             return Ok(Err(Error::KeyspaceMoving));
         }
         if self.locks.against(part).is_some() {
-            return Ok(Err(conflict("a key is part of a prepared transaction")));
+            return Ok(Err(conflict("a key is locked by another transaction")));
         }
         for key in part.keys() {
             if !self.is_locked(key) {
@@ -360,7 +360,9 @@ impl Step<'_, '_, '_> {
             }
             if !conditions::holds(&*self.work, self.place, one, reader)? {
                 return Ok(if refuse {
-                    Err(conflict("a comparison does not hold"))
+                    Err(conflict(
+                        "a key or range that the transaction read or compared has changed",
+                    ))
                 } else {
                     Ok(false)
                 });

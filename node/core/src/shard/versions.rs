@@ -298,7 +298,7 @@ pub(super) fn count(counter: &mut u64, before: usize, after: usize) {
     let counted = counter.saturating_add(after).checked_sub(before);
     assert!(
         counted.is_some(),
-        "nothing goes that was not counted when it came"
+        "cannot remove a version that was never counted"
     );
     *counter = counted.unwrap_or(0);
 }

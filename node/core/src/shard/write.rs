@@ -207,7 +207,7 @@ impl Step<'_, '_, '_> {
             clippy::expect_used,
             reason = "2^64 writes of one shard do not happen; going on would reuse a dot"
         )]
-        let dot = Dot::new(own, counter.expect("a shard's counter does not overflow"));
+        let dot = Dot::new(own, counter.expect("the shard's write counter overflowed"));
         self.meta.received.advance(own, dot.counter);
         dot
     }

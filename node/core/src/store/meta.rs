@@ -219,7 +219,7 @@ impl ShardMeta {
         }
         assert!(
             self.received.includes(&self.dropped),
-            "only what was received is dropped"
+            "cannot drop writes that were never received"
         );
     }
 }

@@ -29,7 +29,7 @@ pub enum RecordError {
         len: usize,
     },
     /// A format this program does not know.
-    #[error("format {found} is not known, {known} is")]
+    #[error("unsupported format {found} (expected {known})")]
     Format {
         /// The format found.
         found: u8,
@@ -37,7 +37,7 @@ pub enum RecordError {
         known: u8,
     },
     /// The body does not read as what it should be.
-    #[error("body does not read: {reason}")]
+    #[error("cannot decode the record body: {reason}")]
     Body {
         /// In the decoder's words.
         reason: String,
@@ -123,7 +123,7 @@ pub fn append<T: Serialize>(record: Vec<u8>, body: &T) -> Vec<u8> {
         clippy::panic,
         reason = "a vector takes any length, and no body of ours refuses to be serialized"
     )]
-    encoded.unwrap_or_else(|error| panic!("a record body is always serializable: {error}"))
+    encoded.unwrap_or_else(|error| panic!("cannot encode a record body: {error}"))
 }
 
 /// Reads what [`encode`] wrote.
@@ -138,7 +138,10 @@ pub fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, RecordError> {
     if rest.is_empty() {
         Ok(value)
     } else {
-        Err(RecordError::body(format!("{} trailing bytes", rest.len())))
+        Err(RecordError::body(format!(
+            "{} unexpected trailing bytes",
+            rest.len()
+        )))
     }
 }
 

@@ -88,7 +88,7 @@ impl RecordCache {
         }
         assert!(
             self.bytes <= self.bytes_max,
-            "it takes what it is given at most"
+            "the record cache exceeds its size limit"
         );
     }
 

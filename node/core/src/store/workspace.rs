@@ -153,7 +153,7 @@ impl<'a> Workspace<'a> {
         if !self.damaged.contains_key(key) {
             return Ok(());
         }
-        let detail = format!("a value of the record {} is damaged", key.escape_ascii());
+        let detail = format!("a value of record {} is damaged", key.escape_ascii());
         self.noting_damage(Err(StorageError::Corruption { detail }))
     }
 

@@ -158,7 +158,7 @@ impl Core {
         (transaction, parts): (Transaction, BTreeMap<ShardId, Part>),
     ) {
         if self.coordinations.open.len() >= COORDINATIONS_MAX {
-            let what = "the table of transactions".to_owned();
+            let what = "the table of active transactions".to_owned();
             self.desk
                 .answer(routed.origin, Err(Error::Overloaded { what }));
             return;
@@ -438,7 +438,7 @@ fn answer_once(open: &mut Coordination, result: Result<Response, Error>, desk: &
 
 fn unanswered() -> Error {
     Error::Conflict {
-        what: "a shard did not answer in time".to_owned(),
+        what: "a shard did not respond in time".to_owned(),
     }
 }
 

@@ -16,25 +16,33 @@ impl Node {
     pub(super) fn check_transaction(transaction: &Transaction) -> Result<(), Error> {
         let operations =
             transaction.compare.len() + transaction.then.len() + transaction.otherwise.len();
-        limit("operations", operations, TRANSACTION_OPERATIONS_MAX)?;
+        limit(
+            "the number of operations in the transaction",
+            operations,
+            TRANSACTION_OPERATIONS_MAX,
+        )?;
         let compared: usize = transaction.compare.iter().map(Compare::encoded_bytes).sum();
         let actions = transaction.then.iter().chain(&transaction.otherwise);
         let bytes = compared + actions.clone().map(Action::encoded_bytes).sum::<usize>();
-        limit("transaction bytes", bytes, TRANSACTION_BYTES_MAX)?;
+        limit(
+            "the transaction size in bytes",
+            bytes,
+            TRANSACTION_BYTES_MAX,
+        )?;
         let compared = transaction.compare.iter().filter_map(Compare::key);
         for key in compared.chain(actions.clone().map(Action::key)) {
             if key.is_empty() {
-                let message = "a key has at least one byte".to_owned();
+                let message = "the key must not be empty".to_owned();
                 return Err(Error::InvalidArgument { message });
             }
-            limit("key bytes", key.len(), KEY_SIZE_BYTES_MAX)?;
+            limit("the key size in bytes", key.len(), KEY_SIZE_BYTES_MAX)?;
             check_unreserved(key)?;
         }
         for action in actions {
             if let Action::Write { content, .. } = action {
                 check_fields(content)?;
                 let bytes = content.size_bytes();
-                limit("value bytes", bytes, VALUE_SIZE_BYTES_MAX)?;
+                limit("the value size in bytes", bytes, VALUE_SIZE_BYTES_MAX)?;
             }
         }
         check_repeated_writes(&transaction.then)?;
@@ -62,7 +70,7 @@ impl Node {
                 | Compare::Context { key, .. } => keyspace.shard_of(key),
             };
             if shard.0 >= keyspace.shards {
-                let message = format!("there is no shard {}", shard.0);
+                let message = format!("the keyspace has no shard {}", shard.0);
                 return Err(Error::InvalidArgument { message });
             }
             parts

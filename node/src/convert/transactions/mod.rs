@@ -42,7 +42,7 @@ impl Scope<'_> {
     ) -> Result<Prepared, Failure> {
         let operations = transact.compare.len() + transact.then.len() + transact.otherwise.len();
         if operations == 0 {
-            let message = "a transaction without comparisons and actions";
+            let message = "a transaction must contain at least one comparison or action";
             return Err(Failure::invalid("INVALID_ARGUMENT", message));
         }
         check_size(operations, parts::bytes_of_transact(&transact))?;
@@ -156,7 +156,7 @@ fn check_size(operations: usize, bytes: usize) -> Result<(), Failure> {
     let reason = "TRANSACTION_TOO_LARGE";
     if operations > TRANSACTION_OPERATIONS_MAX {
         let message = format!(
-            "transaction of {operations} comparisons and actions exceeds {TRANSACTION_OPERATIONS_MAX}"
+            "the transaction has {operations} comparisons and actions, which exceeds the limit of {TRANSACTION_OPERATIONS_MAX}"
         );
         return Err(Failure::invalid(reason, message)
             .with("found", operations)

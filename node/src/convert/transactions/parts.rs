@@ -45,7 +45,10 @@ impl Scope<'_> {
         let shards = self.keyspace.shards;
         let shard = u16::try_from(range.shard).ok().filter(|at| *at < shards);
         let Some(shard) = shard else {
-            let message = format!("shard {} of a range is not below {shards}", range.shard);
+            let message = format!(
+                "a range comparison refers to shard {}, but the keyspace has only {shards} shards, numbered from 0",
+                range.shard
+            );
             return Err(Failure::invalid("INVALID_ARGUMENT", message));
         };
         check_bound(&range.from)?;
@@ -109,7 +112,7 @@ impl Scope<'_> {
         check_key(&put.key)?;
         check_value(&put.value)?;
         if put.lease.is_some() {
-            let message = "a put in a transaction is attached to no lease";
+            let message = "a put in a transaction cannot be attached to a lease";
             return Err(Failure::invalid("INVALID_ARGUMENT", message));
         }
         let intent = self.intent(&put.key, put.intent, &put.context, &put.expected)?;
@@ -140,7 +143,7 @@ fn check_bound(bound: &[u8]) -> Result<(), Failure> {
     if bound.len() > limit {
         return Err(Failure::too_large(
             "KEY_TOO_LARGE",
-            "bound of a range",
+            "range bound",
             bound.len(),
             limit,
         ));

@@ -73,7 +73,9 @@ pub(super) fn range_from_wire(bytes: &[u8], log: Incarnation) -> Result<u128, Fa
 fn bad_stamp(what: &str) -> Failure {
     Failure::invalid(
         "BAD_TOKEN",
-        format!("the stamp of a {what} is not one of ours"),
+        format!(
+            "invalid {what} stamp in a comparison; pass the stamp exactly as a stamped read returned it"
+        ),
     )
 }
 impl Scope<'_> {

@@ -54,7 +54,7 @@ pub(super) fn copy(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
         [] => false,
         [option] if is(option, "REPLACE") => true,
         [option, ..] if is(option, "DB") => {
-            let message = "ERR a key is copied within its own database: leave out DB";
+            let message = "ERR COPY to another database is not supported; omit the DB option";
             return Err(Reply::error(message));
         }
         _ => return Err(refusals::syntax()),

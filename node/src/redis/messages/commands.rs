@@ -92,7 +92,8 @@ impl Session {
         let mut all = own.listener.shared.channels.subscriptions_mut();
         if !all.has_room(topic, names) {
             return Err(Reply::error(format!(
-                "ERR a node has at most {SUBSCRIPTIONS_MAX} subscriptions, to at most {PATTERNS_MAX} patterns; none was made"
+                "ERR this would exceed the node's limit of {SUBSCRIPTIONS_MAX} subscriptions or {PATTERNS_MAX} patterns; no \
+                 subscription was added"
             )));
         }
         for name in names.iter().map(|name| Bytes::copy_from_slice(name)) {
@@ -176,7 +177,7 @@ impl Session {
     async fn subscribers(&self, names: &[Bytes]) -> Result<Reply, Reply> {
         if names.len() > BATCH_OPERATIONS_MAX {
             return Err(Reply::error(format!(
-                "ERR at most {BATCH_OPERATIONS_MAX} channels are counted at once"
+                "ERR cannot count the subscribers of more than {BATCH_OPERATIONS_MAX} channels in one command"
             )));
         }
         self.may_listen_to_all(Topic::Channel, names)?;

@@ -18,7 +18,7 @@ pub(super) fn check_offered(service: &KvService) -> Result<(), Reply> {
     service.admit().map_err(refused)?;
     if service.calls.shared.catalog().level < Level::CHANNELS {
         return Err(Reply::error(
-            "UNAVAILABLE messages are passed on once all nodes are there, and their upgrade is finished: kv upgrade finish",
+            "UNAVAILABLE pub/sub is not available until all nodes have started and the cluster upgrade is finished: kv upgrade finish",
         ));
     }
     Ok(())
@@ -32,7 +32,7 @@ pub(super) fn judge(
 ) -> Result<(), Reply> {
     if name.len() > CHANNEL_BYTES_MAX {
         return Err(Reply::error(format!(
-            "ERR a channel or a pattern has at most {CHANNEL_BYTES_MAX} bytes"
+            "ERR channel name or pattern is longer than the limit of {CHANNEL_BYTES_MAX} bytes"
         )));
     }
     let catalog = service.calls.shared.catalog();

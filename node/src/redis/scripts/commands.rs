@@ -139,7 +139,7 @@ impl Session {
                     return Err(Reply::error(message));
                 }
                 if !self.may_write() {
-                    let message = "NOPERM whoever may write nothing may not forget scripts";
+                    let message = "NOPERM SCRIPT FLUSH requires write permission";
                     return Err(Reply::error(message));
                 }
                 self.door.flush_scripts().await?;

@@ -94,7 +94,7 @@ fn log(_: &Lua, (level, texts): (i64, Variadic<LuaString>)) -> mlua::Result<()> 
         line.extend(text.as_bytes().iter().chain(b" ").take(room));
     }
     let text = String::from_utf8_lossy(line.trim_ascii_end());
-    tracing::debug!(level, %text, "log line of a script");
+    tracing::debug!(level, %text, "Lua script log message");
     Ok(())
 }
 

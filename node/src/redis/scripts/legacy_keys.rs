@@ -66,8 +66,12 @@ impl Redis {
         };
         let database = self.writable_databases().next()?;
         let answer = database.ask_one(Single::Get(get)).await;
-        let answer = answer
-            .inspect_err(|error| tracing::debug!(error.message, "cannot read a script's key"));
+        let answer = answer.inspect_err(|error| {
+            tracing::debug!(
+                error.message,
+                "cannot read a script that an earlier release stored as a key"
+            )
+        });
         let Ok(Worded::Get(get)) = answer else {
             return None;
         };
@@ -90,7 +94,11 @@ impl Redis {
             let databases: Vec<_> = self.writable_databases().filter(|_| is_complete).collect();
             for database in &databases {
                 if let Err(error) = self.migrate_database(database).await {
-                    tracing::debug!(?error, database.keyspace, "cannot migrate scripts yet");
+                    tracing::debug!(
+                        ?error,
+                        database.keyspace,
+                        "cannot move scripts from keys to script files yet; will retry"
+                    );
                     is_complete = false;
                 }
             }

@@ -27,7 +27,7 @@ pub(super) fn check(
     };
     if text.as_bytes().len().saturating_mul(work_per_byte) > REDIS_SCRIPT_MATCH_WORK_MAX {
         return Err(mlua::Error::runtime(
-            "the texts are too long to search one in the other",
+            "the string and pattern are too long: matching them would exceed the script's work limit",
         ));
     }
     Ok(())

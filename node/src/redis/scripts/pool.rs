@@ -39,12 +39,12 @@ impl Pool {
         left: Duration,
         work: impl FnOnce(Instant) -> T + Send + 'static,
     ) -> Result<T, Reply> {
-        let busy = |_| refusal("other scripts are running");
+        let busy = |_| refusal("too many scripts are running on this node");
         let _place = self.places.try_acquire().map_err(busy)?;
         let running = Arc::clone(&self.running).acquire_owned();
         let turn = timeout(left, running).await;
         let Ok(Ok(turn)) = turn else {
-            return Err(refusal("other scripts are running"));
+            return Err(refusal("too many scripts are running on this node"));
         };
         let (done, running) = oneshot::channel();
         let work = move || {
@@ -55,11 +55,12 @@ impl Pool {
         };
         let thread = Builder::new().name("script".to_owned());
         let thread = thread.stack_size(STACK_BYTES).spawn(work);
-        thread.map_err(|error| refusal(&format!("no thread for the script: {error}")))?;
+        thread
+            .map_err(|error| refusal(&format!("cannot start a thread for the script: {error}")))?;
         match timeout(REDIS_SCRIPT_TIME_MAX + GRACE, running).await {
             Ok(Ok(done)) => Ok(done),
-            Ok(Err(_panicked)) => Err(refusal("the script has met a fault of this node")),
-            Err(_elapsed) => Err(refusal("the script does not end")),
+            Ok(Err(_panicked)) => Err(refusal("internal error while running the script")),
+            Err(_elapsed) => Err(refusal("the script did not finish within its time limit")),
         }
     }
 }
@@ -90,7 +91,7 @@ mod tests {
             refused
         };
         let (_, refused) = tokio::join!(futures::future::join_all(busy), late);
-        let why = "UNAVAILABLE other scripts are running; nothing was done";
+        let why = "UNAVAILABLE too many scripts are running on this node; nothing was done";
         assert_eq!(refused, Err(Reply::error(why)));
         assert_eq!(pool.run(Duration::from_secs(1), |_| 7).await, Ok(7));
     }

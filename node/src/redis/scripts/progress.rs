@@ -47,12 +47,14 @@ impl Run {
         let steps = self.steps.get() + 1;
         self.steps.set(steps);
         if steps > REDIS_SCRIPT_STEPS_MAX {
-            self.end(|| format!("the script takes more than {REDIS_SCRIPT_STEPS_MAX} steps"));
+            self.end(|| {
+                format!("the script exceeded the limit of {REDIS_SCRIPT_STEPS_MAX} execution steps")
+            });
         }
         // The clock is read at every step, because one step may copy or search megabytes.
         if Instant::now() > self.until.get() {
             let limit = REDIS_SCRIPT_TIME_MAX.as_millis();
-            self.end(|| format!("the script runs for more than {limit} ms"));
+            self.end(|| format!("the script exceeded the time limit of {limit} ms"));
         }
         match &*self.end.borrow() {
             None => Ok(()),
@@ -89,14 +91,14 @@ impl Run {
         let view = self.view.borrow();
         if view.written_bytes() > TRANSACTION_BYTES_MAX {
             let limit = TRANSACTION_BYTES_MAX;
-            self.end(|| format!("the script writes more than {limit} bytes"));
+            self.end(|| format!("the script exceeded the limit of {limit} written bytes"));
         }
         if view.unread() > 0 {
             let ahead = Instant::now() + REDIS_SCRIPT_AHEAD;
             self.until.set(self.until.get().min(ahead));
         }
         if view.unread() > REDIS_SCRIPT_AHEAD_KEYS || view.missing_listing.is_some() {
-            self.end(|| "enough keys to read first".to_owned());
+            self.end(|| "the script was interrupted to load the keys that it reads".to_owned());
         }
     }
 

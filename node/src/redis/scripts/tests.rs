@@ -237,7 +237,7 @@ fn no_script_runs_for_ever_or_takes_all_memory() {
         ),
         (
             &format!("{a} return a:rep(80):find(a:rep(40) .. 'b', 1, true)"),
-            "too long to search",
+            "pattern are too long",
         ),
         (
             "local t = {} for i = 1, 100 do t = {t, t} end return t",
@@ -253,7 +253,7 @@ fn no_script_runs_for_ever_or_takes_all_memory() {
         ),
         (
             "for i = 1, 9 do redis.call('set', i, string.rep('x', 1000000)) end",
-            "script writes more than",
+            "written bytes",
         ),
     ]);
 }
@@ -339,7 +339,7 @@ fn calls_nest_only_so_deep() {
 fn whoever_takes_all_memory_is_told_so() {
     let greedy = "local t = {} while true do t[#t + 1] = string.rep('x', 1000000) .. #t end";
     let (view, _) = play_for(&call(greedy, &[]), Duration::from_mins(1));
-    assert!(matches!(view.refusal, Some(Reply::Error(why)) if why.contains("bytes of memory")));
+    assert!(matches!(view.refusal, Some(Reply::Error(why)) if why.contains("memory limit")));
 }
 
 #[test]
@@ -402,7 +402,7 @@ fn every_copy_outside_of_lua_counts_against_the_memory_budget() {
             until,
         );
         let refusal = format!("{:?}", view.refusal);
-        assert!(refusal.contains("bytes of memory"), "{copy}: {refusal}");
+        assert!(refusal.contains("memory limit"), "{copy}: {refusal}");
     }
     expect(&[(&format!("{many} redis.log(0, unpack(t))"), Reply::Nothing)]);
     expect_error(&[
@@ -434,7 +434,7 @@ fn no_library_function_runs_long_without_an_interrupt() {
         "a:gmatch(class)",
         "a:gsub(class, '')",
     ] {
-        expect_error(&[(&format!("{texts} return {search}"), "too long to search")]);
+        expect_error(&[(&format!("{texts} return {search}"), "pattern are too long")]);
     }
     let sort = "local a, t = string.rep('a', 4e6), {} for i = 1, 1e4 do t[i] = a end table.sort(t, string.upper)";
     expect_error(&[("return ('a,b'):split(',')", "split"), (sort, "script")]);

@@ -208,7 +208,7 @@ pub(super) fn failure(value: &Value, script: &str) -> Reply {
         (Some(said), _) => message(&said),
         (None, Value::Error(error)) => format!("ERR {}", self::said(error)),
         (None, Value::String(text)) => format!("ERR {}", message(text)),
-        (None, _) => "ERR the script has failed with an error that is no text".to_owned(),
+        (None, _) => "ERR the script raised an error that is not a string".to_owned(),
     };
     Reply::error(format!("{text} script: {script}"))
 }

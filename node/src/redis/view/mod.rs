@@ -234,7 +234,7 @@ impl View {
     }
 
     pub(super) fn publish(&mut self, channel: &Bytes, payload: &Bytes) -> Result<Reply, Reply> {
-        let nobody = || Reply::error("ERR nothing is published from here");
+        let nobody = || Reply::error("ERR PUBLISH is not available in this context");
         self.publisher
             .as_mut()
             .ok_or_else(nobody)?

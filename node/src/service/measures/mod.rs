@@ -136,6 +136,6 @@ const fn may_pass(error: &Error) -> bool {
 /// A core has answered something else than it was asked.
 fn odd() -> Error {
     Error::Corruption {
-        detail: "an answer of another kind".to_owned(),
+        detail: "the response type does not match the request".to_owned(),
     }
 }

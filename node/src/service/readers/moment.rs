@@ -148,7 +148,7 @@ pub(super) fn level_of(
         moment.lineage == keyspace.lineage.0 && moment.shards == u32::from(keyspace.shards);
     if !is_alike || shard.0 >= keyspace.shards {
         let message = format!(
-            "{} has no such part any more: ask for its parts again",
+            "this part of a parallel read no longer matches keyspace {}; request the parts again",
             keyspace.name
         );
         return Err(Failure::invalid("BAD_TOKEN", message));
@@ -157,7 +157,10 @@ pub(super) fn level_of(
         return Ok(ReadLevel::Eventual);
     }
     if moment.zone != scope.zone_name(scope.zone) {
-        let message = format!("these parts are read in zone {}", moment.zone);
+        let message = format!(
+            "the parts of this parallel read were issued in zone {} and must be read there",
+            moment.zone
+        );
         return Err(Failure::invalid("BAD_TOKEN", message));
     }
     if moment.keyspace != keyspace.id.0 {

@@ -29,7 +29,7 @@ pub(super) struct Turn<'a> {
 
 impl Pace {
     pub(super) fn new(bytes_per_s: u64) -> Self {
-        assert!(bytes_per_s > 0, "the configuration allows no less");
+        assert!(bytes_per_s > 0, "parts_bytes_per_s must be positive");
         Self {
             bytes_per_s,
             pages: Semaphore::new(PART_PAGES_MAX),

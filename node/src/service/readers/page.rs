@@ -101,13 +101,13 @@ fn ask(
 fn failure(scope: &Scope<'_>, level: ReadLevel, error: Error) -> Failure {
     if error == Error::ViewLost {
         Failure::moment_lost(
-            "it was closed, nobody has kept it for 30 s, or a node that held it has started again or is short of room",
+            "it was closed or not renewed for 30 s, or a node that held it restarted or is low on disk space",
         )
     } else if matches!(
         (level, &error),
         (ReadLevel::Mirror { .. }, Error::Stale { .. })
     ) {
-        Failure::moment_lost("the mirror keeps two generations")
+        Failure::moment_lost("a mirror keeps only its two latest snapshots")
     } else {
         Failure::named(error, scope.catalog)
     }

@@ -354,7 +354,7 @@ fn selection(keys: Option<kv::watch_request::Keys>) -> Result<Selection, Failure
         Some(Keys::Prefix(prefix)) => Ok(Selection::Prefix(prefix)),
         None => Err(Failure::invalid(
             "INVALID_ARGUMENT",
-            "neither a key nor a prefix to watch",
+            "a watch must specify a key or a prefix",
         )),
     }
 }

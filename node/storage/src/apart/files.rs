@@ -64,7 +64,7 @@ impl ValueFile {
         }
         let (file, at) = (self.number, place.at);
         Err(corrupt(format!(
-            "file {file} of values, byte {at}: checksum mismatch"
+            "checksum mismatch in value file {file} at byte {at}"
         )))
     }
 }
@@ -78,7 +78,7 @@ pub(super) fn read_value(
     place: Place,
     into: &mut [u8],
 ) -> Result<(), StorageError> {
-    let missing = || corrupt(format!("file {} of values is missing", place.file));
+    let missing = || corrupt(format!("value file {} is missing", place.file));
     pinned
         .get(&place.file)
         .ok_or_else(missing)?

@@ -60,7 +60,7 @@ impl MemoryFiles {
 
     fn on<T>(&self, number: u32, act: impl FnOnce(&mut File) -> T) -> Result<T, StorageError> {
         let mut files = self.files();
-        let missing = || corrupt(format!("file {number} of values is missing"));
+        let missing = || corrupt(format!("value file {number} is missing"));
         files.get_mut(&number).map(act).ok_or_else(missing)
     }
 }
@@ -77,14 +77,17 @@ impl Files for MemoryFiles {
 
     fn create(&self, number: u32) -> Result<(), StorageError> {
         let before = self.files().insert(number, File::default());
-        assert!(before.is_none(), "no number is given twice");
+        assert!(before.is_none(), "value file numbers must be unique");
         Ok(())
     }
 
     fn append(&self, number: u32, at: u64, bytes: &[u8]) -> Result<(), StorageError> {
         self.on(number, |file| {
             let at = usize::try_from(at).unwrap_or(usize::MAX);
-            assert!(at == file.bytes.len(), "a file grows at its end");
+            assert!(
+                at == file.bytes.len(),
+                "a value file must be appended to at its end"
+            );
             file.bytes.extend_from_slice(bytes);
         })
     }
@@ -99,7 +102,7 @@ impl Files for MemoryFiles {
             let there = file.bytes.get(at..at.saturating_add(into.len()));
             there.map(|there| into.copy_from_slice(there))
         })?
-        .ok_or_else(|| corrupt(format!("file {number} of values is too short")))
+        .ok_or_else(|| corrupt(format!("value file {number} is too short")))
     }
 
     fn remove(&self, number: u32) {

@@ -82,7 +82,7 @@ impl ApartEngine {
             return Ok(keys);
         }
         Err(corrupt(format!(
-            "which records name file {file} of values does not read"
+            "cannot decode the index of records that refer to value file {file}"
         )))
     }
 

@@ -89,7 +89,7 @@ pub(super) fn without(record: &[u8], parts: &[Part]) -> Bytes {
 
 /// The parts of a marked record that lie elsewhere, and the rest of it.
 pub(super) fn parts(record: &[u8]) -> Result<(Vec<Part>, &[u8]), StorageError> {
-    let damaged = || corrupt("a record that names places does not read");
+    let damaged = || corrupt("cannot decode the value file pointers of a record");
     let (head, mut rest) = record.split_at_checked(HEAD_BYTES).ok_or_else(damaged)?;
     let &[MARK, FORMAT, high, low] = head else {
         return Err(damaged());
@@ -117,7 +117,7 @@ pub(super) fn whole(
     mut read: impl FnMut(Part, &mut [u8]) -> Result<(), StorageError>,
 ) -> Result<Vec<u8>, StorageError> {
     let (parts, mut rest) = parts(record)?;
-    let damaged = || corrupt("values overlap in a record that names places");
+    let damaged = || corrupt("the value file pointers of a record overlap");
     let value_bytes: usize = parts
         .iter()
         .map(|part| part.range().map_or(0, |range| range.len()))

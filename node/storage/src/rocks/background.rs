@@ -15,7 +15,7 @@ pub(super) fn spawn(
 ) -> Result<JoinHandle<()>, StorageError> {
     let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run);
     thread.map_err(|error| StorageError::Io {
-        detail: format!("start the thread {name}: {error}"),
+        detail: format!("cannot start thread {name}: {error}"),
     })
 }
 

@@ -42,6 +42,6 @@ pub(super) fn from_opening(path: &Path, error: &rocksdb::Error) -> StorageError 
 
 pub(super) fn from_io(what: &str, path: &Path, error: &std::io::Error) -> StorageError {
     StorageError::Io {
-        detail: format!("{what} {}: {error}", path.display()),
+        detail: format!("cannot {what} {}: {error}", path.display()),
     }
 }

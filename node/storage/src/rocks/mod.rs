@@ -117,7 +117,7 @@ impl Inner {
     fn family(&self, family: Family) -> Result<&ColumnFamily, StorageError> {
         let name = options::family_name(family);
         self.db.cf_handle(name).ok_or_else(|| StorageError::Format {
-            detail: format!("no column family {name}"),
+            detail: format!("column family {name} is missing"),
         })
     }
 

@@ -181,7 +181,7 @@ fn with(option: &str) -> Options {
     )]
     Options::default()
         .get_options_from_string(option)
-        .expect("RocksDB knows the option")
+        .expect("RocksDB must accept the option string")
 }
 
 /// Read at random and kept: filters, compression, blocks of a few records.

@@ -73,7 +73,7 @@ fn check_unused(path: &Path) -> Result<(), StorageError> {
     };
     if has_files(path, has_data)? {
         return Err(StorageError::Corruption {
-            detail: format!("{}: CURRENT is missing", path.display()),
+            detail: format!("{}: the RocksDB file CURRENT is missing", path.display()),
         });
     }
     Ok(())

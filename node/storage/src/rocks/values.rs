@@ -108,7 +108,7 @@ fn damaged_or(what: &str, path: &Path, error: &std::io::Error) -> StorageError {
         return errors::from_io(what, path, error);
     }
     StorageError::Corruption {
-        detail: format!("{what} {}: {error}", path.display()),
+        detail: format!("cannot {what} {}: {error}", path.display()),
     }
 }
 

@@ -30,11 +30,14 @@ pub(super) fn promote(
     }
     check(catalog, old, zone)?;
     if !force {
-        return Err(refused(
-            "nobody can know that the home zone has stopped: it may still acknowledge writes to whoever reaches it, and what \
-             this mirror has not seen comes back as siblings or not at all. Where the home zone answers, a failover loses \
-             nothing. To promote all the same: --force",
-        ));
+        let name = &old.name;
+        let to = catalog.zones.get(&zone).map_or("ZONE", String::as_str);
+        return Err(refused(format!(
+            "promotion requires --force, because the cluster cannot verify that the home zone has stopped. The home zone may still \
+             acknowledge writes, and writes that this mirror has not received will later reappear as siblings or be lost. If the \
+             home zone is reachable, move it without data loss: kv failover {name} --to {to}. To promote anyway: kv promote {name} \
+             --zone {to} --force"
+        )));
     }
     let change = PolicyChange {
         home: Some(zone),
@@ -66,22 +69,28 @@ fn check(catalog: &Catalog, old: &Keyspace, zone: ZoneId) -> Result<(), Error> {
     if policy.mode != Mode::Snapshot {
         let mode = policy.mode.name();
         return Err(refused(format!(
-            "a mirror is promoted, and a keyspace of mode {mode} has none: its zones serve without the one that is lost"
+            "only snapshot keyspaces have mirrors to promote; a keyspace in {mode} mode keeps serving from its remaining zones"
         )));
     }
     if policy.home == Some(zone) {
-        return Err(refused(format!("zone {} is the home zone", name())));
-    }
-    if !policy.zones.contains(&zone) {
         return Err(refused(format!(
-            "zone {} does not mirror the keyspace",
+            "zone {} is already the home zone of the keyspace; specify a zone that mirrors it",
             name()
         )));
     }
+    if !policy.zones.contains(&zone) {
+        return Err(refused(format!(
+            "zone {} does not mirror the keyspace; to list its zones: kv keyspace show {}",
+            name(),
+            old.name
+        )));
+    }
     if old.alter.is_some() {
-        return Err(refused(
-            "an alter or a promotion is under way: wait for it or cancel it",
-        ));
+        let name = &old.name;
+        return Err(refused(format!(
+            "keyspace {name} is already being altered or promoted; wait for that to finish, or cancel it: kv keyspace alter {name} \
+             --cancel"
+        )));
     }
     Ok(())
 }
@@ -95,7 +104,9 @@ pub(super) fn give_up_return(catalog: &mut Catalog, current: &Keyspace) -> Resul
         next = catalog.keyspaces.get(&id).and_then(|found| found.before);
     }
     if deposed.is_empty() {
-        return Err(refused("no deposed home zone is waited for"));
+        return Err(refused(
+            "nothing to give up: the keyspace is not waiting for writes from a former home zone",
+        ));
     }
     for id in deposed {
         end(catalog, id, Returned::GivenUp);

@@ -148,7 +148,7 @@ impl KeyReader {
             self.payload_bytes = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
         }
         if shared > self.key.len().min(key_bytes) || key_bytes > NAME_SIZE_BYTES_MAX {
-            return Err(RecordError::body("a key longer than keys are"));
+            return Err(RecordError::body("invalid key length"));
         }
         self.key.truncate(shared);
         self.key.extend_from_slice(reader.take(key_bytes - shared)?);
@@ -167,7 +167,7 @@ impl KeyReader {
     ) -> Result<Plain, RecordError> {
         let has = |bit: u8| self.shape & bit != 0;
         if has(shape::WHOLE) || (has(shape::TOMBSTONE) && self.payload_bytes != 0) {
-            return Err(RecordError::body("a record of no shape there is"));
+            return Err(RecordError::body("invalid record flags"));
         }
         let place = if has(shape::OTHER_INCARNATION) {
             reader.len()?
@@ -205,7 +205,7 @@ impl KeyReader {
 fn read_dot(reader: &mut Reader<'_>, (of, least): (Incarnation, u64)) -> Result<Dot, RecordError> {
     let counter = least.wrapping_add(reader.varint()?);
     if counter == 0 {
-        return Err(RecordError::body("a dot of counter 0"));
+        return Err(RecordError::body("write id (dot) has counter 0"));
     }
     Ok(Dot::new(of, counter))
 }
@@ -221,7 +221,7 @@ fn read_others(
         let (incarnation, _) = incarnations.at(place)?;
         let counter = reader.varint()?;
         if counter == 0 || incarnation == own {
-            return Err(RecordError::body("a context that says nothing, or twice"));
+            return Err(RecordError::body("empty or duplicate context entry"));
         }
         others.push((incarnation, counter));
     }

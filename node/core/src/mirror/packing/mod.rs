@@ -96,7 +96,8 @@ impl Incarnations {
     }
 
     fn at(&self, place: usize) -> Result<(Incarnation, u64), RecordError> {
-        let unknown = || RecordError::body("an incarnation that the page does not name");
+        let unknown =
+            || RecordError::body("reference to an incarnation that is not listed in the page");
         self.0.get(place).copied().ok_or_else(unknown)
     }
 }
@@ -165,7 +166,9 @@ pub(super) fn unpack(bytes: &[u8]) -> Result<Records, RecordError> {
     }
     let count = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
     if count > MIRROR_PAGE_VISITS {
-        return Err(RecordError::body(format!("a page of {count} records")));
+        return Err(RecordError::body(format!(
+            "too many records in one page: {count}"
+        )));
     }
     let incarnations = Incarnations::read(&mut reader)?;
     let mut log = DotReader::begin(&mut reader)?;
@@ -173,7 +176,7 @@ pub(super) fn unpack(bytes: &[u8]) -> Result<Records, RecordError> {
     let (mut records, mut size) = (Vec::new(), 0_usize);
     for _ in 0..count {
         if size >= MIRROR_PAGE_BYTES {
-            return Err(RecordError::body("a page larger than pages are"));
+            return Err(RecordError::body("the page exceeds the size limit"));
         }
         let (key, packed) = keys.read(&mut reader, &incarnations)?;
         size = size
@@ -188,7 +191,7 @@ pub(super) fn unpack(bytes: &[u8]) -> Result<Records, RecordError> {
     }
     if reader.left() > 0 {
         return Err(RecordError::body(format!(
-            "{} trailing bytes",
+            "{} unexpected trailing bytes",
             reader.left()
         )));
     }

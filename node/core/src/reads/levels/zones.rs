@@ -139,7 +139,7 @@ impl ZoneReads {
             key,
         } = node.zones_to_ask(routed.group, &read, count)?;
         if self.open.len() >= ZONE_READS_MAX {
-            let what = "the list of reads of several zones".to_owned();
+            let what = "the table of pending multi-zone reads".to_owned();
             return Err(Error::Overloaded { what });
         }
         self.next = self.next.saturating_add(1);
@@ -232,7 +232,7 @@ impl Node {
         let keyspace = self.catalog.keyspaces.get(&read.keyspace);
         let policy = &keyspace.ok_or(Error::KeyspaceNotFound)?.policy;
         let Query::Get { key } = &read.query else {
-            let level = format!("zones:{count} on reads of more than one key");
+            let level = format!("zones:{count} for reads of more than one key");
             return Err(Error::LevelUnsupported { level });
         };
         let asked = match policy.mode {
@@ -242,7 +242,7 @@ impl Node {
         };
         if count == 0 || usize::from(count) > policy.zones.len() {
             let message = format!(
-                "the keyspace is in {} zones, which {count} zones cannot be of",
+                "invalid read level zones:{count}: the number must be between 1 and {}, the number of zones of the keyspace",
                 policy.zones.len()
             );
             return Err(Error::InvalidArgument { message });

@@ -264,7 +264,10 @@ impl Group {
         };
         if !anti_entropy::states_are_valid(&states) {
             self.replication.receiver.comparing = None;
-            let detail = format!("states to compare of group {} do not read", self.id);
+            let detail = format!(
+                "cannot decode the key states that group {} received during anti-entropy",
+                self.id
+            );
             context.out.notices.push(Notice::Damaged { detail });
             return;
         }

@@ -272,7 +272,7 @@ fn an_operations_or_meta_record_of_an_unknown_format_is_refused() {
         batch.put(stored.clone(), bytes("\u{63}"));
         zone.engine.write(&batch, Durability::Buffered).unwrap();
         let loaded = Shard::load(group, &zone.engine, PlantedBugs::default()).map(|_| ());
-        let reason = format!("format 99 is not known, {known} is");
+        let reason = format!("unsupported format 99 (expected {known})");
         assert_eq!(loaded.unwrap_err(), keys::corrupt(&stored, &reason));
     }
 }

@@ -35,7 +35,7 @@ impl ChangeKey {
         rest(stored)?
             .try_into()
             .map(u64::from_be_bytes)
-            .map_err(|_length| corrupt(stored, "the key has another length than its kind"))
+            .map_err(|_length| corrupt(stored, "the key has the wrong length for its record type"))
     }
 
     /// Changes with numbers from `first` to `last`, both included.

@@ -97,7 +97,7 @@ impl OutboxKey {
         let bytes_through = bytes_before.saturating_add(bytes);
         assert!(
             bytes_through < u64::MAX,
-            "an incarnation ships less than 2^64 bytes"
+            "the outbox byte counter overflowed"
         );
         if let Some(through) = record.get_mut(place..place + NUMBER_BYTES) {
             through.copy_from_slice(&bytes_through.to_be_bytes());
@@ -132,7 +132,7 @@ impl OutboxKey {
             .ok()
             .and_then(|len| bytes_through.checked_sub(len));
         let bytes_before =
-            before.ok_or_else(|| at(stored)(RecordError::body("bytes do not add up")))?;
+            before.ok_or_else(|| at(stored)(RecordError::body("inconsistent byte offsets")))?;
         Ok(OutboxFrame {
             bytes_before,
             bytes_through,

@@ -22,7 +22,7 @@ impl PeerStoreKey {
     pub fn node(stored: &[u8]) -> Result<NodeId, Error> {
         let bytes = rest(stored)?
             .try_into()
-            .map_err(|_length| corrupt(stored, "the key is not a node"))?;
+            .map_err(|_length| corrupt(stored, "the key is not a node id"))?;
         Ok(NodeId(u64::from_be_bytes(bytes)))
     }
 

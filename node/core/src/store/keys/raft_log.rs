@@ -81,6 +81,6 @@ impl RaftStateKey {
                 epoch: u32::from_be_bytes(epoch.try_into().ok()?),
             })
         };
-        parts().ok_or_else(|| corrupt(stored, "the key names no group"))
+        parts().ok_or_else(|| corrupt(stored, "the key contains no group id"))
     }
 }

@@ -435,7 +435,9 @@ fn an_effect_of_the_format_before_reads_as_a_change_without_number() {
     *format = 3;
     let refused = OutboxKey::decode_record(&stored, &record).unwrap_err();
     assert!(
-        refused.to_string().contains("format 3 is not known, 2 is"),
+        refused
+            .to_string()
+            .contains("unsupported format 3 (expected 2)"),
         "{refused}"
     );
 }
@@ -536,5 +538,5 @@ fn what_a_later_release_wrote_is_refused_by_its_level() {
     let record = CatalogKey::encode_record(Header::default(), &catalog);
     let refused = CatalogKey::decode_record(&CatalogKey::encode(), &record);
     let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("a later release"), "{refused}");
+    assert!(refused.contains("a newer release"), "{refused}");
 }

@@ -63,7 +63,7 @@ pub(super) fn read_dot(stored: &[u8]) -> Result<Dot, Error> {
 pub(super) fn read_sixteen(stored: &[u8]) -> Result<[u8; 16], Error> {
     rest(stored)?
         .try_into()
-        .map_err(|_length| corrupt(stored, "the key has another length than its kind"))
+        .map_err(|_length| corrupt(stored, "the key has the wrong length for its record type"))
 }
 
 /// Such keys of `incarnation` with counters in `[first, last]`.

@@ -42,7 +42,7 @@ pub(super) fn mend(folder: &Path, accepts_loss: bool) -> Result<(), StorageError
             let (log, at) = torn();
             Err(StorageError::Corruption {
                 detail: format!(
-                    "{}: writes that were synced are damaged or missing from byte {at} on",
+                    "WAL file {}: fsynced writes are damaged or missing from byte {at} on",
                     log.display()
                 ),
             })
@@ -88,13 +88,13 @@ fn shorten(path: &Path, length: u64) -> Result<(), StorageError> {
         let file = File::options().write(true).open(path)?;
         let before = file.metadata()?.len();
         if before > length {
-            tracing::warn!(file = %path.display(), length, before, "a crash has torn the last writes: cut off");
+            tracing::warn!(file = %path.display(), length, before, "truncating a write that a crash left incomplete in the WAL");
             file.set_len(length)?;
             file.sync_all()?;
         }
         Ok(())
     };
-    shorten().map_err(|error| errors::from_io("cut", path, &error))
+    shorten().map_err(|error| errors::from_io("truncate", path, &error))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, StorageError> {
