@@ -1,5 +1,5 @@
-# The image, for those who have a registry: docker build --file deploy/Dockerfile --tag meridian .
-# `make image` makes the same one of this machine's binaries, without a registry.
+# Builds the Meridian image from source (needs access to a registry): docker build --file deploy/Dockerfile --tag meridian .
+# `make image` builds the same image from locally built binaries, without a registry.
 FROM rust:1-bookworm AS build
 WORKDIR /src
 COPY . .

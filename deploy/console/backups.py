@@ -23,17 +23,17 @@ def check_backups(page: Page) -> None:
                 rehearse(page, f"{work}/backups")
             finally:
                 node.kill()
-    page.shows("This node has told nothing since", "#headline")
+    page.shows("This node has not responded since", "#headline")
 
 
 def rehearse(page: Page, place: str) -> None:
     page.until("the node serves", lambda: kv("put", "a", "1"))
     page.driver.get(kv("console").strip())
     page.tab("Backups", "none on record")
-    page.press("Rehearse the newest", agree=True)
+    page.press("Run restore test", agree=True)
     page.shows("has failed")
     kv("backup", "create", place)
     page.shows("s old", "table")
-    page.press("Rehearse the newest", agree=True)
+    page.press("Run restore test", agree=True)
     page.shows("has passed", seconds=120)
     page.keep("Backups")

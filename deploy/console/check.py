@@ -41,7 +41,7 @@ def check_cut(page: Page) -> float:
     noticed = page.shows("eu-west", "#headline")
     page.shows("eu-west is cut off or down since", "#headline")
     page.shows("orders refuses writes there; all else goes on.", "#headline")
-    page.shows("cut", "#map")
+    page.shows("partitioned", "#map")
     page.until("kv says so, too", lambda: "orders refuses writes there; all else goes on." in kv("status").splitlines()[0])
     assert page.driver.execute_script("return getSelection().toString()").strip() == "us-east"
     page.driver.execute_script("getSelection().empty()")
@@ -60,14 +60,14 @@ def check_hour(page: Page) -> None:
     page.tab("Last hour", "eu-west is not heard by ap-south, us-east")
     page.find("#charts svg").send_keys(Keys.END)
     page.shows("UTC", "#charts figcaption")
-    assert page.ask("hour", {"keyspace": "none"}) == "there is no keyspace none"
+    assert page.ask("hour", {"keyspace": "none"}) == "keyspace none does not exist"
 
 
 def check_reader(page: Page) -> None:
     """Whoever may read a part sees that part, and changes nothing."""
     page.tab("Zones", "Nodes")
     assert not page.buttons("Drain"), "whoever may not drain has no button for it"
-    page.tab("Browse", "You may read these parts")
+    page.tab("Browse", "You have permission to read these prefixes")
     assert page.find("#names ul").text == "shop/"
     key = {"keyspace": "default", "id": base64.b64encode(b"shop/new").decode()}
     refused = {
@@ -91,7 +91,7 @@ def check_strangers(page: Page, link: str) -> None:
     assert ask(link, {"Host": "evil.example:7404", "Origin": "http://evil.example:7404"}) == 403
     page.driver.get("data:text/html,<title>x</title>")
     page.driver.get(link)
-    page.until("a used link opens nothing", lambda: "was used" in page.text())
+    page.until("a used link opens nothing", lambda: "was already used" in page.text())
 
 
 def main() -> None:
@@ -105,7 +105,7 @@ def main() -> None:
     link = kv("console").strip()
     page.driver.get(link)
     first = page.until("the map", lambda: page.driver.find_elements(By.TAG_NAME, "svg"))
-    page.tab("Zones", "Links, as each side sees them")
+    page.tab("Zones", "Links between zones")
 
     cut = check_cut(page)
     for zone, fruit in (("us-east", "pears"), ("eu-west", "plums")):
@@ -116,16 +116,16 @@ def main() -> None:
             file.flush()
             kv("--zone", zone, "put", "large", "--file", file.name)
     kv("fault", "heal")
-    page.until("all is connected again", lambda: "cut" not in page.text())
+    page.until("all is connected again", lambda: "partitioned" not in page.text())
     page.until("conflicts arrive", lambda: kv("conflicts", "--count").strip() == str(len(HOSTILE) + 2))
 
     page.tab("Conflicts", "apples, plums")
     assert all(key in page.text() for key in (HOSTILE[0], HOSTILE[3])), "keys are text"
     assert page.driver.title == "Meridian", "nothing in a key was carried out"
     page.press("Keep this")
-    page.until("one is settled", lambda: "Settled: kv -k default resolve" in page.notice())
-    page.press("Keep the newest of all below", agree=True)
-    page.until("all are settled", lambda: "No key of default is in conflict." in page.text())
+    page.until("one is settled", lambda: "Resolved: kv -k default resolve" in page.notice())
+    page.press("Keep the newest version of each key", agree=True)
+    page.until("all are settled", lambda: "No key in keyspace default is in conflict." in page.text())
     assert kv("conflicts", "--count").strip() == "0"
     assert len(kv("get", "large", "--raw")) == 1 << 20, "a long value is kept whole"
     check_settling(page)
@@ -136,16 +136,16 @@ def main() -> None:
     check_hour(page)
 
     page.tab("Keyspaces", "default")
-    page.until("what an alter would change", lambda: page.driver.find_element(By.TAG_NAME, "summary").click() or "Then: Puts wait for the nearest majority" in page.text())
+    page.until("what an alter would change", lambda: page.driver.find_element(By.TAG_NAME, "summary").click() or "After the change: Writes wait for the nearest majority" in page.text())
     page.keep("Alter")
-    page.press("Alter", agree=True)
+    page.press("Change mode", agree=True)
     page.until("it is altered", lambda: json.loads(kv("keyspace", "show", "default", "--json"))["mode"] == "sync", 30)
 
     page.tab("Zones", "Nodes")
     page.press("Drain", agree=True)
-    page.until("a node drains", lambda: "drains" in page.text())
+    page.until("a node drains", lambda: "draining" in page.text())
     page.press("Resume", agree=True)
-    page.until("it takes part again", lambda: "drains" not in page.text())
+    page.until("it takes part again", lambda: "draining" not in page.text())
 
     check_strangers(page, link)
     kv("role", "create", "clerk")
@@ -157,7 +157,7 @@ def main() -> None:
     page.until("rita has come in", lambda: "user rita" in page.text())
     check_reader(page)
     kv("user", "delete", "rita", "--yes")
-    page.until("her session has ended", lambda: "Come in" in page.text())
+    page.until("her session has ended", lambda: "Log in to the console" in page.text())
     check_backups(page)
 
     wrong = [line for line in page.driver.get_log("browser") if "api/" not in line["message"]]

@@ -25,22 +25,22 @@ def check_settling(page: Page) -> None:
         return page.driver.find_element(By.XPATH, f"{section}{what}")
 
     in_conflict("kept", "//button[text()='Keep this']").click()
-    page.until("it is kept", lambda: "Settled: kv -k default resolve" in page.notice())
+    page.until("it is kept", lambda: "Resolved: kv -k default resolve" in page.notice())
     value, ends = held("kept")
     assert value.endswith(b"\r\nsecond\r\n") and ends, (value, ends)
 
     in_conflict("edited", "//summary").click()
     in_conflict("edited", "//textarea").send_keys("third\n")
-    in_conflict("edited", "//button[text()='Settle with this']").click()
-    page.until("it is written", lambda: "Settled: edited is what you wrote" in page.notice())
+    in_conflict("edited", "//button[text()='Resolve with this value']").click()
+    page.until("it is written", lambda: "Resolved: edited now has the value that you entered" in page.notice())
     value, ends = held("edited")
     assert value.endswith(b"\r\nsecond\r\nthird\r\n") and ends, (value, ends)
 
     in_conflict("binary", "//summary").click()
-    in_conflict("binary", "//button[text()='Settle with this']").click()
-    page.until("nothing is written by mistake", lambda: "Write a value first." in page.notice())
+    in_conflict("binary", "//button[text()='Resolve with this value']").click()
+    page.until("nothing is written by mistake", lambda: "Enter a value first." in page.notice())
     in_conflict("binary", "//button[text()='Keep this']").click()
-    page.until("all are settled", lambda: "No key of default is in conflict." in page.text())
+    page.until("all are settled", lambda: "No key in keyspace default is in conflict." in page.text())
     value, ends = held("binary")
     assert value.endswith(b"\xff\x00\r") and not ends, (value, ends)
 
@@ -49,11 +49,11 @@ def check_fields(page: Page) -> None:
     """Only what differs is marked, and both together lose no digit."""
     conflict({"cart/anna": (CART, [])})
     page.until("the conflict arrives", lambda: kv("conflicts", "--count").strip() == "1")
-    page.tab("Conflicts", "They differ in items[0].sku\n")
+    page.tab("Conflicts", "The versions differ in items[0].sku\n")
     assert {mark.text for mark in page.driver.find_elements(By.TAG_NAME, "mark")} == {'"us-east"', '"eu-west"'}
-    page.shows("Of 1 key this drops 1 version (95 B): 1 of us-east.")
+    page.shows("This discards 1 older version (95 B) of 1 key: 1 from us-east.")
     page.press("Keep both", agree=True)
-    page.shows("Settled: cart/anna has all items")
+    page.shows("Resolved: cart/anna now has the items and fields of all versions")
     cart = json.loads(held("cart/anna")[0])
     assert cart["id"] == 9007199254740993 and [item["sku"] for item in cart["items"]] == ["us-east", "tea", "eu-west"], cart
 
@@ -82,18 +82,18 @@ def check_undo(page: Page) -> None:
     """A count comes back as one, with its end; nothing does over what somebody else has written."""
     kv("counter", "add", "visits", "7", "--ttl", "1h")
     page.find("[name=key]").send_keys("visits\n")
-    page.shows("7\ncount, 1 B; expires in", "#key")
+    page.shows("7\ncounter, 1 B; expires in", "#key")
     page.press("Delete")
-    page.shows("has no such key", "#key")
+    page.shows("This key does not exist", "#key")
     page.press("Undo")
-    page.shows("7\ncount, 1 B; expires in", "#key")
+    page.shows("7\ncounter, 1 B; expires in", "#key")
     page.find("#key summary").click()
     page.until("a box", lambda: page.find("#key textarea"))
     page.find("#key textarea").send_keys("0")
     looked = page.driver.execute_script("return state.at")
     page.until("the page has looked again", lambda: page.driver.execute_script("return state.at") > looked)
     page.driver.switch_to.active_element.send_keys("1")
-    page.press("Put")
+    page.press("Save")
     page.shows("visits was written")
     assert held("visits") == (b"701", True), "neither text nor focus was lost"
     put("visits", b"another's")
@@ -109,7 +109,7 @@ def check_map(page: Page) -> None:
     page.find("[name=key]").send_keys("profile\n")
     page.shows("map of 2 fields", "#key")
     page.press("Delete")
-    page.shows("has no such key", "#key")
+    page.shows("This key does not exist", "#key")
     page.press("Undo")
     page.shows("map of 2 fields", "#key")
     assert kv("map", "get", "profile", "town").strip() == "Oslo"

@@ -1,4 +1,5 @@
-# What an operator of Meridian wants to be told, and what to do then. The times are for an interval of 15 s between scrapes.
+# Prometheus alerting rules for Meridian. The `todo` annotation of each alert gives the next step. The durations assume a scrape
+# interval of 15 s.
 groups:
   - name: meridian
     rules:
@@ -7,107 +8,107 @@ groups:
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "no node of {{ $labels.zone }} answers"
-          todo: "Look at the zone's network and machines. Other zones go on. If it is lost for good: kv zone retire, which names what comes before it (docs/operations/disaster-recovery.md)."
+          summary: "All nodes in zone {{ $labels.zone }} are down or unreachable from Prometheus"
+          todo: "Check the zone's network and machines. The other zones keep serving. If the zone is permanently lost, follow docs/operations/disaster-recovery.md to replace its nodes or to remove it with `kv zone retire {{ $labels.zone }}`."
 
       - alert: MeridianNodeDown
         expr: up{job="meridian"} == 0
         for: 2m
         labels: { severity: ticket }
         annotations:
-          summary: "node {{ $labels.node }} of {{ $labels.zone }} does not answer"
-          todo: "Start it again; it catches up by itself. Its log says why it ended."
+          summary: "Node {{ $labels.node }} in zone {{ $labels.zone }} is down or unreachable from Prometheus"
+          todo: "Check the node's log (`journalctl -u meridian`) for the reason, and restart the node. It catches up automatically."
 
       - alert: MeridianNoQuorum
         expr: max by (zone, node) (meridian_shards_refusing) > 0
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "{{ $value }} shards at {{ $labels.node }} refuse writes"
-          todo: "kv status names the reason: most often too few nodes of a zone run, or too few zones are reached."
+          summary: "{{ $value }} shards are rejecting writes from node {{ $labels.node }}"
+          todo: "Run `kv status` to see the reason. Usually the shards have lost their quorum because too few nodes of a zone are running or too few zones are reachable."
 
       - alert: MeridianCopiesMissing
         expr: sum(meridian_copies_missing) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} copies of shards are missing"
-          todo: "Stop no other node before kv node settle has ended: the next disk that is lost may take the last copy. kv node list names who lacks them."
+          summary: "{{ $value }} shard replicas are missing or incomplete"
+          todo: "Do not stop another node until `kv node settle` has finished, because one more lost disk could destroy the last replica of a shard. `kv node list` shows which nodes are missing replicas."
 
       - alert: MeridianLag
         expr: max by (zone, to, keyspace) (meridian_lag_seconds) > 30
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.to }} lacks writes of {{ $labels.zone }} to {{ $labels.keyspace }} that are {{ $value | humanizeDuration }} old"
-          todo: "Look at the link between the zones. Nothing is lost unless {{ $labels.zone }} is lost meanwhile; kv lag shows how much waits."
+          summary: "Replication of keyspace {{ $labels.keyspace }} from {{ $labels.zone }} to {{ $labels.to }} is {{ $value | humanizeDuration }} behind"
+          todo: "Check the network between the two zones, and run `kv lag` to see the backlog. No data is lost unless {{ $labels.zone }} is lost before replication catches up."
 
       - alert: MeridianLagNotTold
         expr: max by (zone, to, keyspace) (meridian_lag_untold_shards) > 0
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.to }} does not tell what it has of {{ $labels.zone }}'s writes to {{ $labels.keyspace }}"
-          todo: "Look at the link between the zones. kv lag tells the most that may wait."
+          summary: "Replication lag of keyspace {{ $labels.keyspace }} from {{ $labels.zone }} to {{ $labels.to }} is unknown, because {{ $labels.to }} has not reported its progress"
+          todo: "Check the network between the two zones. `kv lag` shows an upper bound for the backlog."
 
       - alert: MeridianCoresSilent
         expr: max by (zone, node) (meridian_cores_silent_seconds) > 30
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.node }} has not told for {{ $value | humanizeDuration }} how its shards are"
-          todo: "What is shown of them is that old. Look at the node's disk and log."
+          summary: "The core threads of node {{ $labels.node }}, which run its shards, have not responded for {{ $value | humanizeDuration }}"
+          todo: "Check the node's disk and log. Its shard and replication metrics are stale until the threads respond."
 
       - alert: MeridianCutOff
         expr: min by (zone, of_zone) (meridian_silence_seconds) > 0
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "no node of {{ $labels.zone }} has heard {{ $labels.of_zone }} for {{ $value | humanizeDuration }}"
-          todo: "Look at the link between the zones. kv status says who hears whom, and what waits."
+          summary: "No node in zone {{ $labels.zone }} has had contact with zone {{ $labels.of_zone }} for {{ $value | humanizeDuration }}"
+          todo: "Check the network between the two zones. `kv status` shows which nodes are unreachable and the replication backlog."
 
       - alert: MeridianBackupOld
         expr: min by (keyspace) (meridian_backup_age_seconds) > 2 * 86400
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "the last whole backup of {{ $labels.keyspace }} is {{ $value | humanizeDuration }} old"
-          todo: "journalctl -u meridian-backup says why there is no newer one. kv backup create DEST makes one now."
+          summary: "The last complete backup of keyspace {{ $labels.keyspace }} is {{ $value | humanizeDuration }} old"
+          todo: "Run `journalctl -u meridian-backup` to see why there is no newer backup. To take one now, run `kv backup create DEST`."
 
       - alert: MeridianDiskNearlyFull
         expr: meridian_disk_free_bytes / meridian_disk_size_bytes < 0.1 or meridian_disk_full > 0
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "the disk of {{ $labels.node }} is nearly full"
-          todo: "Add room, or delete something. Puts are refused before deletes are."
+          summary: "The disk of node {{ $labels.node }} is nearly full"
+          todo: "Enlarge the disk or delete data. As the disk fills up, the node first rejects puts and then also deletes."
 
       - alert: MeridianDamagedValues
         expr: meridian_damaged_records > 0
         labels: { severity: ticket }
         annotations:
-          summary: "the store of {{ $labels.node }} holds damaged values"
-          todo: "The node's log names the keys. Overwrite or delete them, or replace the node's disk."
+          summary: "Node {{ $labels.node }} has found corrupt values in its store"
+          todo: "The node's log lists the affected keys. Overwrite or delete them, or replace the node's disk."
 
       - alert: MeridianOldConflicts
         expr: increase(meridian_reads_in_conflict_total[10m]) > 0
         for: 1h
         labels: { severity: ticket }
         annotations:
-          summary: "clients of {{ $labels.node }} have read keys in conflict for an hour"
-          todo: "kv conflicts lists them, kv resolve merges them."
+          summary: "Clients of node {{ $labels.node }} have been reading keys with unresolved conflicts for an hour"
+          todo: "List the keys with `kv conflicts`, and resolve each with `kv resolve KEY`."
 
       - alert: MeridianClocksDiffer
         expr: max by (of_node) (abs(meridian_clock_ahead_seconds)) > 1
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "the clock of {{ $labels.of_node }} differs from the others' by {{ $value | humanizeDuration }}"
-          todo: "Mend its time synchronisation. Past 5 s the node leads nothing."
+          summary: "The clock of node {{ $labels.of_node }} differs from the other nodes' clocks by {{ $value | humanizeDuration }}"
+          todo: "Fix time synchronization (NTP) on that machine. The cluster tolerates wrong clocks as long as a majority of nodes agree within 5 s."
 
       - alert: MeridianCertificateEnds
         expr: 0 < meridian_certificate_ends_timestamp_seconds < time() + 14 * 86400
         labels: { severity: ticket }
         annotations:
-          summary: "the certificate of {{ $labels.node }} ends within two weeks"
-          todo: "kv certs node {{ $labels.node }}, and put the new files in the place of the old ones; the node takes them by itself."
+          summary: "The TLS certificate of node {{ $labels.node }} expires in less than 14 days"
+          todo: "Run `kv certs node {{ $labels.node }}` and replace the node's certificate and key with the new files. The node reloads them without a restart."

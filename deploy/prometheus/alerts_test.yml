@@ -1,10 +1,10 @@
-# What alerts.yml says of made-up data: promtool test rules alerts_test.yml. `zone` and `node` are the labels of the node that Prometheus asks;
-# what that node itself tells under such a name comes as `exported_node`.
+# Unit tests for alerts.yml. Run them with: promtool test rules alerts_test.yml
+# `zone` and `node` are target labels of the scraped node. Prometheus renames a metric's own `node` label to `exported_node`.
 rule_files: [alerts.yml]
 evaluation_interval: 15s
 
 tests:
-  - name: the clock of n2 is a day ahead, say n1 and n3
+  - name: n1 and n3 report that the clock of n2 is a day ahead
     interval: 15s
     input_series:
       - series: 'meridian_clock_ahead_seconds{zone="us-east", node="n1", exported_node="n2", of_node="n2", of_zone="eu-west"}'
@@ -19,10 +19,10 @@ tests:
         exp_alerts:
           - exp_labels: { severity: ticket, of_node: n2 }
             exp_annotations:
-              summary: "the clock of n2 differs from the others' by 1d 0h 0m 0s"
-              todo: "Mend its time synchronisation. Past 5 s the node leads nothing."
+              summary: "The clock of node n2 differs from the other nodes' clocks by 1d 0h 0m 0s"
+              todo: "Fix time synchronization (NTP) on that machine. The cluster tolerates wrong clocks as long as a majority of nodes agree within 5 s."
 
-  - name: no node of us-east hears eu-west, one of them hears ap-south
+  - name: no node in us-east reaches eu-west, but one reaches ap-south
     interval: 15s
     input_series:
       - series: 'meridian_silence_seconds{zone="us-east", node="n1", of_node="n2", of_zone="eu-west"}'
@@ -39,10 +39,10 @@ tests:
         exp_alerts:
           - exp_labels: { severity: ticket, zone: us-east, of_zone: eu-west }
             exp_annotations:
-              summary: "no node of us-east has heard eu-west for 1m 0s"
-              todo: "Look at the link between the zones. kv status says who hears whom, and what waits."
+              summary: "No node in zone us-east has had contact with zone eu-west for 1m 0s"
+              todo: "Check the network between the two zones. `kv status` shows which nodes are unreachable and the replication backlog."
 
-  - name: orders were read in us-east an hour ago and in eu-west three days ago, carts three days ago
+  - name: carts was backed up three days ago, orders an hour ago in us-east and three days ago in eu-west
     interval: 15s
     input_series:
       - series: 'meridian_backup_age_seconds{zone="us-east", node="n1", keyspace="orders"}'
@@ -57,8 +57,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: ticket, keyspace: carts }
             exp_annotations:
-              summary: "the last whole backup of carts is 3d 0h 0m 0s old"
-              todo: "journalctl -u meridian-backup says why there is no newer one. kv backup create DEST makes one now."
+              summary: "The last complete backup of keyspace carts is 3d 0h 0m 0s old"
+              todo: "Run `journalctl -u meridian-backup` to see why there is no newer backup. To take one now, run `kv backup create DEST`."
 
   - name: n1 finds a damaged value, and the key is overwritten two minutes later
     interval: 15s
@@ -73,8 +73,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: ticket, zone: us-east, node: n1 }
             exp_annotations:
-              summary: "the store of n1 holds damaged values"
-              todo: "The node's log names the keys. Overwrite or delete them, or replace the node's disk."
+              summary: "Node n1 has found corrupt values in its store"
+              todo: "The node's log lists the affected keys. Overwrite or delete them, or replace the node's disk."
       - eval_time: 4m
         alertname: MeridianDamagedValues
         exp_alerts: []

@@ -1,4 +1,5 @@
-# How Prometheus finds a Meridian cluster. Copy it, and put your nodes in: the label `zone` is what the alerts of alerts.yml go by.
+# Example Prometheus configuration for a Meridian cluster. Copy it and list your own nodes. Give every target the labels `zone`
+# and `node`, because the rules in alerts.yml use them.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -8,7 +9,8 @@ rule_files:
 
 scrape_configs:
   - job_name: meridian
-    # Nodes that speak TLS ask for any certificate of the cluster: kv certs user prometheus. Leave these lines out otherwise.
+    # Nodes that use TLS require a client certificate of the cluster. Create one with: kv certs user prometheus
+    # Without TLS, remove `scheme` and `tls_config`.
     scheme: https
     tls_config:
       ca_file: certs/ca.crt

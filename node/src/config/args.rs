@@ -16,30 +16,39 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
     }
 });
 
+/// Printed below the options in `--help`.
+const AFTER_HELP: &str = "\
+A node needs a name (--node), a data directory (--data), and either a cluster file (--cluster) or a
+running cluster to join (--join). Flags override environment variables, which override the
+configuration file. RUST_LOG sets the log level. For all settings, see docs/reference/configuration.md.
+
+Example:
+  kv-node --cluster cluster.toml --node n1 --data /var/lib/meridian/node";
+
 /// As people set a variable; one that is empty is not set.
 pub(super) fn is_set(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "1" | "true" | "yes" | "on" => Ok(true),
         "" | "0" | "false" | "no" | "off" => Ok(false),
-        _ => Err("either true or false".to_owned()),
+        _ => Err("expected true or false (also accepted: 1, yes, on, 0, no, off)".to_owned()),
     }
 }
 
-/// A node of a Meridian cluster.
+/// Run one node of Meridian, a geo-replicated key-value store.
 #[derive(Clone, Debug, Default, Parser)]
-#[command(name = "kv-node", version = VERSION.as_str(), about)]
+#[command(name = "kv-node", version = VERSION.as_str(), after_help = AFTER_HELP)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub struct Args {
-    /// Configuration file (TOML); optional.
+    /// Read this node's settings from a TOML configuration file.
     #[arg(long, env = "KV_NODE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Cluster file (TOML): zones, nodes, addresses.
+    /// TOML file that lists the cluster's zones, initial nodes and their addresses.
     #[arg(long, env = "KV_NODE_CLUSTER", value_name = "FILE")]
     pub cluster: Option<PathBuf>,
-    /// Which node of the cluster file this is.
+    /// Name of this node. Unless --join is used, it must be listed in the cluster file.
     #[arg(long, env = "KV_NODE_NODE", value_name = "NAME")]
     pub node: Option<String>,
-    /// Join the cluster of which a node is reached by others at this address, instead of taking a cluster file.
+    /// Join a running cluster through the peer address of one of its nodes, instead of reading a cluster file.
     #[arg(
         long,
         env = "KV_NODE_JOIN",
@@ -47,10 +56,10 @@ pub struct Args {
         conflicts_with = "cluster"
     )]
     pub join: Option<String>,
-    /// Of a node that joins by its certificate: its zone.
+    /// Zone of this node, when it joins a cluster with its TLS certificate.
     #[arg(long, env = "KV_NODE_ZONE", value_name = "NAME", requires = "join")]
     pub zone: Option<String>,
-    /// Of a node that joins by its certificate: where clients will reach it.
+    /// Address to advertise to clients, when this node joins a cluster with its TLS certificate.
     #[arg(
         long,
         env = "KV_NODE_ADDR",
@@ -58,7 +67,7 @@ pub struct Args {
         requires = "join"
     )]
     pub addr: Option<String>,
-    /// Of a node that joins by its certificate: where other nodes will reach it.
+    /// Address to advertise to other nodes, when this node joins a cluster with its TLS certificate.
     #[arg(
         long,
         env = "KV_NODE_PEER_ADDR",
@@ -66,31 +75,32 @@ pub struct Args {
         requires = "join"
     )]
     pub peer_addr: Option<String>,
-    /// Serve clients of Redis at this address, too.
+    /// Also listen for Redis clients on this address (disabled by default).
     #[arg(long, env = "KV_NODE_REDIS_ADDR", value_name = "HOST:PORT")]
     pub redis_addr: Option<String>,
-    /// Serve the console at this address; `off`: nowhere.
+    /// Serve the web console on this address, or `off` to disable it (default: port 7404 on loopback).
     #[arg(long, env = "KV_NODE_CONSOLE_ADDR", value_name = "HOST:PORT")]
     pub console_addr: Option<String>,
-    /// Data directory; created when missing.
+    /// Data directory. It is created if it does not exist.
     #[arg(long, env = "KV_NODE_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Serve addresses other than loopback without TLS.
+    /// Allow listening on non-loopback addresses without TLS. Anyone who can connect then has full access.
     #[arg(long, env = "KV_NODE_INSECURE", value_parser = is_set)]
     pub insecure: bool,
-    /// Let admin.v1 block, delay and lose messages between zones. For experiments only.
+    /// Allow `kv fault` to block, delay and drop messages between zones. For testing only.
     #[arg(long, env = "KV_NODE_ALLOW_FAULT_INJECTION", value_parser = is_set)]
     pub allow_fault_injection: bool,
-    /// Start although the last writes in the store's log are damaged, and drop them: for once, where the node's error says so.
+    /// Start even if the end of the write-ahead log is damaged, and discard the damaged writes. Use this for one start only, and
+    /// only if the node's startup error suggests it.
     #[arg(long)]
     pub accept_torn_log: bool,
-    /// Number of core threads; by default one per processor.
+    /// Number of core threads, which run the shards' Raft groups (default: one per CPU).
     #[arg(long, env = "KV_NODE_CORE_THREADS", value_name = "N")]
     pub core_threads: Option<u32>,
-    /// Print the manual page, and do nothing else.
+    /// Print the man page and exit.
     #[arg(long, hide = true, exclusive = true)]
     pub manual: bool,
-    /// Form of the log on standard error.
+    /// Format of the log, which is written to standard error (default: text).
     #[arg(long, env = "KV_NODE_LOG_FORMAT", value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,
 }

@@ -126,7 +126,7 @@ fn zones_of(file: &ClusterFile) -> Result<Vec<ZoneSeed>, ConfigError> {
     unique("zone", file.zone.iter().map(|zone| zone.name.clone()))?;
     let ids = (1..).zip(&file.zone);
     let ids = ids.map(|(position, zone)| zone.id.unwrap_or(position).to_string());
-    unique("number of a zone", ids)?;
+    unique("zone id", ids)?;
     let mut zones = Vec::new();
     for (position, zone) in (1..).zip(&file.zone) {
         check_name("zone", &zone.name)?;
@@ -208,13 +208,15 @@ pub(crate) fn check_address(field: &'static str, address: &str) -> Result<(), Co
     };
     let (host, port) = address
         .rsplit_once(':')
-        .ok_or_else(|| bad("it has no port"))?;
+        .ok_or_else(|| bad("the address has no port (expected HOST:PORT)"))?;
     let is_bare = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
     if is_bare {
-        return Err(bad("an IPv6 address stands in brackets, as [::1]:7400"));
+        return Err(bad(
+            "an IPv6 address must be enclosed in brackets, as in [::1]:7400",
+        ));
     }
     if host.is_empty() || host.contains(char::is_whitespace) || host.contains('/') {
-        return Err(bad("the host is not a name or an IP address"));
+        return Err(bad("the host is not a valid host name or IP address"));
     }
     match port.parse::<u16>() {
         Ok(port) if port > 0 => Ok(()),

@@ -26,7 +26,11 @@ pub enum ConfigError {
         what: String,
     },
     /// Something needed was not given.
-    #[error("no {what}: give {flag}, set it in the environment or in the configuration file")]
+    #[error(
+        "no {what} was specified: pass {flag}, set KV_NODE_{}, or set `{}` in the configuration file",
+        flag.trim_start_matches('-').to_uppercase(),
+        flag.trim_start_matches('-')
+    )]
     Missing {
         /// What is missing.
         what: &'static str,
@@ -35,11 +39,14 @@ pub enum ConfigError {
     },
     /// The node is told to join a cluster, and of which it is.
     #[error(
-        "the configuration file has both cluster and join: leave out cluster on a node that joins, join on all others"
+        "the configuration file sets both cluster and join: keep only `join` on a node that joins a running cluster, \
+         or only `cluster` on an initial member"
     )]
     JoinsWithFile,
     /// The cluster file does not know the node.
-    #[error("node {name} is not in the cluster file, which has: {known}")]
+    #[error(
+        "node {name} is not in the cluster file: set --node to one of {known}, or use --join to add this node to a running cluster"
+    )]
     UnknownNode {
         /// The name asked for.
         name: String,
@@ -47,7 +54,9 @@ pub enum ConfigError {
         known: String,
     },
     /// A node stands in a zone that the cluster file does not list.
-    #[error("node {node} is in zone {zone}, which the cluster file does not list")]
+    #[error(
+        "node {node} is in zone {zone}, which the cluster file does not list: correct the name or add a [[zone]] entry for it"
+    )]
     UnknownZone {
         /// The node.
         node: String,
@@ -55,7 +64,9 @@ pub enum ConfigError {
         zone: String,
     },
     /// Two things share what only one may have.
-    #[error("{what} {value} appears more than once in the cluster file")]
+    #[error(
+        "{what} {value} appears more than once in the cluster file: each {what} must be unique"
+    )]
     Duplicate {
         /// What must be unique.
         what: &'static str,
@@ -63,13 +74,13 @@ pub enum ConfigError {
         value: String,
     },
     /// A list that must hold something is empty.
-    #[error("the cluster file lists no {what}")]
+    #[error("the cluster file lists no {what}s: add at least one [[{what}]] entry")]
     Empty {
         /// What the list holds.
         what: &'static str,
     },
     /// A name holds characters that would make other texts ambiguous.
-    #[error("{what} {value:?} is not 1 to 63 letters, digits, '-' or '_'")]
+    #[error("{what} {value:?} has an invalid name: use 1 to 63 letters, digits, '-' or '_'")]
     BadName {
         /// What is named.
         what: &'static str,
@@ -77,7 +88,7 @@ pub enum ConfigError {
         value: String,
     },
     /// An address is not `host:port`, or cannot be resolved.
-    #[error("{field} {address:?} is not usable: {reason}")]
+    #[error("cannot use {address:?} as {field}: {reason}")]
     BadAddress {
         /// Which address.
         field: &'static str,
@@ -88,7 +99,8 @@ pub enum ConfigError {
     },
     /// A name of this machine that leads back to it, where other nodes are elsewhere.
     #[error(
-        "{field} {address:?} is {found} on this machine, which no other reaches: set {setting} = \"0.0.0.0:{port}\" in its configuration file"
+        "{field} {address:?} resolves to the loopback address {found} on this machine, so other machines could not connect: \
+         set {setting} = \"0.0.0.0:{port}\" in this node's configuration file"
     )]
     OnlyHere {
         /// Which address.
@@ -104,7 +116,8 @@ pub enum ConfigError {
     },
     /// An address that others can reach, by plain text.
     #[error(
-        "{address} is not a loopback address: set tls = \"required\", or pass --insecure to serve it in the clear"
+        "{address} is not a loopback address and would accept unencrypted connections: set tls = \"required\" in the configuration \
+         file, or pass --insecure to allow them"
     )]
     NotLoopback {
         /// The address.
@@ -112,11 +125,11 @@ pub enum ConfigError {
     },
     /// Plain text is to be served, and is not.
     #[error(
-        "--insecure serves plain text, and tls = \"required\" refuses it: leave one of them out"
+        "--insecure (or insecure = true) allows unencrypted connections, but tls = \"required\" forbids them: remove one of the two"
     )]
     InsecureTls,
     /// A number is out of its range.
-    #[error("{field} is {found}, allowed is {min} to {max}")]
+    #[error("{field} is {found}, but must be between {min} and {max}")]
     OutOfRange {
         /// Which field.
         field: &'static str,

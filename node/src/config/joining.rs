@@ -51,7 +51,7 @@ impl Joining {
         let beside = args.config.as_deref().and_then(Path::parent);
         let node = args.node.clone().or_else(|| file.node.clone());
         let node = node.ok_or(ConfigError::Missing {
-            what: "name of this node",
+            what: "node name",
             flag: "--node",
         })?;
         let address = |field, flag: &Option<String>, line: &Option<String>| {

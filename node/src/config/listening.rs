@@ -115,7 +115,9 @@ fn all_of(
     found.sort_unstable();
     found.dedup();
     if found.is_empty() {
-        return Err(bad("the name has no address".to_owned()));
+        return Err(bad(
+            "the host name does not resolve to any IP address".to_owned()
+        ));
     }
     Ok(found)
 }

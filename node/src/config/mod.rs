@@ -16,6 +16,8 @@ mod joining;
 mod listening;
 mod only_here;
 #[cfg(test)]
+pub(crate) mod reference_tests;
+#[cfg(test)]
 mod tests;
 mod tls;
 
@@ -153,7 +155,7 @@ impl NodeConfig {
             .as_ref()
             .or(file.node.as_ref())
             .ok_or(ConfigError::Missing {
-                what: "name of this node",
+                what: "node name",
                 flag: "--node",
             })?;
         let node = cluster.node_named(name)?.clone();
@@ -216,7 +218,12 @@ impl NodeConfig {
 /// Each number is a keyspace, which may be made later.
 fn redis_databases(names: &[String]) -> Result<Vec<String>, ConfigError> {
     let count = u64::try_from(names.len()).unwrap_or(u64::MAX);
-    in_range("redis_databases", count, 1, REDIS_DATABASES_MAX)?;
+    in_range(
+        "the number of entries in redis_databases",
+        count,
+        1,
+        REDIS_DATABASES_MAX,
+    )?;
     Ok(names.to_vec())
 }
 

@@ -41,7 +41,7 @@ impl OnlyHere {
             setting,
             address,
             %found,
-            "the name leads to this machine alone: nobody else reaches what listens there"
+            "the host name in this setting resolves to a loopback address, so other machines cannot connect to this listener"
         );
     }
 }

@@ -199,18 +199,21 @@ fn files_that_make_no_sense_are_refused() {
 #[test]
 fn numbers_out_of_range_and_unknown_fields_are_refused() {
     for (line, expected) in [
-        ("core_threads = 0", "core_threads is 0, allowed is 1 to 256"),
+        (
+            "core_threads = 0",
+            "core_threads is 0, but must be between 1 and 256",
+        ),
         ("default_shards = 0", "default_shards is 0"),
         ("drain_ms = 999999999", "drain_ms"),
         (
             "redis_answer_ms = 5",
-            "redis_answer_ms is 5, allowed is 100",
+            "redis_answer_ms is 5, but must be between 100",
         ),
         ("speed = 'high'", "unknown field `speed`"),
         ("[timing]\ntick_ms = 0", "timing.tick_ms is 0"),
         (
             "[timing]\nelection_ticks = 2",
-            "timing.election_ticks is 2, allowed is 6",
+            "timing.election_ticks is 2, but must be between 6",
         ),
         ("[bounds]\nlog_bytes_max = 10", "bounds.log_bytes_max is 10"),
         ("[timing]\nticks = 1", "unknown field `ticks`"),
@@ -251,7 +254,7 @@ fn plain_text_beside_required_tls_is_refused_and_both_speak_plain_text() {
     let cluster = CLUSTER.replace("127.77.1.2", "0.0.0.0");
     let tls = |line: &str| load(&cluster, &format!("{CONFIG}{line}"), |_| {});
     let refused = |line: &str| tls(line).unwrap_err().to_string();
-    assert!(refused("tls = 'required'\ninsecure = true").contains("leave one of them out"));
+    assert!(refused("tls = 'required'\ninsecure = true").contains("remove one of the two"));
     assert!(refused("tls = 'both'").contains("not a loopback address"));
     assert!(refused("tls = 'on'").contains("expected one of `off`"));
     assert!(tls("tls = 'both'\ninsecure = true").unwrap().exposed);

@@ -45,7 +45,7 @@ pub(super) async fn node(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
             return Ok(json!({}));
         }
         other => {
-            let message = format!("a node drains, resumes or rests, and does not {other:?}");
+            let message = format!("unknown node action {other:?}: expected drain, resume or rest");
             return Err(Status::invalid_argument(message));
         }
     };

@@ -110,13 +110,13 @@ fn replaced<'a>(
 ) -> Result<Option<&'a kv::Sibling>, Status> {
     if live_dots(found) != shown {
         return Err(Status::aborted(
-            "the key has changed since: nothing was done",
+            "the key has changed since it was displayed, so it was not modified: reload the key and try again",
         ));
     }
     let live = found.siblings.iter().find(|version| !version.deleted);
     if live.is_some() && found.siblings.len() > 1 {
         return Err(Status::failed_precondition(
-            "the key is in conflict: settle it first",
+            "the key has conflicting versions, so it was not modified: resolve the conflict first",
         ));
     }
     Ok(live)
@@ -126,7 +126,7 @@ fn ttl_ms(visitor: &Visitor<'_>, expires_at_ms: u64) -> Result<u64, Status> {
     let left_ms = expires_at_ms.saturating_sub(visitor.console.calls.shared.clock.times().wall_ms);
     if expires_at_ms > 0 && left_ms == 0 {
         return Err(Status::aborted(
-            "the value's time to live is over: nothing was done",
+            "the value's TTL has already expired, so the key was not modified",
         ));
     }
     Ok(left_ms)
@@ -151,7 +151,7 @@ async fn make_count(
     });
     let partly = |status: Status| {
         Status::aborted(format!(
-            "the number was written, and is a count again with its next add: {}",
+            "the number was written, but could not be converted back to a counter (the next increment converts it): {}",
             status.message()
         ))
     };

@@ -56,7 +56,9 @@ fn judge(method: &Method, headers: &HeaderMap, names: &[String]) -> Result<(), &
     };
     let host = text(header::HOST).unwrap_or_default();
     if !is_known(host, names) {
-        return Err("this node has no such name: open the console by its address");
+        return Err(
+            "the host name in the URL is not a name of this node: open the console by the node's IP address",
+        );
     }
     if *method == Method::GET {
         return Ok(());
@@ -64,7 +66,7 @@ fn judge(method: &Method, headers: &HeaderMap, names: &[String]) -> Result<(), &
     let origin = text(header::ORIGIN).and_then(|origin| origin.split_once("://"));
     match origin {
         Some(("http" | "https", from)) if from == host => Ok(()),
-        _ => Err("only the console's own page may ask for this"),
+        _ => Err("cross-origin request rejected: only the console's own page may call this API"),
     }
 }
 

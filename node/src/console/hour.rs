@@ -60,7 +60,9 @@ fn chosen<'a>(
     name: &str,
 ) -> Result<Option<&'a pb::Keyspace>, Status> {
     match topology.keyspaces.iter().find(|one| one.name == name) {
-        None if !name.is_empty() => Err(Status::not_found(format!("there is no keyspace {name}"))),
+        None if !name.is_empty() => {
+            Err(Status::not_found(format!("keyspace {name} does not exist")))
+        }
         found => Ok(found),
     }
 }

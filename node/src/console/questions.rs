@@ -30,7 +30,7 @@ impl Visitor<'_> {
             _ => {
                 return Err(Refused::new(
                     StatusCode::NOT_FOUND,
-                    "there is no such question",
+                    "unknown console API endpoint",
                 ));
             }
         };

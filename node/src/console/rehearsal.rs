@@ -61,7 +61,7 @@ impl Rehearsal {
             .map_err(|denied| denied.to_status())?;
         let mut last = self.last();
         if asked["begin"] == true && (last.begun.is_none() || last.passed.is_some()) {
-            tracing::info!(who = %bearer.caller(), "a backup is rehearsed");
+            tracing::info!(who = %bearer.caller(), "started a backup restore test from the console");
             *last = Run {
                 begun: Some(Instant::now()),
                 ..Run::default()
@@ -82,8 +82,10 @@ impl Rehearsal {
             .unwrap_or_else(|late| Err(late.into()));
         let mut last = self.last();
         if let Err(error) = &ended {
-            last.output
-                .extend(format!("rehearse_command in node.toml: {error}").bytes());
+            last.output.extend(
+                format!("cannot run rehearse_command of the node's configuration file: {error}")
+                    .bytes(),
+            );
         }
         last.passed = Some(ended.unwrap_or(false));
     }
@@ -92,7 +94,7 @@ impl Rehearsal {
         let (program, arguments) = self
             .command
             .split_first()
-            .ok_or_else(|| io::Error::other("there is none"))?;
+            .ok_or_else(|| io::Error::other("the setting is empty or missing"))?;
         let endpoints = std::env::var("KV_ENDPOINTS").unwrap_or_else(|_| self.endpoint.clone());
         let mut command = Command::new(program);
         command

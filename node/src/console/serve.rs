@@ -80,7 +80,11 @@ async fn answer(
     body: Bytes,
 ) -> Response {
     let Ok(asked) = serde_json::from_slice::<Value>(&body) else {
-        return Refused::new(StatusCode::BAD_REQUEST, "this is no JSON").into_response();
+        return Refused::new(
+            StatusCode::BAD_REQUEST,
+            "the request body is not valid JSON",
+        )
+        .into_response();
     };
     let entered = match what.as_str() {
         "open" => Some(enter_by_link(&console, &asked)),
@@ -96,7 +100,7 @@ async fn answer(
         Some(Err(refused)) => refused.into_response(),
         None => {
             let Some(session) = console.sessions.of_request(&headers) else {
-                let why = "nobody has come in here: ask for a link with kv console, or log in";
+                let why = "you are not logged in, or your session has expired: log in, or run `kv console` to get a login link";
                 return Refused::new(StatusCode::UNAUTHORIZED, why).into_response();
             };
             let visitor = Visitor {
@@ -117,7 +121,7 @@ fn json(value: &Value) -> Response {
 
 fn enter_by_link(console: &Console, asked: &Value) -> Result<Session, Refused> {
     let link = asked["link"].as_str().unwrap_or_default();
-    let why = "the link was used, or is too old: ask for another one with kv console";
+    let why = "this login link was already used or has expired: run `kv console` to get a new one";
     let opened = console.sessions.open(link);
     opened.ok_or_else(|| Refused::new(StatusCode::UNAUTHORIZED, why))
 }
@@ -142,7 +146,7 @@ fn enter_by_certificate(console: &Console, remote: &Remote) -> Result<Session, R
         Caller::Anyone | Caller::PlainText | Caller::Stranger | Caller::LoggedIn(_) => false,
     };
     if !is_ours {
-        let why = "the browser has shown no certificate of this cluster";
+        let why = "the browser did not present a client certificate of this cluster: import one, or log in with a password or a link";
         return Err(Refused::new(StatusCode::UNAUTHORIZED, why));
     }
     let bearer = remote.bearers.own(&remote.caller, &console.access.people);

@@ -22,7 +22,7 @@ pub(super) async fn settle(visitor: &Visitor<'_>, asked: &Value) -> Result<Value
     let keyspace = text::word(asked, "keyspace");
     let items = asked["items"].as_array().cloned().unwrap_or_default();
     if items.is_empty() || items.len() > usize::try_from(PAGE_KEYS).unwrap_or(usize::MAX) {
-        let message = format!("1 to {PAGE_KEYS} keys are settled at once");
+        let message = format!("a request to resolve conflicts must contain 1 to {PAGE_KEYS} keys");
         return Err(Status::invalid_argument(message));
     }
     let until = Instant::now() + TIMEOUT;

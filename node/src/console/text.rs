@@ -33,7 +33,8 @@ pub(super) fn whole(bytes: &[u8]) -> String {
 pub(super) fn bytes(asked: &Value, name: &str) -> Result<Bytes, Status> {
     let text = asked[name].as_str().unwrap_or_default();
     let decoded = STANDARD.decode(text);
-    let refused = |_| Status::invalid_argument(format!("{name} is no base64"));
+    let refused =
+        |_| Status::invalid_argument(format!("the request field `{name}` is not valid base64"));
     decoded.map(Bytes::from).map_err(refused)
 }
 

@@ -26,7 +26,7 @@ pub(super) async fn versions(visitor: &Visitor<'_>, asked: &Value) -> Result<Val
         0
     };
     let levels = (1..=zones).rev().map(|count| (Kind::Zones, count));
-    let mut last = Status::not_found("no zone has this keyspace");
+    let mut last = Status::not_found("the keyspace is not stored in any zone");
     for (kind, zones) in levels.chain([(Kind::Linearizable, 0), (Kind::Eventual, 0)]) {
         let level = Some(kv::ReadLevel {
             kind: kind.into(),

@@ -33,7 +33,7 @@ impl Wish {
             (Some(dot), None) => Ok(Self::Keep(dot.to_owned())),
             (None, Some(value)) => Ok(Self::Write(value.to_owned().into())),
             _ => Err(Status::invalid_argument(
-                "a key is settled by a version to choose, or by a value that is text",
+                "to resolve a conflict, set exactly one of `choose` (the version to keep) and `value` (a new text value)",
             )),
         }
     }
@@ -51,7 +51,8 @@ impl Wish {
                 let kept = found.find(|version| dots(version).any(|of| of.text == *dot));
                 // A count that has grown would keep what was added since, and have it beside.
                 let kept = kept.filter(|version| dots(version).all(is_shown));
-                let kept = kept.ok_or_else(|| changed("this version has changed or is gone"))?;
+                let kept = kept
+                    .ok_or_else(|| changed("the selected version has changed or was replaced"))?;
                 Ok(Left {
                     value: (!kept.deleted).then(|| kept.value.clone()),
                     fields: fields_of(kept),
@@ -61,7 +62,9 @@ impl Wish {
             Self::Write(value) => {
                 let replaced = found.iter().filter(|version| dots(version).any(is_shown));
                 if replaced.clone().next().is_none() {
-                    return Err(changed("all that was shown is gone"));
+                    return Err(changed(
+                        "all displayed versions have been replaced by another write",
+                    ));
                 }
                 let mut live = replaced.filter(|version| !version.deleted);
                 let is_left = live.clone().all(|version| version.expires_at_ms > 0);
@@ -85,7 +88,7 @@ pub(super) fn fields_of(version: &kv::Sibling) -> Vec<(Bytes, Bytes)> {
 }
 
 fn changed(what: &str) -> Status {
-    Status::aborted(format!("{what}: look again"))
+    Status::aborted(format!("{what}: reload the key and try again"))
 }
 
 /// A put with it expires as the version does; one that is due expires at once.
@@ -197,7 +200,7 @@ mod tests {
             ..version(1, "12", 0)
         };
         let kept = keep("1:1").left_of(&[grown], &shown(&[(1, 1)]));
-        assert!(kept.unwrap_err().message().contains("look again"));
+        assert!(kept.unwrap_err().message().contains("reload the key"));
     }
 
     #[test]
@@ -226,7 +229,7 @@ mod tests {
         let shown = shown(&[(1, 1), (2, 1)]);
         for wish in [keep("1:1"), Wish::Write("mine".into())] {
             let refused = wish.left_of(&settled, &shown).unwrap_err();
-            assert!(refused.message().contains("look again"));
+            assert!(refused.message().contains("reload the key"));
         }
     }
 

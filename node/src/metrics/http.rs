@@ -48,12 +48,15 @@ async fn judge(
         Caller::Known(identity) if *identity.cluster() == *access.cluster => {}
         Caller::Anyone => {}
         Caller::PlainText => {
-            return refused(StatusCode::UPGRADE_REQUIRED, "this port speaks TLS only");
+            return refused(
+                StatusCode::UPGRADE_REQUIRED,
+                "the metrics port requires TLS: use https://",
+            );
         }
         Caller::Stranger | Caller::Known(_) | Caller::LoggedIn(_) => {
             return refused(
                 StatusCode::UNAUTHORIZED,
-                "a certificate of this cluster is needed, or a name with its password",
+                "authentication required: present a client certificate of this cluster, or a user name and password",
             );
         }
     }

@@ -6,6 +6,8 @@
 mod http;
 mod refused;
 mod scrape;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -182,17 +184,17 @@ impl Metrics {
         let all = &mut self.registry;
         all.register(
             "tls_handshakes_failed",
-            "Connections by TLS that were not made, by what did not fit",
+            "Failed TLS handshakes, by cause",
             refused.handshakes.clone(),
         );
         all.register(
             "calls_denied",
-            "Calls that their caller's certificate does not allow",
+            "Requests denied by authentication or authorization, by error reason",
             refused.calls.clone(),
         );
         all.register_with_unit(
             "certificate_ends_timestamp",
-            "When this node's certificate ends, since 1970; 0 without TLS",
+            "Expiry time of this node's TLS certificate as a Unix timestamp, or 0 without TLS",
             Unit::Seconds,
             self.certificate_ends.clone(),
         );
@@ -202,44 +204,44 @@ impl Metrics {
         let all = &mut self.registry;
         all.register(
             "requests",
-            "Requests by kind and outcome",
+            "Completed requests, by kind and outcome (ok or the error reason)",
             self.requests.clone(),
         );
         all.register_with_unit(
             "latency",
-            "From arrival to answer",
+            "Request latency from arrival at this node to the response, by kind",
             Unit::Seconds,
             self.latency.clone(),
         );
         all.register_with_unit(
             "commit",
-            "Writes, from arrival to applied",
+            "Latency of successful writes, from arrival at this node until they are committed and applied",
             Unit::Seconds,
             self.commit.clone(),
         );
         all.register(
             "read_siblings",
-            "Live and deleted siblings a read found",
+            "Number of siblings (concurrent versions, including tombstones) found by each single-key read",
             self.siblings.clone(),
         );
         all.register(
             "reads_in_conflict",
-            "Reads that found a conflict",
+            "Single-key reads that found conflicting versions of the key",
             self.conflicts_read.clone(),
         );
         all.register(
             "requests_in_flight",
-            "Given to cores and not answered",
+            "Requests that were passed to the core threads and have not completed",
             self.in_flight.clone(),
         );
         all.register(
             "core_queue_requests",
-            "Waiting in front of a core",
+            "Requests waiting in the input queue of each core thread",
             self.core_requests.clone(),
         );
         all.register_with_unit(
             "core_queue_peer",
-            "Messages of other nodes waiting in front of a core",
+            "Size of the messages from other nodes waiting in the input queue of each core thread",
             Unit::Bytes,
             self.core_peer_bytes.clone(),
         );
@@ -247,55 +249,60 @@ impl Metrics {
 
     fn register_store(&mut self) {
         let all = &mut self.registry;
-        let turn = "A turn's write of log and applied effects, synced or not";
+        let turn = "Duration of each batch write (Raft log entries and applied changes) to the store, with or without fsync";
         all.register_with_unit("apply", turn, Unit::Seconds, self.apply.clone());
         all.register_with_unit(
             "fsync",
-            "Synced writes of the store",
+            "Duration of each batch write to the store that includes an fsync",
             Unit::Seconds,
             self.fsync.clone(),
         );
         all.register_with_unit(
             "written",
-            "Keys and values written",
+            "Size of the keys and values written to the store, including Raft log entries",
             Unit::Bytes,
             self.written_bytes.clone(),
         );
         all.register_with_unit(
             "store",
-            "What the store takes on disk",
+            "Disk space used by this node's store",
             Unit::Bytes,
             self.store_bytes.clone(),
         );
         all.register(
             "log_entries",
-            "Raft log entries kept",
+            "Raft log entries retained by all groups on this node",
             self.log_entries.clone(),
         );
-        all.register_with_unit("log", "Raft log kept", Unit::Bytes, self.log_bytes.clone());
+        all.register_with_unit(
+            "log",
+            "Size of the Raft logs retained by all groups on this node",
+            Unit::Bytes,
+            self.log_bytes.clone(),
+        );
         all.register_with_unit(
             "outbox",
-            "Effects kept for other zones",
+            "Size of the writes that this node retains for replication to other zones and for watchers",
             Unit::Bytes,
             self.outbox_bytes.clone(),
         );
         all.register(
             "shards_refusing",
-            "Shards that have rejected writes from this node for some seconds, including those without a live replica",
+            "Shards that have been rejecting writes from this node for several seconds, including shards without a live replica",
             self.refusing.clone(),
         );
         all.register(
             "disk_full",
-            "1 while the disk has no room for puts, 2 while it has none at all",
+            "Disk state: 0 if there is enough free space, 1 if puts are rejected for lack of space, 2 if all writes are",
             self.disk.clone(),
         );
-        let free = "Left on the file system of the store";
+        let free = "Free space on the file system that holds the store";
         all.register_with_unit("disk_free", free, Unit::Bytes, self.disk_free_bytes.clone());
-        let size = "The file system of the store";
+        let size = "Total size of the file system that holds the store";
         all.register_with_unit("disk_size", size, Unit::Bytes, self.disk_size_bytes.clone());
         all.register(
             "damaged",
-            "Stored or received bytes that made no sense",
+            "Number of times that stored or received data was found to be corrupt",
             self.damaged.clone(),
         );
         all.register(
@@ -307,69 +314,78 @@ impl Metrics {
 
     fn register_groups(&mut self) {
         let all = &mut self.registry;
-        let silence = "For how long cores have not told how groups, copies, mirrors and lag are: their last numbers stand; 0 while they do";
+        let silence = "Time since the core threads last responded to a scrape, or 0 if they respond. \
+                       The group, replica, mirror and lag metrics are stale by this much";
         all.register_with_unit(
             "cores_silent",
             silence,
             Unit::Seconds,
             self.cores_silent.clone(),
         );
-        all.register("groups", "Groups with a replica here", self.groups.clone());
-        all.register("groups_led", "Groups led here", self.led.clone());
+        all.register(
+            "groups",
+            "Raft groups that have a replica on this node",
+            self.groups.clone(),
+        );
+        all.register(
+            "groups_led",
+            "Raft groups that this node leads",
+            self.led.clone(),
+        );
         all.register(
             "groups_degraded",
-            "Groups led here whose ack = all is relaxed to a majority while zones are missing",
+            "Raft groups led by this node that are configured to wait for all zones (ack = all) but wait only for a majority \
+             because a zone is unreachable",
             self.degraded.clone(),
         );
         all.register(
             "groups_disk_lost",
-            "Groups led here that have lost their disk and do not have back what they had acknowledged",
+            "Raft groups led by this node that lost their disks and have not yet recovered the writes that they had acknowledged",
             self.disk_lost.clone(),
         );
         all.register(
             "copies_missing",
-            "Copies of groups led here that nodes should have and do not have whole, and copies of mirrors that this node lacks",
+            "Missing or incomplete replicas of the Raft groups that this node leads, plus mirror replicas missing on this node",
             self.copies_missing.clone(),
         );
     }
 
     fn register_zones(&mut self) {
         let all = &mut self.registry;
-        let lag = "Age of the oldest effect of groups led here that a zone has not received";
+        let lag = "Replication lag: age of the oldest write that the destination zone has not received, over the shards this node leads";
         all.register_with_unit("lag", lag, Unit::Seconds, self.lag_seconds.clone());
-        let entries = "Effects of groups led here that a zone has not received";
+        let entries = "Replication backlog: writes that the destination zone has not received, over the shards this node leads";
         all.register("lag_entries", entries, self.lag_entries.clone());
-        let untold = "Shards led here of which a zone has not told what it has since: they are not in its lag";
+        let untold = "Shards led by this node whose lag is unknown because the destination zone has not reported its progress";
         all.register("lag_untold_shards", untold, self.lag_untold.clone());
-        let age = "Age of the cut that a mirror zone shows, where this node takes the cuts";
+        let age = "Age of the snapshot that a mirror zone serves. Exported by the leader of the keyspace's first shard";
         let ages = self.mirror_age_seconds.clone();
         all.register_with_unit("mirror_age", age, Unit::Seconds, ages);
-        let bytes =
-            "Shipped for the generation that a mirror zone shows, where this node takes the cuts";
+        let bytes = "Data transferred for the snapshot that a mirror zone serves. Exported by the leader of the keyspace's first shard";
         let shipped = self.mirror_bytes.clone();
         all.register_with_unit("mirror_generation", bytes, Unit::Bytes, shipped);
-        let backups = "Age of the cut of a keyspace's last whole backup, where this node leads its first shard";
+        let backups = "Age of the data in a keyspace's last complete backup. Exported by the leader of the keyspace's first shard";
         let ages = self.backup_age_seconds.clone();
         all.register_with_unit("backup_age", backups, Unit::Seconds, ages);
-        let clocks = "By how much a node's wall clock is ahead of the one that the nodes agree on";
+        let clocks = "Offset of a node's wall clock from the time that the cluster agrees on (positive if the clock is ahead)";
         let ahead = self.clock_ahead_seconds.clone();
         all.register_with_unit("clock_ahead", clocks, Unit::Seconds, ahead);
-        let silence = "For how long this node has not heard another one; 0 while it does";
+        let silence = "Time since this node last received a message from an unreachable peer, or 0 if the peer is reachable";
         let silences = self.silence_seconds.clone();
         all.register_with_unit("silence", silence, Unit::Seconds, silences);
         all.register(
             "link_messages_dropped",
-            "Dropped because a queue was full",
+            "Messages between nodes that were dropped, for example because a queue was full or the peer was disconnected",
             self.dropped.clone(),
         );
         all.register(
             "link_queue_messages",
-            "Waiting for other nodes",
+            "Messages waiting to be sent to other nodes",
             self.link_messages.clone(),
         );
         all.register(
             "links_refused",
-            "Links refused or closed for what they carried",
+            "Connections from other nodes that were rejected or closed because of an invalid identity or message",
             self.refused_links.clone(),
         );
     }

@@ -13,15 +13,15 @@ function backupRow(keyspace) {
 }
 
 function showRehearsal({ offered, begun_ago_ms: ago, passed, output }) {
-    if (!offered) return [toType("kv backup rehearse PLACE"), make("p", { class: "quiet" }, "For a button, name that command as rehearse_command in this node's configuration.")];
+    if (!offered) return [toType("kv backup rehearse DEST"), make("p", { class: "quiet" }, "To run restore tests from this page, set rehearse_command to this command in the node's configuration file.")];
     const runs = ago != null && passed == null;
-    const begin = () => confirm("Rehearse the newest backup? It takes as much room as its largest keyspace.") && busy(() => loadRehearsal(true));
-    return [make("button", { class: "main", onclick: begin, disabled: runs }, "Rehearse the newest"),
-        ago != null && make("p", { class: runs ? null : passed ? "good" : "bad" }, `The rehearsal of ${time(ago)} ago ${runs ? "is under way" : passed ? "has passed" : "has failed"}.`),
+    const begin = () => confirm("Run a restore test of the newest backup? It needs as much free disk space as the largest keyspace in the backup.") && busy(() => loadRehearsal(true));
+    return [make("button", { class: "main", onclick: begin, disabled: runs }, "Run restore test"),
+        ago != null && make("p", { class: runs ? null : passed ? "good" : "bad" }, `The restore test that started ${time(ago)} ago ${runs ? "is running" : passed ? "has passed" : "has failed"}.`),
         output !== "" && make("pre", { tabindex: 0 }, output)];
 }
 
 function showBackups() {
-    return [table(["Keyspace", "Last whole backup", "As of"], state.cluster.keyspaces.map(backupRow)), make("p", {}, "To make one: ", toType("kv backup create PLACE")),
-        state.rehearsal && [make("h2", {}, "Rehearsal"), make("p", {}, "It restores the newest backup under another name, compares it, and deletes it again."), showRehearsal(state.rehearsal)]];
+    return [table(["Keyspace", "Last complete backup", "Data as of"], state.cluster.keyspaces.map(backupRow)), make("p", {}, "To create a backup, run ", toType("kv backup create DEST")),
+        state.rehearsal && [make("h2", {}, "Restore test"), make("p", {}, "A restore test restores each keyspace of the newest backup under a temporary name, compares it with the backup, and deletes it again."), showRehearsal(state.rehearsal)]];
 }

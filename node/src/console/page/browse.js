@@ -5,7 +5,7 @@ const browse = { prefix: "", pages: [""], key: null };
 
 const loadKeys = () => load("keys", "keys", { keyspace: state.keyspace, prefix: btoa(browse.prefix), from: browse.pages.at(-1) });
 const loadBrowse = () => Promise.all([loadKeys(), browse.key && loadKey()]);
-const mayBeOld = () => make("p", { class: "warn" }, "As a mirror or a single replica has it: this may be behind.");
+const mayBeOld = () => make("p", { class: "warn" }, "This data was read from a mirror or a single replica and may be stale.");
 
 async function turnTo(prefix, pages = [""]) {
     Object.assign(browse, { prefix, pages });
@@ -24,7 +24,7 @@ async function openKey(key) {
 function crumbs(prefix) {
     const parts = prefix.match(/[^/:]*[/:]|[^/:]+/g) ?? [];
     const crumb = (words, count) => make("button", { dir: "auto", onclick: () => turnTo(parts.slice(0, count).join("")) }, words);
-    return make("nav", { "aria-label": "Folders above" }, crumb("All keys", 0), parts.map((part, at) => crumb(keyText(part), at + 1)));
+    return make("nav", { "aria-label": "Parent prefixes" }, crumb("All keys", 0), parts.map((part, at) => crumb(keyText(part), at + 1)));
 }
 
 function nameRow({ id, versions }, folder) {
@@ -36,8 +36,8 @@ function nameRow({ id, versions }, folder) {
 
 function showNames({ names, next, of, may_be_old, only_allowed }) {
     const prefix = atob(of.prefix), folder = prefix.replace(/[^/:]*$/, ""), pages = browse.pages.slice(0, browse.pages.indexOf(of.from) + 1);
-    return [crumbs(prefix), may_be_old && mayBeOld(), only_allowed && make("p", { class: "quiet" }, "You may read these parts:"),
-        names.length ? make("ul", {}, names.map((name) => nameRow(name, folder))) : make("p", {}, next || of.from ? "None on this page." : prefix ? "No key begins so." : "There are no keys."),
+    return [crumbs(prefix), may_be_old && mayBeOld(), only_allowed && make("p", { class: "quiet" }, "You have permission to read these prefixes:"),
+        names.length ? make("ul", {}, names.map((name) => nameRow(name, folder))) : make("p", {}, next || of.from ? "No keys on this page." : prefix ? "No key has this prefix." : "There are no keys."),
         of.from !== "" && make("button", { onclick: () => turnTo(prefix, pages.slice(0, -1)) }, "Previous"), " ",
         Boolean(next) && make("button", { onclick: () => turnTo(prefix, [...pages, next]) }, "Next")];
 }
@@ -48,8 +48,8 @@ function showBrowse() {
         await turnTo(typed);
         if (state.keys?.names.some((name) => name.versions && atob(name.id) === typed)) openKey(typed);
     };
-    const begin = ({ target: { form: { key } } }) => (key.value ? openKey(bytesOf(key.value)) : notice("Type its name first.", { isBad: true }));
-    return [form(find, keyspaceField((keyspace) => `keys: ${counted(keyspace, keyspace.keys)}`), make("label", {}, "Key, or how keys begin", make("input", { name: "key", autocomplete: "off" })),
+    const begin = ({ target: { form: { key } } }) => (key.value ? openKey(bytesOf(key.value)) : notice("Enter the name of the new key first.", { isBad: true }));
+    return [form(find, keyspaceField((keyspace) => `keys: ${counted(keyspace, keyspace.keys)}`), make("label", {}, "Key or prefix", make("input", { name: "key", autocomplete: "off" })),
             make("button", { class: "main", type: "submit" }, "Find"), state.me.write && make("button", { onclick: begin }, "New key")),
         make("div", { class: "browse" }, make("div", { id: "names", tabindex: -1 }, state.keys && showNames(state.keys)), browse.key && showKey())];
 }

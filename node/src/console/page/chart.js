@@ -164,7 +164,7 @@ function pointAt(ms) {
       const values = isShown ? valuesAt(chart, chart.zones[i], step) : [];
       readout.replaceChildren(...values.flatMap(({ colour, faint, text }, i) => [svg("tspan",
         { dx: i && 7, style: `fill: var(${colour}); fill-opacity: ${faint ? "var(--faint)" : 1}` }, "■ "), text]));
-      if (isShown && !values.length) readout.textContent = chart.zones[i].zone.isKnown?.(step) === false ? "not known" : "none";
+      if (isShown && !values.length) readout.textContent = chart.zones[i].zone.isKnown?.(step) === false ? "unknown" : "none";
     });
   }
 }
@@ -176,7 +176,7 @@ function told({ run, measure, zones }) {
     const numbers = values.filter(isNumber), missing = stepCount(run) - numbers.length;
     if (!numbers.length) return `${name} none`;
     const range = `${name} from ${format(least(numbers))} to ${format(greatest(numbers))}`;
-    return missing > 0 ? `${range}, none for ${short(missing * run.step_ms / 1000)} s` : range;
+    return missing > 0 ? `${range}, no data for ${short(missing * run.step_ms / 1000)} s` : range;
   }).join("; "));
   return `${measure.title}, ${run.label}. ${words.join(". ")}.`;
 }

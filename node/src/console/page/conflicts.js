@@ -6,7 +6,7 @@ const settle = (keyspace, items, words) => busy(async () => {
     const { items: done } = await ask("settle", { keyspace, items });
     const failed = done.filter((item) => !item.done);
     await PAGES[state.tab].load?.();
-    notice(failed.length ? `${done.length - failed.length} settled; ${failed.length} not: ${failed[0].message}` : `Settled: ${words}`, { isBad: failed.length > 0 });
+    notice(failed.length ? `${done.length - failed.length} resolved, ${failed.length} failed: ${failed[0].message}` : `Resolved: ${words}`, { isBad: failed.length > 0 });
 });
 
 const oldestFirst = (versions) => [...versions].sort((one, other) => one.written_at_ms - other.written_at_ms);
@@ -16,17 +16,17 @@ function keepAll(versions, write) {
     const values = oldestFirst(versions).map((version) => version.json);
     const keep = () => {
         const dropped = [], text = jsonText(united(values, dropped));
-        const cost = dropped.length ? `A field holds one value, the newest. Dropped: ${some(dropped)}.` : "Nothing is dropped.";
-        if (confirm(`Keep all items and fields? ${cost}\n\n${text.slice(0, 600)}${text.length > 600 ? " …" : ""}`)) write(text, "has all items and fields");
+        const cost = dropped.length ? `Where a field has several values, the newest is kept. These values will be discarded: ${some(dropped)}.` : "No value will be discarded.";
+        if (confirm(`Merge the items and fields of all versions? ${cost}\n\n${text.slice(0, 600)}${text.length > 600 ? " …" : ""}`)) write(text, "now has the items and fields of all versions");
     };
     return (areLists(values) || areMaps(values)) && make("button", { onclick: keep }, versions.length === 2 ? "Keep both" : "Keep all");
 }
 
 function ownValue(key, versions, write) {
     const source = versions.find((version) => version.value.text && !version.value.cut)?.value.text ?? "";
-    const submit = ({ value: box }) => (source || box.isTouched ? write(written(box.value, source), "is what you wrote") : notice("Write a value first.", { isBad: true }));
-    const box = make("textarea", { name: "value", "aria-label": `Another value for ${key}`, initial: source, oninput: ({ target }) => { target.isTouched = true; } });
-    return make("details", {}, make("summary", {}, "Write another value"), form(submit, box, make("button", { type: "submit" }, "Settle with this")));
+    const submit = ({ value: box }) => (source || box.isTouched ? write(written(box.value, source), "now has the value that you entered") : notice("Enter a value first.", { isBad: true }));
+    const box = make("textarea", { name: "value", "aria-label": `New value for ${key}`, initial: source, oninput: ({ target }) => { target.isTouched = true; } });
+    return make("details", {}, make("summary", {}, "Enter a new value"), form(submit, box, make("button", { type: "submit" }, "Resolve with this value")));
 }
 
 function conflictCard(keyspace, { id, context, versions }) {
@@ -38,35 +38,35 @@ function conflictCard(keyspace, { id, context, versions }) {
     const write = (value, words) => settle(keyspace, [{ id, context, value }], `${key} ${words}`);
     const isCut = state.tab === "Conflicts" && versions.some((version) => version.value.cut);
     return make("section", { class: "conflict", "aria-label": key, key: `${id} ${context}` }, make("code", { dir: "auto" }, key),
-        paths && make("p", {}, paths.length ? ["They differ in ", make("code", {}, some(paths) || "their kind")] : "They differ only in how they are written."),
+        paths && make("p", {}, paths.length ? ["The versions differ in ", make("code", {}, some(paths) || "their JSON type")] : "The versions differ only in formatting."),
         make("div", { class: "versions" }, versions.map((version) => versionCard(version, state.me.write && keep(version)))),
-        isCut && make("button", { onclick: () => { browse.key = atob(id); open("Browse"); } }, "Show whole"),
+        isCut && make("button", { onclick: () => { browse.key = atob(id); open("Browse"); } }, "Show full values"),
         state.me.write && [keepAll(versions, write), ownValue(key, versions, write)]);
 }
 
 // What keeping the newest of each would cost.
 function droppedByNewest(entries) {
     const dropped = entries.flatMap((entry) => oldestFirst(entry.versions).slice(0, -1));
-    const zones = [...new Set(dropped.map((version) => version.zone))].map((zone) => `${dropped.filter((version) => version.zone === zone).length} of ${zone}`);
+    const zones = [...new Set(dropped.map((version) => version.zone))].map((zone) => `${dropped.filter((version) => version.zone === zone).length} from ${zone}`);
     const deleted = entries.filter((entry) => oldestFirst(entry.versions).at(-1).deleted).length;
     const bytes = Charts.sum(dropped.map((version) => version.value.bytes));
-    return `Of ${several(entries.length, "key")} this drops ${several(dropped.length, "version")} (${size(bytes)}): ${zones.join(", ")}.` +
-        (deleted ? ` It leaves ${several(deleted, "key")} deleted.` : "");
+    return `This discards ${several(dropped.length, "older version")} (${size(bytes)}) of ${several(entries.length, "key")}: ${zones.join(", ")}.` +
+        (deleted ? ` It deletes ${several(deleted, "key")} whose newest version is a delete.` : "");
 }
 
 function keepNewest({ entries, of }) {
     const items = entries.map(({ id, context, versions }) => ({ id, context, choose: oldestFirst(versions).at(-1).dot }));
-    const keep = () => confirm(`Keep the newest? ${droppedByNewest(entries)}`) && settle(of.keyspace, items, `the newest of ${several(items.length, "key")}`);
-    return make("p", {}, make("button", { onclick: keep }, "Keep the newest of all below"), " ", quiet(droppedByNewest(entries)));
+    const keep = () => confirm(`Keep only the newest version of each key on this page? ${droppedByNewest(entries)}`) && settle(of.keyspace, items, `kept the newest version of ${several(items.length, "key")}`);
+    return make("p", {}, make("button", { onclick: keep }, "Keep the newest version of each key"), " ", quiet(droppedByNewest(entries)));
 }
 
 // That a page is empty says nothing of the next one, nor of other keyspaces.
 function withoutConflicts(from, next) {
-    if (next) return make("p", {}, "None on this page; there is more to look through.");
+    if (next) return make("p", {}, "No conflicts on this page. There are more keys to check.");
     const others = state.cluster.keyspaces.filter((keyspace) => keyspace.name !== state.keyspace && keyspace.conflicts !== 0);
     const open = others.map((keyspace) => `${keyspace.name}: ${counted(keyspace, keyspace.conflicts)}`);
-    const here = from ? `No other key of ${state.keyspace} is in conflict.` : `No key of ${state.keyspace} is in conflict.`;
-    return make("p", {}, open.length ? `${here} Elsewhere: ${open.join("; ")}.` : here);
+    const here = from ? `No other key in keyspace ${state.keyspace} is in conflict.` : `No key in keyspace ${state.keyspace} is in conflict.`;
+    return make("p", {}, open.length ? `${here} Conflicts in other keyspaces: ${open.join("; ")}.` : here);
 }
 
 function showConflicts() {
@@ -75,5 +75,5 @@ function showConflicts() {
     if (!page) return [field];
     page.cards ??= page.entries.map((entry) => conflictCard(page.of.keyspace, entry));
     return [field, page.entries.length ? [state.me.write && keepNewest(page), page.cards] : withoutConflicts(page.of.from, page.next),
-        page.next !== "" && make("button", { onclick: () => busy(() => loadConflicts(page.next)) }, "More")];
+        page.next !== "" && make("button", { onclick: () => busy(() => loadConflicts(page.next)) }, "Next page")];
 }

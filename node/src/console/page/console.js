@@ -13,10 +13,10 @@ const PAGES = {
 
 function showHeader() {
     const tab = (name) => make("button", { "aria-current": name === state.tab && "page", onclick: () => open(name) }, name);
-    const goodbye = () => busy(async () => { await ask("leave"); leave("You have left."); });
+    const goodbye = () => busy(async () => { await ask("leave"); leave("You have logged out."); });
     return [make("h1", {}, state.cluster ? `Meridian: ${state.cluster.cluster}` : "Meridian"),
         state.cluster && make("nav", { "aria-label": "Pages" }, Object.keys(PAGES).map(tab)),
-        state.me && make("p", { id: "who" }, `${state.me.who} `, make("button", { onclick: goodbye }, "Leave"))];
+        state.me && make("p", { id: "who" }, `${state.me.who} `, make("button", { onclick: goodbye }, "Log out"))];
 }
 
 function show() {

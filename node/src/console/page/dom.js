@@ -92,7 +92,7 @@ function form(submit, ...children) {
 function toType(line) {
     const copy = ({ target }) => {
         getSelection().selectAllChildren(target.previousSibling);
-        navigator.clipboard?.writeText(line).then(() => notice("Copied."), () => notice("Selected: copy it by hand."));
+        navigator.clipboard?.writeText(line).then(() => notice("Copied."), () => notice("The command is selected. Press Ctrl+C to copy it."));
     };
     return make("span", { class: "command" }, make("code", {}, line), make("button", { onclick: copy, "aria-label": `Copy ${line}` }, "Copy"));
 }

@@ -1,12 +1,12 @@
 // How the cluster is, above every page. The words are the node's, and those of `kv status`.
 
 function showHeadline() {
-    const unanswered = { severity: "bad", text: `This node has told nothing since ${clock(state.cluster.now_ms)} UTC: all below is of that time.`,
-        findings: [{ advice: "Ask for the console of another one:", command: "kv console" }] };
+    const unanswered = { severity: "bad", text: `This node has not responded since ${clock(state.cluster.now_ms)} UTC. The data below is from that time.`,
+        findings: [{ advice: "To open the console of another node, run:", command: "kv console" }] };
     const { severity, text, findings: [first, ...others] } = state.isStale ? unanswered : state.cluster.headline;
     const advice = (finding) => [finding.advice, " ", finding.command && toType(finding.command)];
     // A screen reader is told what has happened, and not each new count.
-    return make("section", { id: "headline", class: `is-${severity}`, "aria-label": "How the cluster is" },
+    return make("section", { id: "headline", class: `is-${severity}`, "aria-label": "Cluster status" },
         make("p", { class: "first" }, text), make("span", { class: "unseen", role: "status" }, (first?.what ?? text).replace(/\d+ s /, "")),
         first && make("p", {}, advice(first)),
         others.length > 0 && make("ul", {}, others.map((finding) => make("li", {}, make("strong", {}, `${finding.what}. `), advice(finding)))));

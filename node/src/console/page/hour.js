@@ -1,6 +1,6 @@
 // The page Last hour: charts by zone, of all keyspaces or of one.
 
-const SPANS = [["30", "5 minutes"], ["90", "15 minutes"], ["360", "hour"]];
+const SPANS = [["30", "5 minutes"], ["90", "15 minutes"], ["360", "1 hour"]];
 const hour = { keyspace: "", steps: "360", askedAt: 0 };
 
 const exactTime = (ms) => (ms === 0 ? "0" : ms < 1000 ? `${Charts.short(ms)} ms` : `${Charts.short(ms / 1000)} s`);
@@ -8,8 +8,8 @@ const RATES = { format: (rate) => `${Charts.short(rate)}/s`, mark: Charts.short 
 const TIMES = { format: exactTime, mark: exactTime, isTime: true };
 const SIZES = { format: (mebibytes) => size(mebibytes * 2 ** 20), mark: Charts.short };
 
-const latency = (kind) => (zone) => [{ name: "median", colour: `--${kind}`, values: zone[kind].p50_ms },
-    { name: "99th percentile", colour: `--${kind}`, values: zone[kind].p99_ms, faint: true }];
+const latency = (kind) => (zone) => [{ name: "p50", colour: `--${kind}`, values: zone[kind].p50_ms },
+    { name: "p99", colour: `--${kind}`, values: zone[kind].p99_ms, faint: true }];
 const mebibytes = (field) => (zone) => [{ name: "", colour: "--tone-2", values: zone[field].map((bytes) => bytes && bytes / 2 ** 20) }];
 
 // A name has one colour in all zones.
@@ -19,13 +19,13 @@ const byName = (field, before = "") => (zone, run) => {
 };
 
 const MEASURES = [
-    { title: "Reads and writes a second", ...RATES, of: (zone) => ["writes", "reads"].map((name) => ({ name, colour: `--${name}`, values: zone[name].per_second })) },
-    { title: "Errors a second, by reason", ...RATES, isBars: true, of: byName("errors") },
-    { title: "How long writes take", ...TIMES, mayBeLog: true, of: latency("writes") },
-    { title: "How long reads take", ...TIMES, mayBeLog: true, of: latency("reads") },
-    { title: "Lag: the oldest write that another zone lacks", ...TIMES, of: byName("behind_ms", "to ") },
-    { title: "Disk: the zone's largest store, in MiB", ...SIZES, of: mebibytes("store_bytes") },
-    { title: "Memory: the zone's largest node, in MiB", ...SIZES, of: mebibytes("memory_bytes") },
+    { title: "Reads and writes per second", ...RATES, of: (zone) => ["writes", "reads"].map((name) => ({ name, colour: `--${name}`, values: zone[name].per_second })) },
+    { title: "Errors per second, by reason", ...RATES, isBars: true, of: byName("errors") },
+    { title: "Write latency", ...TIMES, mayBeLog: true, of: latency("writes") },
+    { title: "Read latency", ...TIMES, mayBeLog: true, of: latency("reads") },
+    { title: "Replication lag to other zones", ...TIMES, of: byName("behind_ms", "to ") },
+    { title: "Disk usage in MiB (largest node of each zone)", ...SIZES, of: mebibytes("store_bytes") },
+    { title: "Memory usage in MiB (largest node of each zone)", ...SIZES, of: mebibytes("memory_bytes") },
 ];
 
 const eventWords = (event) => (event.by ? `${event.what} by ${event.by.join(", ")}` : event.what);
@@ -49,22 +49,22 @@ function gaps({ nodes, from_ms }) {
     const young = nodes.filter((node) => node.started_ms > from_ms);
     const minute = (node) => clock(node.started_ms).slice(0, 5);
     const starts = [...new Set(young.map(minute))].map((at) => `${names(young.filter((node) => minute(node) === at))} at ${at} UTC`);
-    return [silent.length > 0 && make("p", { class: "warn" }, `Not known of ${names(silent)}: not reached, or of an older release. The charts lack their part.`),
-        young.length > 0 && make("p", { class: "quiet" }, `A node's hour begins anew with its start: ${starts.join("; ")}.`)];
+    return [silent.length > 0 && make("p", { class: "warn" }, `The charts have no data from ${names(silent)} (unreachable, or running an older release).`),
+        young.length > 0 && make("p", { class: "quiet" }, `A node has no data from before its last start. Recently started: ${starts.join("; ")}.`)];
 }
 
 function showCharts({ events, charts }) {
     const when = (event) => (event.to_ms > event.from_ms ? `${clock(event.from_ms)} UTC, for ${time(event.to_ms - event.from_ms)}` : `${clock(event.from_ms)} UTC`);
     const empty = MEASURES.filter((_, at) => !charts[at]).map(({ title }) => title);
     return [make("div", { class: "charts", id: "charts" }, charts.map((chart) => chart && make("div", { holds: chart }))),
-        empty.length > 0 && make("p", { class: "quiet" }, `Nothing was counted for: ${empty.join("; ")}.`),
-        events.length > 0 && [make("h2", {}, "Faults and changes"), make("ol", {}, events.map((event) => make("li", {}, `${eventWords(event)}: ${when(event)}`)))]];
+        empty.length > 0 && make("p", { class: "quiet" }, `No data in this time range for: ${empty.join("; ")}.`),
+        events.length > 0 && [make("h2", {}, "Faults and cluster changes"), make("ol", {}, events.map((event) => make("li", {}, `${eventWords(event)}: ${when(event)}`)))]];
 }
 
 function showHour() {
     const set = (name) => (value) => { hour[name] = value; busy(loadHour); };
     const keyspaces = [["", "all"], ...state.cluster.keyspaces.map(({ name }) => [name, name])];
-    return [form(null, choice("Keyspace", keyspaces, hour.keyspace, set("keyspace")), choice("The last", SPANS, hour.steps, set("steps"))),
-        make("p", { class: "quiet" }, "Requests count in the zone where they arrive, in steps of 10 s. Point at a chart, or use the arrow keys on it, for its figures."),
+    return [form(null, choice("Keyspace", keyspaces, hour.keyspace, set("keyspace")), choice("Time range", SPANS, hour.steps, set("steps"))),
+        make("p", { class: "quiet" }, "Requests are counted in the zone that receives them, in 10-second intervals. To see exact values, hover over a chart or use the arrow keys."),
         state.hour?.charts && [gaps(state.hour), showCharts(state.hour)]];
 }

@@ -6,7 +6,7 @@ const keyspaceNamed = (name) => state.cluster.keyspaces.find((keyspace) => keysp
 function counted(keyspace, count) {
     if (count == null) return UNKNOWN;
     const age = keyspace.counted_ago_ms == null ? "" : `, ${time(keyspace.counted_ago_ms)} ago`;
-    const without = keyspace.counted_ago_ms == null && keyspace.uncounted.length ? `, not known in ${keyspace.uncounted.join(", ")}` : "";
+    const without = keyspace.counted_ago_ms == null && keyspace.uncounted.length ? `, unknown in ${keyspace.uncounted.join(", ")}` : "";
     return number(count) + age + without;
 }
 
@@ -24,9 +24,9 @@ function keyspaceField(about) {
 // How far the nearest majority of zones is from one of them.
 function majorityFrom(zone, held) {
     const trips = state.cluster.links.filter((link) => link.from === zone && held.includes(link.to)).map((link) => (link.hears === false ? Infinity : link.round_trip_ms));
-    if (trips.includes(null)) return `from ${zone} it is not known how long`;
+    if (trips.includes(null)) return `latency unknown from ${zone}`;
     const needed = trips.sort((a, b) => a - b)[Math.floor(held.length / 2) - 1] ?? 0;
-    return needed === Infinity ? `from ${zone} they are refused, as it hears too few zones` : `from ${zone} ${time(needed)}`;
+    return needed === Infinity ? `rejected in ${zone} (too few zones reachable)` : `${time(needed)} from ${zone}`;
 }
 
 // What a mode means for writers and for a lost zone, by the links and the backlog of this moment.
@@ -36,23 +36,23 @@ function meaning(keyspace, mode) {
     const waitingOf = (zone) => {
         const links = state.cluster.links.filter((link) => link.from === zone);
         const known = links.map((link) => link.waiting).filter((count) => count != null);
-        if (!known.length) return links.length ? `${zone} ${UNKNOWN}` : `${zone} 0 writes`;
-        return `${zone} ${links.every((link) => link.waiting_all) ? "" : "at least "}${several(Math.max(...known), "write")}`;
+        if (!known.length) return links.length ? `${UNKNOWN} in ${zone}` : `0 writes in ${zone}`;
+        return `${links.every((link) => link.waiting_all) ? "" : "at least "}${several(Math.max(...known), "write")} in ${zone}`;
     };
-    if (mode === "sync") return `Puts wait for the nearest majority of zones: ${held.map((zone) => majorityFrom(zone, held)).join(", ")}. A lost zone takes nothing that was acknowledged with it.`;
-    if (mode === "snapshot") return "Puts are taken in the home zone alone, and wait for no other. Others show consistent cuts, seconds old. A lost home takes what came after the last one with it.";
-    return `Puts wait for no other zone. A lost zone takes with it what the others lack; at this moment ${held.map(waitingOf).join(", ")}.`;
+    if (mode === "sync") return `Writes wait for the nearest majority of zones: ${held.map((zone) => majorityFrom(zone, held)).join(", ")}. No acknowledged write is lost if a zone is lost.`;
+    if (mode === "snapshot") return "Only the home zone accepts writes, and they do not wait for other zones. The other zones serve consistent snapshots that are seconds old. If the home zone is lost, so are the writes since the last snapshot.";
+    return `Writes do not wait for other zones. If a zone is lost, so are the writes that it has not yet replicated. Not yet replicated: ${held.map(waitingOf).join(", ")}.`;
 }
 
 function alterForm(keyspace) {
     const others = ["async", "sync", "snapshot"].filter((mode) => mode !== keyspace.mode);
     const mode = others.includes(state.mode) ? state.mode : others[0];
-    const then = `Then: ${meaning(keyspace, mode)}`, home = mode === "snapshot" ? state.cluster.zone : "";
+    const then = `After the change: ${meaning(keyspace, mode)}`, home = mode === "snapshot" ? state.cluster.zone : "";
     const line = command("kv", "keyspace", "alter", keyspace.name, "--mode", mode, ...(home ? ["--home", home] : []));
     const alter = () => confirm(`${then}\n\n${line}`) && act("keyspace", { name: keyspace.name, mode, home }, line);
-    return make("details", {}, make("summary", {}, "Alter a keyspace"),
-        form(alter, keyspaceField((one) => one.mode), choice("Mode", others.map((one) => [one, one]), mode, (one) => { state.mode = one; show(); }), make("button", { type: "submit" }, "Alter")),
-        make("p", {}, `Now: ${meaning(keyspace, keyspace.mode)}`), make("p", {}, then));
+    return make("details", {}, make("summary", {}, "Change the replication mode of a keyspace"),
+        form(alter, keyspaceField((one) => one.mode), choice("New mode", others.map((one) => [one, one]), mode, (one) => { state.mode = one; show(); }), make("button", { type: "submit" }, "Change mode")),
+        make("p", {}, `Currently: ${meaning(keyspace, keyspace.mode)}`), make("p", {}, then));
 }
 
 // Writes a second since the look before, where both were answered by the same nodes.
@@ -66,7 +66,7 @@ function rateOf(keyspace) {
 }
 
 function showKeyspaces() {
-    const rows = state.cluster.keyspaces.map((keyspace) => [keyspace.name, keyspace.altering ? `${keyspace.mode}, being altered` : keyspace.mode, keyspace.zones.join(", ") || "all",
+    const rows = state.cluster.keyspaces.map((keyspace) => [keyspace.name, keyspace.altering ? `${keyspace.mode}, change in progress` : keyspace.mode, keyspace.zones.join(", ") || "all",
         keyspace.read_level, keyspace.shows || "siblings", { number: counted(keyspace, keyspace.keys) }, { number: counted(keyspace, keyspace.conflicts) }, { number: rateOf(keyspace) }, { number: keyspace.shards }]);
-    return [table(["Keyspace", "Mode", "Zones", "Reads", "Shows", "Keys", "In conflict", "Writes", "Shards"], rows), state.me.admin && rows.length > 0 && alterForm(keyspaceNamed(state.keyspace))];
+    return [table(["Keyspace", "Mode", "Zones", "Read level", "Conflict policy", "Keys", "Keys in conflict", "Writes", "Shards"], rows), state.me.admin && rows.length > 0 && alterForm(keyspaceNamed(state.keyspace))];
 }

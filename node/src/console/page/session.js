@@ -6,7 +6,7 @@ const state = { me: null, cluster: null, tab: "Zones", keyspace: "default", wait
 async function ask(what, asked = {}, timeoutMs = 20_000) {
     const headers = { "content-type": "application/json", "x-console-token": sessionStorage.getItem(TOKEN) ?? "" };
     const sent = fetch(`/api/${what}`, { method: "POST", headers, body: JSON.stringify(asked), signal: AbortSignal.timeout(timeoutMs) });
-    const answer = await sent.catch(() => Promise.reject(new Error("This node does not answer: a change may have been made or not.")));
+    const answer = await sent.catch(() => Promise.reject(new Error("The node did not respond. If you requested a change, it may or may not have been applied.")));
     const told = await answer.json().catch(() => ({ message: answer.statusText }));
     if (answer.ok) return told;
     if (answer.status === 401 && state.me) leave(told.message);
@@ -63,11 +63,11 @@ const enter = (how, asked) => busy(async () => {
 });
 
 function showDoor() {
-    return [make("h2", {}, "Come in"),
-        make("p", {}, "Ask for a link on a terminal: ", make("code", {}, "kv console")),
+    return [make("h2", {}, "Log in to the console"),
+        make("p", {}, "Enter your user name and password, or get a single-use login link by running ", make("code", {}, "kv console")),
         form(({ user, password }) => enter("login", { user: user.value, password: password.value }),
             make("label", {}, "User", make("input", { name: "user", autocomplete: "username", required: true })),
             make("label", {}, "Password", make("input", { name: "password", type: "password", autocomplete: "current-password", required: true })),
             make("button", { class: "main", type: "submit" }, "Log in")),
-        make("button", { onclick: () => enter("certificate", {}) }, "Log in with the browser's certificate")];
+        make("button", { onclick: () => enter("certificate", {}) }, "Log in with a client certificate")];
 }

@@ -34,7 +34,7 @@ function textView(text, other) {
     const [from, end] = inCommon(own, [...(other ?? text).slice(0, TEXT_LETTERS)]);
     const part = (begin, stop) => own.slice(begin, stop).join("");
     return make("pre", { dir: "auto", tabindex: 0 }, part(0, from), from + end < own.length && make("mark", {}, part(from, own.length - end)), part(own.length - end),
-        text.length > TEXT_LETTERS && folded("the rest", false, () => text.slice(TEXT_LETTERS)));
+        text.length > TEXT_LETTERS && folded("Show the rest", false, () => text.slice(TEXT_LETTERS)));
 }
 
 const isText = (value) => value.text != null && !/[\0-\x08\x0e-\x1a]/.test(value.text);
@@ -43,14 +43,14 @@ const isText = (value) => value.text != null && !/[\0-\x08\x0e-\x1a]/.test(value
 function valueView({ value, json, count, map }, paths, other) {
     if (value.bytes === 0) return ["empty", null];
     const marks = { all: new Set(paths), first: paths.slice(0, PATHS_SHOWN), isSmall: value.bytes < 300 };
-    const mapKind = map && `map of ${several(map.fields, "field")}${map.lost ? ` (${several(map.lost, "older value")} kept: kv map get --lost)` : ""}`;
+    const mapKind = map && `map of ${several(map.fields, "field")}${map.lost ? ` (${several(map.lost, "conflicting older value")} retained, see kv map get --lost)` : ""}`;
     if (map && !json) return [mapKind, textView(value.text)];
     if (json) return [mapKind ?? "JSON", make("div", { class: "json" }, jsonView(json, marks))];
-    if (/^-?\d{1,20}(\.\d{1,20})?$/.test(value.text)) return [count ? "count" : "number", make("p", { class: "figure" }, value.text)];
+    if (/^-?\d{1,20}(\.\d{1,20})?$/.test(value.text)) return [count ? "counter" : "number", make("p", { class: "figure" }, value.text)];
     if (isText(value)) return ["text", textView(value.text, other)];
     const bytes = value.text == null ? atob(value.base64) : bytesOf(value.text);
     const [kind] = PICTURES.find(([, begins]) => !value.cut && begins.test(bytes)) ?? [];
-    if (kind) return [`picture (${kind})`, make("img", { src: `data:image/${kind};base64,${btoa(bytes)}`, alt: "The value as a picture" })];
+    if (kind) return [`image (${kind})`, make("img", { src: `data:image/${kind};base64,${btoa(bytes)}`, alt: "The value as an image" })];
     return ["bytes", make("pre", { tabindex: 0 }, Array.from(bytes.slice(0, HEX_BYTES), hex).join(" "), value.bytes > HEX_BYTES && " …")];
 }
 
@@ -65,7 +65,7 @@ function compared(versions) {
 
 function versionCard(version, ...more) {
     const { value, expires_in_ms: left } = version;
-    const facts = `${version.kind}, ${size(value.bytes)}${value.cut ? ", shown in part" : ""}; ${left == null ? "does not expire" : `expires in ${time(left)}`}`;
+    const facts = `${version.kind}, ${size(value.bytes)}${value.cut ? ", truncated for display" : ""}; ${left == null ? "does not expire" : `expires in ${time(left)}`}`;
     return make("div", { class: "version", key: version.dot },
         make("strong", { title: version.dot }, `${version.zone}, ${moment(version.written_at_ms)}`),
         version.deleted ? make("em", {}, "deleted") : [version.view, quiet(facts)], ...more);

@@ -15,7 +15,7 @@ function size(bytes) {
     return `${count < 10 && unit > 0 ? count.toFixed(1) : Math.round(count)} ${units[unit]}`;
 }
 
-const UNKNOWN = "not known";
+const UNKNOWN = "unknown";
 const number = (count) => count == null ? UNKNOWN : count.toLocaleString("en");
 
 const several = (count, thing) => `${number(count)} ${thing}${count === 1 ? "" : "s"}`;

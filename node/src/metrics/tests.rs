@@ -1,0 +1,127 @@
+//! Compares `docs/reference/metrics.md` with the metrics registry and with the shipped alert rules.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use prometheus_client::encoding::text::encode;
+
+use super::{Clock, CoreOnly, KeyspaceOnly, Metrics, Pair, Peer, Refused, Why};
+use crate::config::reference_tests::{differences, documented, read_file};
+use crate::cores::Kind;
+
+const PAGE: &str = "docs/reference/metrics.md";
+
+/// Returns metrics with one sample in every labeled family, because the encoder omits empty families.
+fn sampled_metrics() -> Metrics {
+    let refused = Refused::default();
+    refused.handshakes.get_or_create(&Why { why: "a" }).inc();
+    refused.calls.get_or_create(&Why { why: "a" }).inc();
+    let metrics = Metrics::new(&refused);
+    metrics.answered(Kind::Put, "ok", Duration::ZERO);
+    metrics.dropped_incoming(1);
+    let name = || "a".to_owned();
+    let pair = Pair {
+        to: name(),
+        keyspace: name(),
+    };
+    metrics.lag_seconds.get_or_create(&pair).set(1.0);
+    metrics.lag_entries.get_or_create(&pair).set(1);
+    metrics.lag_untold.get_or_create(&pair).set(1);
+    metrics.mirror_age_seconds.get_or_create(&pair).set(1.0);
+    metrics.mirror_bytes.get_or_create(&pair).set(1);
+    let keyspace = KeyspaceOnly { keyspace: name() };
+    metrics.backup_age_seconds.get_or_create(&keyspace).set(1.0);
+    let core = CoreOnly { core: name() };
+    metrics.core_requests.get_or_create(&core).set(1);
+    metrics.core_peer_bytes.get_or_create(&core).set(1);
+    let clock = Clock {
+        of_node: name(),
+        of_zone: name(),
+        node: name(),
+    };
+    metrics.clock_ahead_seconds.get_or_create(&clock).set(1.0);
+    let peer = Peer {
+        of_node: name(),
+        of_zone: name(),
+    };
+    metrics.silence_seconds.get_or_create(&peer).set(1.0);
+    metrics
+}
+
+/// Converts the text after `# TYPE ` to `NAME TYPE LABEL, LABEL`, taking the labels from the first sample.
+fn signature(family: &str) -> String {
+    let mut lines = family.lines();
+    let (name, kind) = lines.next().unwrap().split_once(' ').unwrap();
+    let sample = lines.find(|line| !line.starts_with('#')).unwrap();
+    let pairs = sample.split_once('{').map_or("", |(_, pairs)| pairs);
+    let labels: Vec<&str> = pairs
+        .split(',')
+        .filter_map(|pair| pair.split_once('='))
+        .map(|(label, _)| label)
+        .collect();
+    let suffix = if kind == "counter" { "_total" } else { "" };
+    let signature = format!("{name}{suffix} {kind} {}", labels.join(", "));
+    signature.trim().to_owned()
+}
+
+/// Returns the name, type and labels of every registered metric.
+fn exported() -> BTreeSet<String> {
+    let metrics = sampled_metrics();
+    let mut text = String::new();
+    encode(&mut text, &metrics.registry).unwrap();
+    let found: BTreeSet<String> = text.split("# TYPE ").skip(1).map(signature).collect();
+    // The registry has no iterator, but its debug form has one descriptor per metric.
+    let registry = format!("{:?}", metrics.registry);
+    assert_eq!(
+        found.len(),
+        registry.matches("Descriptor {").count(),
+        "a labeled metric needs a sample in sampled_metrics()"
+    );
+    found
+}
+
+fn alerts() -> BTreeSet<String> {
+    let rules = read_file("deploy/prometheus/alerts.yml");
+    rules
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("- alert: "))
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Lists every disagreement between the page and the code.
+fn problems(page: &str) -> Vec<String> {
+    let mut found = differences(&exported(), &documented(page, "Metrics", 3));
+    found.extend(differences(&alerts(), &documented(page, "Alerts", 1)));
+    found
+}
+
+#[test]
+fn metrics_reference_matches_the_code() {
+    let found = problems(&read_file(PAGE));
+    assert!(found.is_empty(), "{PAGE}:\n{}", found.join("\n"));
+}
+
+#[test]
+fn missing_extra_and_wrong_rows_of_the_metrics_reference_are_detected() {
+    let page = read_file(PAGE);
+    let groups = "| `meridian_groups` | gauge | |";
+    let missing = "not documented: meridian_groups gauge";
+    assert_eq!(problems(&page.replace(groups, "")), [missing]);
+    for (row, extra) in [
+        ("| `meridian_gone` | gauge | |", "meridian_gone gauge"),
+        (
+            "| `meridian_groups` | counter | |",
+            "meridian_groups counter",
+        ),
+        (
+            "| `meridian_groups` | gauge | `to` |",
+            "meridian_groups gauge to",
+        ),
+    ] {
+        let expected = [missing.to_owned(), format!("not in the code: {extra}")];
+        assert_eq!(problems(&page.replace(groups, row)), expected);
+    }
+    let edited = page.replace("| `MeridianLag` |", "");
+    assert_eq!(problems(&edited), ["not documented: MeridianLag"]);
+}
