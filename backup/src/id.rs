@@ -19,7 +19,9 @@ pub struct Id {
 
 /// A text that names no backup.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{0:?} names no backup: names look like 20261222T013000Z")]
+#[error(
+    "{0:?} is not a valid backup id; ids have the form 20261222T013000Z (see `kv backup list DEST`)"
+)]
 pub struct NotAnId(String);
 
 impl Id {

@@ -42,13 +42,15 @@ pub use tally::{Counts, Digest, Tally};
 pub enum Damage {
     /// Written by a later release.
     #[error(
-        "it has the format {0}, and this release reads up to {FORMAT_WITH_MAPS}: take a newer kv"
+        "the backup has format version {0}, but this release supports versions up to {FORMAT_WITH_MAPS}; use a newer kv"
     )]
     Format(u32),
     /// Bytes were lost, added or changed.
-    #[error("its bytes are not those that were written")]
+    #[error(
+        "the file is damaged: its bytes do not match the size and checksum in the backup's manifest"
+    )]
     Checksum,
     /// The bytes are as written and make no sense.
-    #[error("{0}")]
+    #[error("the file is damaged: {0}")]
     Senseless(String),
 }

@@ -45,12 +45,16 @@ impl Merge {
     /// The next entries of a layer. None: it has no more.
     pub fn feed(&mut self, layer: usize, entries: Option<Vec<BackupEntry>>) -> Result<(), Damage> {
         let Some(reading) = self.layers.get_mut(layer) else {
-            return Err(Damage::Senseless(format!("there is no layer {layer}")));
+            return Err(Damage::Senseless(format!(
+                "layer {layer} of the shard's backup does not exist"
+            )));
         };
         reading.is_at_end = entries.is_none();
         for entry in entries.into_iter().flatten() {
             if entry.key <= reading.last {
-                return Err(Damage::Senseless("its keys are not in order".to_owned()));
+                return Err(Damage::Senseless(
+                    "the keys are not in ascending order".to_owned(),
+                ));
             }
             reading.last = entry.key.clone();
             reading.entries.push_back(entry);

@@ -124,7 +124,9 @@ fn unpacked(bytes: &[u8]) -> std::io::Result<(Bytes, usize)> {
         .take(FRAME_BYTES_MAX)
         .read_to_end(&mut frame)?;
     if u64::try_from(read).unwrap_or(u64::MAX) >= FRAME_BYTES_MAX {
-        return Err(std::io::Error::other("a frame is too large"));
+        return Err(std::io::Error::other(
+            "a zstd frame exceeds the maximum decompressed size",
+        ));
     }
     Ok((frame.into(), decoder.finish().len()))
 }

@@ -41,7 +41,7 @@ impl Cluster {
                 let known = self.keyspaces.iter().map(|keyspace| keyspace.name.as_str());
                 let known: Vec<_> = known.collect();
                 Failure::other(format!(
-                    "there is no keyspace {name}; there are {}",
+                    "keyspace {name} does not exist; existing keyspaces: {}",
                     known.join(", ")
                 ))
             })?;

@@ -23,7 +23,11 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let now = Cluster::learn(&site.client.admin()).await?;
     let keyspace = now.keyspace(name);
-    let keyspace = keyspace.ok_or_else(|| Failure::other(format!("keyspace {name} has gone")))?;
+    let keyspace = keyspace.ok_or_else(|| {
+        Failure::other(format!(
+            "restored keyspace {name} was deleted before it could be compared with the backup"
+        ))
+    })?;
     let policy = keyspace.policy.clone().unwrap_or_default();
     let zone = cluster::zone_of(&policy, &site.client.zone());
     let client = cluster::client_in(app, &zone, name).await?;
@@ -33,7 +37,7 @@ pub(super) async fn run(
             Ok(held) if held == written => return read(&client, filled.shown).await,
             Ok(held) => {
                 return Err(Failure::other(format!(
-                    "what was restored is not what the backup holds: {held}, and not {written}"
+                    "restored keyspace {name} does not match the backup: its digest is {held}, expected {written}"
                 )));
             }
             Err(error) if error.reason() == reason::VIEW_LOST => {}
@@ -41,7 +45,8 @@ pub(super) async fn run(
         }
     }
     Err(Failure::other(format!(
-        "{VIEWS_MAX} views of what was restored were lost one after the other, as nodes come and go"
+        "cannot compare restored keyspace {name} with the backup: its read snapshot was lost {VIEWS_MAX} times in a row, which \
+         happens when nodes restart or fail; check `kv status`"
     )))
 }
 
@@ -67,7 +72,7 @@ async fn read(client: &Client, shown: Digest) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::other(format!(
-        "readers of what was restored do not find what they found before: {all}, and not {shown}"
+        "a scan of the restored keyspace does not return the values in the backup: the digest of the scan is {all}, expected {shown}"
     )))
 }
 
@@ -88,6 +93,6 @@ async fn digest(client: &Client, keyspace: &wire::Keyspace) -> Result<Digest, Er
     };
     tokio::select! {
         digest = digests => digest,
-        () = viewed.keep_open(keyspace.shards) => unreachable!("it never ends"),
+        () = viewed.keep_open(keyspace.shards) => unreachable!("the snapshot keep-alive loop never returns"),
     }
 }

@@ -102,7 +102,7 @@ pub(super) async fn silent(admin: &Admin, zones: &[String]) -> Vec<String> {
 pub(super) fn silence(zone: &str) -> Error {
     error(
         (UNAVAILABLE, reason::UNREACHABLE),
-        format!("no node of zone {zone} answers, which has to"),
+        format!("zone {zone} is required for this keyspace, but none of its nodes is reachable"),
     )
 }
 
@@ -118,7 +118,7 @@ fn nobody(zone: &str) -> Error {
 pub(super) fn bad_answer(what: &str) -> Error {
     error(
         (INTERNAL, reason::BAD_ANSWER),
-        format!("a node has sent no {what} that makes sense"),
+        format!("a node returned an invalid {what}"),
     )
 }
 

@@ -37,7 +37,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupPruneArgs) -> Outcome {
     } else {
         let gone = gone.len();
         app.out.line(&format!(
-            "backups deleted: {gone}, objects deleted: {deleted}, backups left: {left}"
+            "backups deleted: {gone}, data files deleted: {deleted}, backups remaining: {left}"
         ))?;
     }
     Ok(Done::AsAsked)

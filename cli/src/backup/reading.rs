@@ -88,7 +88,8 @@ pub(super) async fn verify(
 /// A shard whose objects are all as they were written, and are not what the manifest says.
 pub(super) fn differs(keyspace: &str, shard: u32) -> Failure {
     Failure::other(format!(
-        "shard {shard} of keyspace {keyspace} is not what the manifest says: take another backup"
+        "the backup data of shard {shard} of keyspace {keyspace} does not match the digest in the manifest; select \
+         another backup with --at ID"
     ))
 }
 

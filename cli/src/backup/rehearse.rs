@@ -58,7 +58,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> Outcome 
         if let Some(without) = without.filter(|without| !without.is_empty()) {
             let (name, without) = (&from.name, without.join(", "));
             app.out.hint(&format!(
-                "note: {name} is rehearsed without {without}, which does not answer"
+                "note: the restore test of keyspace {name} excludes unreachable zones: {without}"
             ));
         }
         let plan = Plan {
@@ -104,7 +104,8 @@ async fn one(
     if site.cluster.keyspace(&plan.name).is_some() {
         let name = plan.name;
         return Err(Failure::other(format!(
-            "there is a keyspace {name}, which a rehearsal that was killed may have left: kv keyspace delete {name}"
+            "the restore test needs the temporary keyspace {name}, which already exists; if an interrupted restore test left it \
+             behind, run `kv keyspace delete {name}`"
         )));
     }
     let (name, from) = (plan.name.clone(), plan.from.name.clone());
@@ -171,10 +172,10 @@ fn tell(
     });
     let rows: Vec<_> = rows.collect();
     app.out
-        .line(&human::table(["keyspace", "keys", "served after"], &rows))?;
+        .line(&human::table(["keyspace", "keys", "restore time"], &rows))?;
     let (age, served_after) = (human::age(age), human::age(served_after));
     app.out.line(&format!(
-        "from backup {}, the data would have been {age} old, and served after {served_after}",
+        "restore test of backup {} finished: the data is {age} old and took {served_after} to restore",
         manifest.id
     ))?;
     Ok(())

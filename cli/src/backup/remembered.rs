@@ -67,7 +67,8 @@ fn note_in(file: &Path, place: String, taken_ms: u64) -> std::io::Result<()> {
 /// What is said of a place whose backups have gone.
 pub(super) fn gone(place: &str) -> Failure {
     Failure::other(format!(
-        "{place}: it had backups that are not there now. Is its disk or share mounted? To begin anew there: kv backup create {place} --anew"
+        "{place}: the latest backup written to this destination is missing; is its disk or network share mounted? If the backups \
+         were removed on purpose, run `kv backup create {place} --anew`"
     ))
 }
 

@@ -61,7 +61,7 @@ pub(super) async fn find(
             return manifest(dest, id).await.map(Some);
         }
         return Err(Failure::other(format!(
-            "{} has no backup {id}: see kv backup list {}",
+            "{} has no backup {id}; to list the backups, run `kv backup list {}`",
             dest.name(),
             dest.name()
         )));
@@ -79,13 +79,16 @@ pub(super) async fn find(
 fn passed_over(dest: &Dest, id: Id, failure: &Failure) -> Failure {
     let (place, why) = (dest.name(), human::reason(failure));
     Failure::other(format!(
-        "backup {id} cannot be read: {why}. Another one is taken with --at ID: kv backup list {place}"
+        "backup {id} cannot be read ({why}); run `kv backup list {place}` and select another backup with --at ID"
     ))
 }
 
 /// What is said of a place without backups that are whole.
 pub(super) fn empty(dest: &Dest) -> Failure {
-    Failure::other(format!("{} has no such backup", dest.name()))
+    Failure::other(format!(
+        "{0} has no matching backup; to list the backups, run `kv backup list {0}`",
+        dest.name()
+    ))
 }
 
 /// All that lies in a place, with every manifest read.
@@ -116,7 +119,8 @@ pub(super) async fn contents(dest: &Dest) -> Result<Contents, Failure> {
 /// What an unread manifest names is not known, and may be needed: it may be of a later release, or come back from a copy.
 fn unpruned(id: Id, failure: &Failure) -> Failure {
     Failure::other(format!(
-        "nothing was deleted: backup {id} cannot be read, and what it needs is not known: {}. Bring {} back from a copy, or delete that file",
+        "nothing was deleted because backup {id} cannot be read, so the files that it needs are unknown ({}); restore {} from a \
+         copy or delete it, then prune again",
         human::reason(failure),
         paths::manifest(id)
     ))

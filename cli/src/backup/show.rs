@@ -31,15 +31,16 @@ pub(crate) async fn list(app: &mut App<'_>, args: DestArgs) -> Outcome {
         }
     }
     if !rows.is_empty() {
-        let head = ["backup", "of", "cluster", "stored", "needs"];
+        let head = ["backup", "keyspaces", "cluster", "size", "restore size"];
         app.out.line(&human::table(head, &rows))?;
     }
     for path in listed.keys() {
         if let Some(paths::Part::Running(id)) = paths::part(path)
             && !listed.contains_key(&paths::manifest(id))
         {
-            app.out
-                .hint(&format!("{id} is not whole: it runs, or was interrupted"));
+            app.out.hint(&format!(
+                "backup {id} is unfinished: it is still running or was interrupted"
+            ));
         }
     }
     for (id, failure) in &unread {
@@ -57,7 +58,7 @@ fn row(manifest: &Manifest) -> [String; 5] {
     let names = manifest.keyspaces.iter().map(|one| one.name.as_str());
     let mut names = names.collect::<Vec<_>>().join(", ");
     if !manifest.missing.is_empty() {
-        names = format!("{names}; lacks {}", manifest.missing_names().join(", "));
+        names = format!("{names} (missing: {})", manifest.missing_names().join(", "));
     }
     [
         manifest.id.to_string(),
@@ -109,7 +110,7 @@ pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
     }
     let (id, cluster, release) = (manifest.id, &manifest.cluster, &manifest.release);
     app.out.line(&format!(
-        "backup {id} of cluster {cluster}, made by kv {release}"
+        "backup {id} of cluster {cluster}, created by kv {release}"
     ))?;
     let rows = manifest.keyspaces.iter().map(|keyspace| {
         let layers = keyspace.shards.iter().map(|shard| shard.layers.len());
@@ -125,12 +126,12 @@ pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
     });
     let head = [
         "keyspace",
-        "as it was at",
-        "in",
+        "snapshot time",
+        "source zone",
         "mode",
         "shards",
         "layers",
-        "needs",
+        "restore size",
     ];
     app.out
         .line(&human::table(head, &rows.collect::<Vec<_>>()))?;
@@ -142,10 +143,11 @@ pub(crate) async fn show(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
         let zones = keyspace.zones_not_heard.join(", ");
         let name = &keyspace.name;
         app.out
-            .line(&format!("{name} may lack the latest writes of {zones}"))?;
+            .line(&format!("the backup of keyspace {name} may be missing the latest writes from these zones: {zones}"))?;
     }
     for Missing { name, why } in &manifest.missing {
-        app.out.line(&format!("{name} is missing: {why}"))?;
+        app.out
+            .line(&format!("keyspace {name} could not be backed up: {why}"))?;
     }
     Ok(Done::AsAsked)
 }
@@ -208,11 +210,13 @@ pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
             "keys",
             "in conflict",
             "expiring",
-            "left out: leased",
+            "leased (excluded)",
         ];
         app.out.line(&human::table(head, &rows))?;
         let id = manifest.id;
-        app.out.line(&format!("backup {id} is as it was written"))?;
+        app.out.line(&format!(
+            "backup {id} verified: all files match their checksums"
+        ))?;
     }
     whole(app, &manifest)
 }
@@ -224,7 +228,7 @@ pub(super) fn whole(app: &mut App<'_>, manifest: &Manifest) -> Outcome {
     }
     let missing = manifest.missing_names().join(", ");
     app.out.note(&format!(
-        "backup {} is not whole: it lacks {missing}",
+        "backup {} is partial (missing keyspaces: {missing})",
         manifest.id
     ));
     Err(Failure::some_failed())

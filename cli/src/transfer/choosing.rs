@@ -87,7 +87,8 @@ fn show(app: &mut App<'_>, failure: &Failure, proposals: &[Proposal]) {
         return app.out.note(&told.to_string());
     }
     app.out.failure(failure);
-    app.out.note("Nothing is stored. It can be read so:");
+    app.out
+        .note("Nothing was imported. To import the file, run one of these commands:");
     for (number, proposal) in (1..).zip(proposals) {
         let command = command(app, proposal);
         app.out.note(&format!("\n{number}) {command}"));
@@ -99,7 +100,7 @@ fn show(app: &mut App<'_>, failure: &Failure, proposals: &[Proposal]) {
 
 async fn choose(app: &mut App<'_>, proposals: Vec<Proposal>) -> Option<Proposal> {
     app.out
-        .note("\nPress its number to store one; any other key stores nothing.");
+        .note("\nPress the number of a command to run it, or any other key to cancel.");
     let pressed = tokio::task::spawn_blocking(|| Term::stderr().read_key_raw());
     let Key::Char(digit) = pressed.await.ok()?.ok()? else {
         return None;

@@ -49,8 +49,10 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> Outcome {
     let resume = ResumeFile::at(args.resume_file.as_deref(), &args.file, ".kv-export");
     if let Some(kept) = earlier(resume.as_ref(), &progress, &args) {
         query.from = after(&kept.last_key)?;
-        app.out
-            .hint(&format!("going on after {} records", kept.exported));
+        app.out.hint(&format!(
+            "resuming the export after {} records",
+            kept.exported
+        ));
         progress = kept;
     }
     let mut scan = client.scan(query);
@@ -83,7 +85,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> Outcome {
                 Ok(page) => page,
                 Err(error) => return export.stopped(app, error.into()),
             },
-            _ = &mut interrupted => return export.stopped(app, Failure::other("interrupted")),
+            _ = &mut interrupted => return export.stopped(app, Failure::other("the export was interrupted")),
         };
     }
     export.finish(app)
@@ -116,7 +118,7 @@ fn refuse_packed(file: &Path) -> Result<(), Failure> {
     let packed = ["gz", "zst", "xz", "bz2", "zip"];
     match super::extension(file) {
         Some(last) if packed.contains(&last.as_str()) => Err(Failure::usage(format!(
-            "exports are not packed: `kv export - | gzip > {}` is, and `kv import` reads it",
+            "`kv export` does not compress files; to write a gzip file, which `kv import` can read, run `kv export - | gzip > {}`",
             file.display()
         ))),
         Some(_) | None => Ok(()),
@@ -125,9 +127,12 @@ fn refuse_packed(file: &Path) -> Result<(), Failure> {
 
 /// The first possible key after the last one written.
 fn after(last_key: &str) -> Result<Bytes, Failure> {
-    let mut key = BASE64
-        .decode(last_key)
-        .map_err(|error| Failure::other(format!("resume file: {error}")))?;
+    let mut key = BASE64.decode(last_key).map_err(|error| {
+        Failure::other(format!(
+            "the resume file of the export is damaged ({error}); use --restart to \
+            export from the beginning"
+        ))
+    })?;
     key.push(0);
     Ok(key.into())
 }
@@ -153,7 +158,8 @@ impl Export {
             app.out.bytes(bytes)?;
         }
         let written = self.target.write(bytes);
-        written.map_err(|error| Failure::other(format!("writing: {error}")))?;
+        written
+            .map_err(|error| Failure::other(format!("cannot write the export file: {error}")))?;
         self.progress.bytes += u64::try_from(bytes.len()).unwrap_or(0);
         Ok(())
     }
@@ -217,7 +223,7 @@ impl Export {
         let may_go_on = !matches!(why, Failure::Usage(_)) && self.progress.exported > 0;
         if may_go_on && self.save().unwrap_or(false) {
             app.out
-                .hint("the file is as it was; --resume goes on with what was read");
+                .hint("the export is incomplete and the output file is unchanged; run the same command with --resume to continue");
         } else {
             self.target.give_up();
             if let Some(resume) = &self.resume {
@@ -236,7 +242,7 @@ impl Export {
         let is_output = matches!(self.target, Target::Output | Target::Stream(_));
         self.target
             .finish()
-            .map_err(|error| Failure::other(format!("writing: {error}")))?;
+            .map_err(|error| Failure::other(format!("cannot write the export file: {error}")))?;
         if let Some(resume) = &self.resume {
             resume.remove();
         }
@@ -271,20 +277,21 @@ fn lost(format: Format, (conflicts, expiring, maps): (u64, u64, u64)) -> Vec<Str
         let lost = if is_whole {
             ""
         } else {
-            "; an import keeps the last of them, and of JSON all"
+            "; importing this file keeps the last sibling only (use --format jsonl to preserve all siblings)"
         };
         hints.push(format!(
-            "{conflicts} keys in conflict: each live sibling has its own line{lost}"
+            "{conflicts} keys have conflicting values (siblings), and each sibling was exported as a separate record{lost}"
         ));
     }
     if expiring > 0 && !is_whole {
         hints.push(format!(
-            "{expiring} records lose their time to live: an import makes them permanent, and of JSON it does not"
+            "{expiring} records were exported without their TTL and will not expire if this file is imported; use \
+             --format jsonl to preserve TTLs"
         ));
     }
     if maps > 0 && !is_whole {
         hints.push(format!(
-            "{maps} records are maps: an import makes texts of them, and of JSON it does not"
+            "{maps} records are maps and will become plain strings if this file is imported; use --format jsonl to preserve maps"
         ));
     }
     hints
@@ -299,7 +306,7 @@ mod tests {
         assert!(lost(Format::Tsv, (0, 0, 4))[0].starts_with("4 records are maps"));
         let told = lost(Format::Csv, (2, 3, 0));
         assert!(told[0].starts_with("2 keys") && told[0].contains("keeps the last"));
-        assert!(told[1].starts_with("3 records lose their time to live"));
+        assert!(told[1].starts_with("3 records were exported without their TTL"));
         assert_eq!(lost(Format::Jsonl, (0, 3, 0)), [""; 0]);
         assert!(!lost(Format::Json, (2, 3, 0))[0].contains("keeps the last"));
     }

@@ -98,7 +98,7 @@ impl Import {
         if earlier.last > 0 {
             let (last, left) = (earlier.last, earlier.left.len());
             app.out.hint(&format!(
-                "going on after {place} {last}, and sending {left} again that were left"
+                "resuming the import after {place} {last} and retrying {left} unfinished records"
             ));
         }
         let is_kept =
@@ -149,7 +149,7 @@ impl Import {
                         Err(why) => end = Some(End::NotUnderstood(why)),
                     },
                     Ok(None) => end = Some(End::Complete),
-                    Err(error) => return Err(Failure::other(format!("reading: {error}"))),
+                    Err(error) => return Err(Failure::other(format!("cannot read the import file: {error}"))),
                 },
                 _ = ticks.tick() => self.tick()?,
                 _ = &mut interrupted, if end.is_none() => end = Some(End::Interrupted),
@@ -312,18 +312,20 @@ impl Import {
         if !finished && self.resume.is_some() {
             let left = self.unfinished.len();
             out.hint(&if end == End::Complete {
-                format!("run it again to send the {left} that are left, and no other")
+                format!("run the same command again to retry only the {left} records that were not imported")
             } else {
-                "run it again to go on".to_owned()
+                "run the same command again to resume the import".to_owned()
             });
         }
         match end {
             End::Complete if self.tally.failed == 0 => Ok(Done::AsAsked),
             End::Complete => Err(Failure::some_failed()),
-            End::Interrupted => Err(Failure::other("interrupted")),
-            End::TooManyFailures => Err(Failure::other("stopped: too many records failed")),
+            End::Interrupted => Err(Failure::other("the import was interrupted")),
+            End::TooManyFailures => Err(Failure::other(
+                "the import stopped because too many records failed; fix the reported errors or raise --max-failures",
+            )),
             End::NotUnderstood(why) => Err(Failure::other(format!(
-                "stopped, with all stored that stood before it: {why}"
+                "the import stopped at a record that it cannot read (the records before it were imported): {why}"
             ))),
         }
     }

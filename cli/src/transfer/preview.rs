@@ -21,7 +21,8 @@ pub(super) fn show(app: &mut App<'_>, source: &Source) -> Outcome {
         app.out.object(&Value::Object(summary(source)))?;
         return Ok(Done::AsAsked);
     }
-    app.out.line(&format!("read with {}", source.options()))?;
+    app.out
+        .line(&format!("reading the file with {}", source.options()))?;
     for line in table(&findings.first) {
         app.out.line(&line)?;
     }
@@ -31,7 +32,7 @@ pub(super) fn show(app: &mut App<'_>, source: &Source) -> Outcome {
     let keyspace = app.settings.keyspace.as_deref();
     let keyspace = keyspace.unwrap_or(DEFAULT_KEYSPACE);
     app.out.hint(&format!(
-        "nothing is stored; without --preview it goes to keyspace {keyspace}"
+        "nothing was imported; run the command without --preview to import into keyspace {keyspace}"
     ));
     Ok(Done::AsAsked)
 }
@@ -68,7 +69,8 @@ pub(super) fn glimpse(findings: &Findings) -> Vec<String> {
 pub(super) fn announce(app: &mut App<'_>, source: &Source) {
     let findings = &source.findings;
     if app.out.progress {
-        app.out.hint(&format!("read with {}", source.options()));
+        app.out
+            .hint(&format!("reading the file with {}", source.options()));
         let first = findings.first.get(..SHOWN_FIRST);
         for line in table(first.unwrap_or(&findings.first)) {
             app.out.hint(&line);
@@ -84,17 +86,20 @@ fn notes(findings: &Findings) -> Vec<String> {
     let mut notes = vec![if findings.is_whole {
         format!("{records} records, {bytes} bytes")
     } else {
-        format!("{records} records and more: the stream goes on")
+        format!("at least {records} records (the input stream has not ended yet)")
     }];
     if findings.repeated > 0 {
         notes.push(repeated(findings));
     }
     if findings.passed > 0 {
-        notes.push(format!("{} more are passed over", findings.passed));
+        notes.push(format!(
+            "{} more records would be skipped because of the import options",
+            findings.passed
+        ));
     }
     if findings.broken > 0 {
         notes.push(format!(
-            "{} cannot be read, and would be told one by one",
+            "{} records cannot be read and would be reported as failed",
             findings.broken
         ));
     }
@@ -103,7 +108,9 @@ fn notes(findings: &Findings) -> Vec<String> {
 
 fn repeated(findings: &Findings) -> String {
     let repeated = findings.repeated;
-    format!("{repeated} records have the key of an earlier one: the last of them stays")
+    format!(
+        "{repeated} records repeat the key of an earlier record; the last value of each key is kept"
+    )
 }
 
 fn table(records: &[Record]) -> Vec<String> {

@@ -116,7 +116,7 @@ fn check_text(record: &Record) -> Result<(), String> {
     }
     let key = human::line(&record.key);
     Err(format!(
-        "{key}: not a text, which is all that CSV can hold: --format jsonl carries every record"
+        "cannot export key {key} as CSV because its key or value is not valid UTF-8; use --format jsonl, which supports binary data"
     ))
 }
 

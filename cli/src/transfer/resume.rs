@@ -135,7 +135,10 @@ impl ResumeFile {
     }
 
     fn failure(&self, error: &dyn std::fmt::Display) -> Failure {
-        Failure::other(format!("{}: {error}", self.path.display()))
+        Failure::other(format!(
+            "cannot save the resume file {}: {error}",
+            self.path.display()
+        ))
     }
 }
 

@@ -69,9 +69,9 @@ impl Tally {
         let mut line =
             format!("imported {imported} records in {seconds:.1} s ({rate:.0}/s), {failed} failed");
         for (count, what) in [
-            (self.skipped, "were there already"),
-            (self.expired, "had expired"),
-            (self.passed, "were passed over"),
+            (self.skipped, "skipped (key already exists)"),
+            (self.expired, "skipped (expired)"),
+            (self.passed, "skipped (marked as deleted or null)"),
         ] {
             if count > 0 {
                 line.extend([", ".to_owned(), count.to_string(), format!(" {what}")]);

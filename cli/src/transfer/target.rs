@@ -34,8 +34,9 @@ impl Target {
         if OUTPUT.iter().any(|name| path == Path::new(name)) {
             return Ok(Self::Output);
         }
-        Self::try_open(path, keep_bytes)
-            .map_err(|error| Failure::other(format!("{}: {error}", path.display())))
+        Self::try_open(path, keep_bytes).map_err(|error| {
+            Failure::other(format!("cannot export to {}: {error}", path.display()))
+        })
     }
 
     fn try_open(path: &Path, keep_bytes: u64) -> io::Result<Self> {
@@ -60,7 +61,9 @@ impl Target {
         match part.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                return Err(io::Error::other("another export writes it"));
+                return Err(io::Error::other(
+                    "another `kv export` is writing this file; wait for it to finish or choose another file name",
+                ));
             }
             Err(TryLockError::Error(error)) => return Err(error),
         }

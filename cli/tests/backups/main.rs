@@ -127,7 +127,7 @@ async fn of_a_cluster_that_is_being_upgraded_no_reader_sees_what_has_lost() {
     assert_eq!(bench.restored("all"), ["k=old", "k=new"]);
     bench.node.kept.lock().unwrap().backups.is_old = true;
     let done = bench.kv(0, "restore b --as shown --conflicts newest").await;
-    assert!(told(&done).contains("1 versions that had lost"));
+    assert!(told(&done).contains("skipped 1 older conflicting values"));
     assert_eq!(bench.restored("shown"), ["k=new"]);
     let altered = &bench.node.kept.lock().unwrap().backups.altered;
     assert_eq!(*altered, [("shown".to_owned(), "newest".to_owned())]);
@@ -147,7 +147,11 @@ async fn a_view_that_is_lost_is_a_base_for_the_next_and_no_part_of_it() {
     assert_eq!(bench.restored("new").len(), 4);
     bench.node.kept.lock().unwrap().backups.views_lost = usize::MAX;
     let refused = bench.kv(1, "backup create b --full").await;
-    assert!(told(&refused).contains("views"), "{}", told(&refused));
+    assert!(
+        told(&refused).contains("read snapshot was lost"),
+        "{}",
+        told(&refused)
+    );
     assert_eq!(bench.files("manifest.json").len(), 1);
     assert!(bench.files("running").is_empty(), "it leaves nothing");
 }

@@ -11,7 +11,7 @@ impl Bench {
         bench.kv(0, "put a 2").await;
         bench.node.kept.lock().unwrap().backups.deleted = Some("prices");
         let made = bench.kv(1, "backup create b --json").await;
-        assert!(told(&made).contains("keyspace prices is missing"));
+        assert!(told(&made).contains("keyspace prices could not be backed up"));
         let missing = json(&made);
         assert_eq!(missing.pointer("/missing/0"), Some(&"prices".into()));
         bench
@@ -25,14 +25,14 @@ async fn the_others_are_backed_up_and_the_missing_one_is_named_everywhere() {
     assert_eq!(bench.restored("new"), ["a=2"]);
     let listed = bench.kv(0, "backup list b").await;
     let listed = String::from_utf8(listed.stdout).unwrap();
-    assert!(listed.contains("default; lacks prices"), "{listed}");
+    assert!(listed.contains("default (missing: prices)"), "{listed}");
     let shown = bench.kv(0, "backup show b").await;
     let shown = String::from_utf8(shown.stdout).unwrap();
-    assert!(shown.contains("prices is missing: "), "{shown}");
+    assert!(shown.contains("prices could not be backed up: "), "{shown}");
     let verified = told(&bench.kv(1, "backup verify b").await);
-    assert!(verified.contains("not whole"), "{verified}");
+    assert!(verified.contains("is partial"), "{verified}");
     let refused = told(&bench.kv(2, "restore b --as other").await);
-    assert!(refused.contains("say with -k"), "{refused}");
+    assert!(refused.contains("select one with -k"), "{refused}");
 }
 
 #[tokio::test]
@@ -44,9 +44,12 @@ async fn everything_comes_from_the_last_backup_that_has_everything() {
     bench.kv(0, "delete a").await;
     let line = format!("restore b --all --at {}", newest["id"].as_str().unwrap());
     let refused = told(&bench.kv(1, &line).await);
-    assert!(refused.contains("lacks prices, and nothing"), "{refused}");
+    assert!(
+        refused.contains("nothing was restored") && refused.contains("missing keyspaces (prices)"),
+        "{refused}"
+    );
     let done = told(&bench.kv(0, "restore b --all").await);
-    assert!(done.contains("an earlier one is taken"), "{done}");
+    assert!(done.contains("using an earlier backup"), "{done}");
     assert_eq!(bench.restored("default"), ["a=1"]);
 }
 

@@ -8,7 +8,7 @@ async fn a_folder_of_something_else_is_left_alone() {
     std::fs::create_dir(bench.folder.path().join("b")).unwrap();
     std::fs::write(bench.folder.path().join("b/letter"), "dear").unwrap();
     let refused = told(&bench.kv(1, "backup create b").await);
-    assert!(refused.contains("empty place"), "{refused}");
+    assert!(refused.contains("empty directory"), "{refused}");
     let refused = told(&bench.kv(1, "backup list b").await);
     assert!(refused.contains("no backups"), "{refused}");
     assert_eq!(bench.files("").len(), 1);

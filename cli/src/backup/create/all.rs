@@ -47,7 +47,8 @@ pub(super) async fn make(
         Some(_) | None => {}
     }
     for Missing { name, why } in &made.missing {
-        app.out.note(&format!("keyspace {name} is missing: {why}"));
+        app.out
+            .note(&format!("keyspace {name} could not be backed up: {why}"));
     }
     check_is_there(making, &made.keyspaces).await?;
     Ok(made)
@@ -61,7 +62,7 @@ async fn check_is_there(making: &Making<'_>, keyspaces: &[Keyspace]) -> Result<(
         return Ok(());
     };
     Err(Failure::other(format!(
-        "{}: objects of keyspace {} have been deleted meanwhile: make a backup with --full",
+        "{}: backup files of keyspace {} were deleted while this backup was running; run the command again with --full",
         making.dest.name(),
         lacking.name
     )))

@@ -121,7 +121,8 @@ async fn bases(
 fn unread(dest: &Dest, id: Id, failure: &Failure) -> Failure {
     let (place, why) = (dest.name(), human::reason(failure));
     Failure::other(format!(
-        "backup {id} cannot be read, and this one would build on it: {why}. One that builds on none: kv backup create {place} --full"
+        "cannot create an incremental backup because the earlier backup {id} cannot be read ({why}); to create a full backup, run \
+         `kv backup create {place} --full`"
     ))
 }
 
@@ -162,7 +163,7 @@ async fn claim(dest: &Dest, mut id: Id, said: &Bytes) -> Result<Id, Failure> {
         id = id.next();
     }
     Err(Failure::other(format!(
-        "{}: {IDS_MAX} backups have begun within as many seconds",
+        "{}: cannot allocate a backup id because the ids for the next {IDS_MAX} seconds are in use by other backups; try again later",
         dest.name()
     )))
 }

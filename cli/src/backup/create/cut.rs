@@ -58,11 +58,11 @@ impl Cutting<'_> {
             };
             let copied = tokio::select! {
                 copied = self.copy(&source, &bases) => copied,
-                () = viewed.keep_open(self.keyspace.shards) => unreachable!("it never ends"),
+                () = viewed.keep_open(self.keyspace.shards) => unreachable!("the snapshot keep-alive loop never returns"),
             };
             if let Err(error) = view.close().await {
                 self.bar.println(format!(
-                    "note: a view is open until its time is over: {error}"
+                    "note: could not release the backup's read snapshot, so it stays open until it times out: {error}"
                 ));
             }
             let mut is_whole = true;
@@ -79,7 +79,8 @@ impl Cutting<'_> {
             }
         }
         Err(Failure::other(format!(
-            "{VIEWS_MAX} views of keyspace {} were lost one after the other, as its nodes come and go: see kv status",
+            "cannot back up keyspace {}: its read snapshot was lost {VIEWS_MAX} times in a row, which happens when nodes restart, \
+             fail or are low on disk space; check `kv status`",
             self.keyspace.name
         )))
     }
@@ -110,7 +111,8 @@ impl Cutting<'_> {
         if there != stored.digest {
             let keyspace = &self.keyspace.name;
             return Err(Stop::Failed(Failure::other(format!(
-                "shard {number} of keyspace {keyspace} is not what was stored of it: {there} there, {} here",
+                "the backup of shard {number} of keyspace {keyspace} does not match the cluster: the digest is {there} in the \
+                 cluster and {} in the backup",
                 stored.digest
             ))));
         }

@@ -72,7 +72,9 @@ async fn note_begin(app: &mut App<'_>, client: &Client, name: &str) {
     };
     let nodes = Nodes::of(&client.admin(), &client.zone());
     if let Err(error) = nodes.ask(0, call).await {
-        let note = format!("note: the next backup will copy {name} in full: {error}");
+        let note = format!(
+            "note: could not enable change tracking for keyspace {name}, so its next backup will be a full backup: {error}"
+        );
         app.out.hint(&note);
     }
 }
@@ -90,7 +92,7 @@ async fn hear(
     let unheard = zones::hear(&app.settings, client, (name, &policy.zones)).await;
     for (zone, error) in &unheard {
         app.out.note(&format!(
-            "zone {zone}: {error}: its latest writes to {name} may be lacking"
+            "the backup of keyspace {name} may be missing the latest writes from zone {zone}: {error}"
         ));
     }
     unheard

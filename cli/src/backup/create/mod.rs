@@ -96,7 +96,8 @@ async fn finish(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(
     if let Err(failure) = dest.put(&paths::manifest(manifest.id), bytes).await {
         let (id, place) = (manifest.id, dest.name());
         app.out.hint(&format!(
-            "whether backup {id} is whole is not known: kv backup list {place} tells"
+            "writing the manifest failed, so backup {id} may or may not be complete; it is complete if `kv backup list \
+             {place}` lists it in the table"
         ));
         return Err(failure);
     }
@@ -105,8 +106,9 @@ async fn finish(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(
         .await
         .is_err()
     {
-        app.out
-            .hint("note: the backup is whole, and a file that says that it runs stays");
+        app.out.hint(
+            "note: the backup is complete, but its marker file running.json could not be deleted",
+        );
     }
     Ok(())
 }
@@ -115,7 +117,8 @@ async fn finish(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(
 fn remember(app: &mut App<'_>, place: &str, manifest: &Manifest) {
     if let Err(error) = remembered::note(place, manifest.taken_ms()) {
         app.out.hint(&format!(
-            "note: should {place} not be mounted another time, that will not be noticed: {error}"
+            "note: could not record {place} as a known backup destination, so the next backup cannot detect whether its \
+             disk is unmounted: {error}"
         ));
     }
 }
@@ -137,7 +140,10 @@ async fn note_done(app: &mut App<'_>, client: &Client, manifest: &Manifest) {
         // It is the groups of that zone that are told.
         let nodes = Nodes::of(&client.admin(), &keyspace.zone);
         if let Err(error) = nodes.ask(0, call).await {
-            let note = format!("note: the backup is whole, and nodes do not know of it: {error}");
+            let note = format!(
+                "note: the backup is complete, but it could not be recorded in the cluster, so the backup age \
+                 metric is not updated: {error}"
+            );
             app.out.hint(&note);
         }
     }
@@ -153,10 +159,10 @@ async fn give_up(app: &mut App<'_>, dest: &Dest, begun: &Begun) {
     };
     if removed.await.is_err() {
         app.out.hint(&format!(
-            "note: parts of it are left in {folder}; kv backup prune deletes them after a week"
+            "note: files of the failed backup remain in {folder}; `kv backup prune` deletes them after a week"
         ));
     }
     dest.sweep(begun.id);
     app.out
-        .hint("no backup was made; the earlier ones are as they were");
+        .hint("no backup was created; earlier backups are unchanged");
 }

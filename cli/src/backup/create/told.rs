@@ -33,15 +33,15 @@ pub(super) fn tell(
         return Ok(());
     }
     let cells: Vec<_> = rows.iter().map(Row::cells).collect();
-    let head = ["keyspace", "read in", "copied", "keys", "stored"];
+    let head = ["keyspace", "source zone", "type", "keys", "size"];
     app.out.line(&human::table(head, &cells))?;
     let (stored, time) = (human::bytes(bytes), human::age(time));
     let id = manifest.id;
     let missing = manifest.missing_names().join(", ");
     app.out.line(&if missing.is_empty() {
-        format!("backup {id} is whole in {place}: {stored} in {time}")
+        format!("backup {id} completed: wrote {stored} to {place} in {time}")
     } else {
-        format!("backup {id} in {place} lacks {missing}, and has the rest: {stored} in {time}")
+        format!("backup {id} is partial (missing keyspaces: {missing}): wrote {stored} to {place} in {time}")
     })?;
     Ok(())
 }
@@ -81,9 +81,9 @@ impl<'a> Row<'a> {
 
     fn cells(&self) -> [String; 5] {
         let copied = match (self.full, self.grown) {
-            (_, 0) => "in full".to_owned(),
-            (0, _) => "changes".to_owned(),
-            (full, _) => format!("changes; {full} shards in full"),
+            (_, 0) => "full".to_owned(),
+            (0, _) => "incremental".to_owned(),
+            (full, _) => format!("incremental ({full} shards full)"),
         };
         [
             self.keyspace.name.clone(),

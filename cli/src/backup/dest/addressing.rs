@@ -50,7 +50,7 @@ impl Endpoint {
         let is_host = !rest.is_empty() && !rest.contains(char::is_whitespace);
         if !(is_host && ["http", "https"].contains(&scheme)) {
             return Err(Failure::usage(format!(
-                "{name} is {url:?}: write https://HOST or http://HOST:PORT"
+                "{name} is {url:?}, which is not a valid URL; use https://HOST or http://HOST:PORT"
             )));
         }
         let host = rest
@@ -83,7 +83,7 @@ pub(super) fn parse_setting(value: &str) -> Result<bool, Failure> {
         "true" | "1" => Ok(true),
         "false" | "0" => Ok(false),
         _ => Err(Failure::usage(format!(
-            "{VIRTUAL_HOSTED} is {value:?}: write true or false"
+            "{VIRTUAL_HOSTED} is {value:?}; set it to true or false"
         ))),
     }
 }

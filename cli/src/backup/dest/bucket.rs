@@ -70,7 +70,11 @@ pub(super) fn open(
     }
     let built = |builder: AmazonS3Builder| {
         let store = builder.build();
-        let store = store.map_err(|error| Failure::usage(format!("s3://{bucket}: {error}")))?;
+        let store = store.map_err(|error| {
+            Failure::usage(format!(
+                "invalid S3 configuration for s3://{bucket}: {error}"
+            ))
+        })?;
         Ok::<Arc<dyn ObjectStore>, Failure>(Arc::new(PrefixStore::new(store, prefix)))
     };
     Ok(Bucket {
@@ -105,11 +109,12 @@ fn credential(
     let unread = UNREAD.iter().find(|name| environment(name).is_some());
     let unread = unread.map_or_else(String::new, |name| {
         format!(
-            ". {name} is not read; what it stands for is printed by: aws configure export-credentials --format env"
+            "; {name} is not read by kv, but `aws configure export-credentials --format env` prints its credentials as these variables"
         )
     });
     Err(Failure::usage(format!(
-        "s3://{bucket} needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_SESSION_TOKEN where there is one{unread}"
+        "no credentials for s3://{bucket}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (and AWS_SESSION_TOKEN for \
+         temporary credentials){unread}"
     )))
 }
 

@@ -34,7 +34,7 @@ pub(super) fn said(place: &str, error: &Error) -> String {
         Error::PermissionDenied { .. } | Error::Unauthenticated { .. }
     ) {
         return format!(
-            "{place}: refused ({why}): these credentials must be allowed to list, read, write and delete there"
+            "{place}: access denied ({why}); the credentials must be allowed to list, read, write and delete objects at this destination"
         );
     }
     format!("{place}: {why}")
@@ -46,44 +46,46 @@ fn advice(code: &str, answer: &str) -> Option<String> {
     Some(match code {
         "RequestTimeTooSkewed" | "RequestExpired" => {
             let there = tagged(answer, "ServerTime");
-            let there = there.map_or_else(String::new, |time| format!(", and there it is {time}"));
-            format!("{}{there}: set the clock", own_time())
+            let there = there.map_or_else(String::new, |time| format!(", and the server's time is {time}"));
+            format!("the S3 service rejected the request's timestamp: {}{there}; correct the clock", own_time())
         }
         "ExpiredToken" | "TokenRefreshRequired" | "InvalidToken" => {
-            "AWS_SESSION_TOKEN is not valid any more: get new credentials".to_owned()
+            "AWS_SESSION_TOKEN has expired or is invalid; obtain new credentials".to_owned()
         }
         "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
-            "these are not its keys: look at AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY".to_owned()
+            "the S3 service rejected the credentials; check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY".to_owned()
         }
         "QuotaExceeded" | "XMinioAdminBucketQuotaExceeded" | "XMinioStorageFull" => {
-            "the bucket is full: kv backup prune deletes old backups, or give it more room".to_owned()
+            "the bucket is full; delete old backups with `kv backup prune DEST --keep N`, or increase the bucket's quota".to_owned()
         }
-        NO_BUCKET => "there is no such bucket: make it first, or look at its name".to_owned(),
+        NO_BUCKET => "the bucket does not exist; check its name, or create it first".to_owned(),
         "AuthorizationHeaderMalformed" | "PermanentRedirect" | "IncorrectEndpoint" => {
-            let region = tagged(answer, "Region").unwrap_or("its own");
-            format!("the bucket is in another region: set AWS_REGION to {region}")
+            let region = tagged(answer, "Region").unwrap_or("the bucket's region");
+            format!("the bucket is in another region; set AWS_REGION to {region}")
         }
         "SecondLevelDomainForbidden" | "PathStyleDomainForbidden" => {
-            "this service wants the bucket in the host's name: set AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true".to_owned()
+            "the S3 service requires the bucket name in the host name; set AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true".to_owned()
         }
         _ if is_said(&["without LOCATION"]) => {
-            "the bucket is in another region: set AWS_REGION to its own".to_owned()
+            "the bucket is in another region; set AWS_REGION to the bucket's region".to_owned()
         }
         _ if is_said(&["CaUsedAsEndEntity"]) => {
-            "its certificate was made as that of a CA: make it anew with -addext basicConstraints=critical,CA:FALSE".to_owned()
+            "the S3 service uses a CA certificate as its server certificate; recreate the certificate with the openssl option \
+             `-addext basicConstraints=critical,CA:FALSE`".to_owned()
         }
         _ if is_said(&["UnknownIssuer"]) => {
-            "its certificate is of a CA that is not known here: set AWS_CA_BUNDLE to a file with the CA's certificate".to_owned()
+            "the TLS certificate of the S3 service is signed by an unknown CA; set AWS_CA_BUNDLE to a file that contains the \
+             CA certificate".to_owned()
         }
         _ if is_said(&["certificate"]) && is_said(&["xpired", "NotValidYet", "not valid yet"]) => {
-            format!("its certificate is not valid at this time, and {}", own_time())
+            format!("the TLS certificate of the S3 service has expired or is not valid yet; {}", own_time())
         }
         _ => return None,
     })
 }
 
 fn own_time() -> String {
-    format!("by this machine's clock it is {}", json::time(now_ms()))
+    format!("this machine's time is {}", json::time(now_ms()))
 }
 
 /// The text between two tags of an answer in XML.
@@ -137,7 +139,10 @@ mod tests {
         let skewed =
             "<Code>RequestTimeTooSkewed</Code><ServerTime>2026-12-22T01:30:00Z</ServerTime>";
         for (answer, advice) in [
-            (skewed, "there it is 2026-12-22T01:30:00Z: set the clock"),
+            (
+                skewed,
+                "the server's time is 2026-12-22T01:30:00Z; correct the clock",
+            ),
             ("<Code>ExpiredToken</Code>", "AWS_SESSION_TOKEN"),
             ("<Code>InvalidAccessKeyId</Code>", "AWS_ACCESS_KEY_ID"),
             (
@@ -145,7 +150,7 @@ mod tests {
                 "AWS_SECRET_ACCESS_KEY",
             ),
             ("<Code>QuotaExceeded</Code>", "the bucket is full"),
-            ("<Code>NoSuchBucket</Code>", "no such bucket"),
+            ("<Code>NoSuchBucket</Code>", "the bucket does not exist"),
             (
                 "invalid peer certificate: Other(OtherError(CaUsedAsEndEntity))",
                 "basicConstraints=critical,CA:FALSE",
@@ -157,7 +162,7 @@ mod tests {
             ("invalid peer certificate: UnknownIssuer", "AWS_CA_BUNDLE"),
             (
                 "invalid peer certificate: certificate expired: …",
-                "by this machine's clock it is",
+                "this machine's time is",
             ),
         ] {
             let said = said("s3://b", &denied(answer));

@@ -122,7 +122,7 @@ impl Dest {
     /// What lies at a path.
     pub(super) async fn get(&self, path: &str) -> Result<Bytes, Failure> {
         let found = self.find(path).await?;
-        found.ok_or_else(|| self.refused(&format!("{path} is missing")))
+        found.ok_or_else(|| self.refused(&format!("the backup file {path} is missing")))
     }
 
     pub(super) async fn put(&self, path: &str, bytes: Bytes) -> Result<(), Failure> {

@@ -47,7 +47,8 @@ impl Dest {
         if dest.is_marked().await? {
             return Ok(dest);
         }
-        Err(dest.refused("it holds no backups: there is no file meridian-backup"))
+        Err(dest.refused("no backups found (the marker file `meridian-backup` does not exist); check the path and \
+            that its disk is mounted"))
     }
 
     /// A place for backups; one that is empty becomes one, unless it is known to have some.
@@ -57,7 +58,11 @@ impl Dest {
                 return Err(remembered::gone(text));
             }
             let made = std::fs::create_dir_all(&folder);
-            made.map_err(|error| Failure::other(format!("{text}: {error}")))?;
+            made.map_err(|error| {
+                Failure::other(format!(
+                    "cannot create the backup directory {text}: {error}"
+                ))
+            })?;
         }
         let dest = Self::at(text)?;
         if dest.is_marked().await? {
@@ -68,7 +73,7 @@ impl Dest {
         }
         if let Some(other) = dest.anything().await? {
             return Err(dest.refused(&format!(
-                "it holds other things than backups, such as {other}: give an empty place"
+                "the destination contains files that are not backups, such as {other}; use an empty directory or bucket prefix"
             )));
         }
         dest.put(paths::MARK, format!("{FORMAT}\n").into()).await?;
@@ -126,7 +131,7 @@ impl Dest {
             return Ok(true);
         }
         Err(self.refused(&format!(
-            "its backups have the format {:?}, and this release knows {FORMAT}: take a newer kv",
+            "the backups have format version {:?}, but this release supports version {FORMAT}; use a newer kv",
             text.trim()
         )))
     }

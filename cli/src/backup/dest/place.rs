@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use crate::exit::Failure;
 
-const FORMS: &str = "a place of backups is a folder, file:FOLDER or s3://BUCKET/PREFIX";
+const FORMS: &str =
+    "a backup destination is a directory path, file:DIRECTORY or s3://BUCKET/PREFIX";
 
 /// Where backups lie.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +28,7 @@ impl Place {
         }
         if is_address(text) {
             return Err(Failure::usage(format!(
-                "{text:?} looks like an address: {FORMS}. A folder of that name is ./{text}"
+                "{text:?} looks like a remote address, but {FORMS}; for a local directory with that name, use ./{text}"
             )));
         }
         let folder = text.strip_prefix("file:").unwrap_or(text);
@@ -46,7 +47,7 @@ fn is_address(text: &str) -> bool {
 }
 
 fn refused(text: &str) -> Failure {
-    Failure::usage(format!("{text:?}: {FORMS}"))
+    Failure::usage(format!("invalid destination {text:?}: {FORMS}"))
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ async fn credentials_that_are_refused_are_not_tried_again() {
 #[tokio::test]
 async fn a_bucket_that_does_not_exist_is_not_told_as_one_without_backups() {
     let said = said(&[NO_BUCKET]).await;
-    assert!(said.contains("there is no such bucket"), "{said}");
+    assert!(said.contains("the bucket does not exist"), "{said}");
 }
 
 #[test]

@@ -30,12 +30,12 @@ const PACE_MIN: u64 = 4 << 10;
 
 /// The service does not know a put on the condition that nothing is there.
 #[derive(Clone, Copy, Debug, Error)]
-#[error("the service knows no put on a condition")]
+#[error("the S3 service does not support conditional PUT requests")]
 pub(super) struct Unconditional;
 
 /// The peer has stopped in the middle.
 #[derive(Clone, Copy, Debug, Error)]
-#[error("nothing has moved for {} s", IDLE_TIME_MAX.as_secs())]
+#[error("the S3 request timed out: no data was transferred for {} s", IDLE_TIME_MAX.as_secs())]
 struct Stalled;
 
 /// A checksum for services that want this one; it travels beside a request.
@@ -55,12 +55,18 @@ impl Transport {
         // Whoever has chosen one already has chosen the same.
         drop(ring::default_provider().install_default());
         if let Some(file) = environment("AWS_CA_BUNDLE") {
-            let refused = |why: String| Failure::usage(format!("AWS_CA_BUNDLE is {file}: {why}"));
+            let refused = |why: String| {
+                Failure::usage(format!(
+                    "cannot load CA certificates from {file} (AWS_CA_BUNDLE): {why}"
+                ))
+            };
             let pem = std::fs::read(&file).map_err(|error| refused(error.to_string()))?;
             let bundle = Certificate::from_pem_bundle(&pem);
             let bundle = bundle.map_err(|error| refused(innermost(&error)))?;
             if bundle.is_empty() {
-                return Err(refused("it holds no certificate in PEM".to_owned()));
+                return Err(refused(
+                    "the file contains no certificate in PEM format".to_owned(),
+                ));
             }
             let client = builder().tls_certs_only(bundle).build();
             let client = client.map_err(|error| refused(innermost(&error)))?;
@@ -74,7 +80,7 @@ impl Transport {
             Err(error) if named.iter().any(Option::is_some) => {
                 let why = innermost(&error);
                 return Err(Failure::usage(format!(
-                    "no CA certificates where SSL_CERT_FILE or SSL_CERT_DIR say: {why}"
+                    "cannot load CA certificates from the path in SSL_CERT_FILE or SSL_CERT_DIR: {why}"
                 )));
             }
             Err(_none) => bundled()?,
@@ -97,7 +103,12 @@ fn bundled() -> Result<Client, Failure> {
     let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
     let roots = roots.filter_map(|root| Certificate::from_der(root).ok());
     let client = builder().tls_certs_only(roots).build();
-    client.map_err(|error| Failure::other(format!("TLS: {}", innermost(&error))))
+    client.map_err(|error| {
+        Failure::other(format!(
+            "cannot set up TLS for S3 requests: {}",
+            innermost(&error)
+        ))
+    })
 }
 
 impl HttpConnector for Transport {

@@ -65,7 +65,8 @@ impl Grants {
         if self.has_roles && self.of_roles.is_empty() {
             let keyspace = &self.keyspace;
             app.out.hint(&format!(
-                "note: no role has a grant on {keyspace} alone: kv role grant ROLE read,write -k {keyspace}"
+                "note: no role has a grant specifically on the restored keyspace {keyspace}; to add one, run `kv role grant ROLE \
+                 read,write -k {keyspace}`"
             ));
         }
         lost.is_empty()
@@ -82,7 +83,7 @@ impl Grants {
         let keyspace = &self.keyspace;
         for command in lost {
             app.out.note(&format!(
-                "a grant on keyspace {keyspace} is lost; to give it again: {command}"
+                "a role's grant on keyspace {keyspace} was lost when the restore replaced the keyspace; to add it again, run: {command}"
             ));
         }
     }

@@ -92,8 +92,10 @@ async fn serve(
                 let names = restored.iter().take(place).map(|one| one.name.as_str());
                 let names: Vec<&str> = names.collect();
                 if !names.is_empty() {
-                    app.out
-                        .note(&format!("restored, and serving: {}", names.join(", ")));
+                    app.out.note(&format!(
+                        "these keyspaces were restored before the error and are available: {}",
+                        names.join(", ")
+                    ));
                 }
                 return Err(failure);
             }

@@ -37,7 +37,7 @@ pub(super) async fn backup(
             missing.contains(&name)
         }) {
             passed_over.push(format!(
-                "backup {} lacks {}",
+                "backup {} is missing keyspaces ({})",
                 manifest.id,
                 missing.join(", ")
             ));
@@ -52,7 +52,7 @@ pub(super) async fn backup(
     if let Some(manifest) = found {
         refuse_lacking(&manifest, dest.name(), args)?;
         for newer in passed_over {
-            out.hint(&format!("note: an earlier one is taken: {newer}"));
+            out.hint(&format!("note: using an earlier backup because {newer}"));
         }
         return Ok(manifest);
     }
@@ -62,7 +62,7 @@ pub(super) async fn backup(
     );
     let mut why = format!("{} has no backup of {what}", dest.name());
     if let Some(newest) = passed_over.first() {
-        why = format!("{why}: {newest}. {}", one_by_one(dest.name()));
+        why = format!("{why}: {newest}; {}", one_by_one(dest.name()));
     }
     Err(Failure::other(why))
 }
@@ -75,13 +75,13 @@ fn refuse_lacking(manifest: &Manifest, place: &str, args: &RestoreArgs) -> Resul
     }
     let (id, missing, how) = (manifest.id, missing.join(", "), one_by_one(place));
     Err(Failure::other(format!(
-        "backup {id} lacks {missing}, and nothing was restored. {how}"
+        "nothing was restored because backup {id} is missing keyspaces ({missing}); {how}"
     )))
 }
 
 fn one_by_one(place: &str) -> String {
     format!(
-        "What a backup has is restored one by one: kv restore {place} --at ID -k NAME --as NAME"
+        "to restore the available keyspaces one at a time, run `kv restore {place} --at ID -k NAME --as NAME`"
     )
 }
 
@@ -133,11 +133,11 @@ fn only<'a>(args: &RestoreArgs, manifest: &'a Manifest) -> Result<&'a Keyspace, 
     let (id, names) = (manifest.id, names.collect::<Vec<_>>().join(", "));
     match (&args.keyspace, manifest.keyspaces.as_slice()) {
         (Some(name), _) => Err(Failure::other(format!(
-            "backup {id} has {names}, and not {name}"
+            "backup {id} does not contain keyspace {name}; it contains: {names}"
         ))),
         (None, [only]) if manifest.missing.is_empty() => Ok(only),
         (None, _) => Err(Failure::usage(format!(
-            "backup {id} is of several keyspaces: say with -k which one: {names}"
+            "backup {id} covers several keyspaces; select one with -k KEYSPACE (available: {names})"
         ))),
     }
 }
@@ -153,14 +153,16 @@ pub(super) async fn refuse_taken(
     };
     if !may_be_empty {
         return Err(Failure::other(format!(
-            "there is a keyspace {name}: choose another name, or delete it before: kv keyspace delete {name}"
+            "cannot restore as {name} because that keyspace already exists; choose another name with --as, or first run \
+             `kv keyspace delete {name}`"
         )));
     }
     if is_empty(app, found).await? {
         return Ok(());
     }
     Err(Failure::other(format!(
-        "keyspace {name} holds keys, and nothing was restored. With --as NAME -k {name} it is restored beside them"
+        "nothing was restored because keyspace {name} already contains keys; to restore it under another name, replace --all \
+         with `-k {name} --as NAME`"
     )))
 }
 

@@ -28,7 +28,8 @@ pub(in crate::backup) fn settled(
         return Ok(policy);
     }
     Err(Failure::usage(format!(
-        "keyspace {keyspace} was in zones that this cluster does not have: {}. Say where it is to be: --zones {}, and --home or --mode where it needs them",
+        "cannot restore keyspace {keyspace} to zones that this cluster does not have: {}; select the zones with `--zones {}`, and \
+         add --home or --mode if needed",
         unknown.into_iter().collect::<Vec<_>>().join(", "),
         zones.join(",")
     )))
@@ -61,8 +62,8 @@ pub(super) fn refuse_unfit(
     let (home, zones) = (&policy.home, &policy.zones);
     if policy.mode == "sync" && !zones.is_empty() && zones.len() < SYNC_ZONES_MIN {
         return Err(Failure::usage(format!(
-            "keyspace {keyspace} is sync, which needs {SYNC_ZONES_MIN} zones, not {}. Name more with --zones, another --mode, or restore the \
-             keyspaces one by one: -k {keyspace} --as {keyspace}",
+            "cannot restore keyspace {keyspace}: sync mode needs at least {SYNC_ZONES_MIN} zones, but only {} are selected; add \
+             zones with --zones, choose another --mode, or restore it separately with `-k {keyspace} --as {keyspace}`",
             zones.len()
         )));
     }
@@ -71,7 +72,8 @@ pub(super) fn refuse_unfit(
     }
     if !zones.is_empty() && !zones.contains(home) {
         return Err(Failure::usage(format!(
-            "keyspace {keyspace} has its home in {home}, and is to be in {}: say with --home which of them it is",
+            "cannot restore keyspace {keyspace}: its home zone {home} is not among the selected zones ({}); choose one \
+             of them with --home ZONE",
             zones.join(", ")
         )));
     }
@@ -79,7 +81,8 @@ pub(super) fn refuse_unfit(
         return Err(Failure::Unreached {
             error: nodes::silence(home),
             advice: format!(
-                "keyspace {keyspace} has its home there, and nothing was restored: --home ZONE names another"
+                "nothing was restored because the home zone of keyspace {keyspace} is unreachable; choose another \
+                 home zone with --home ZONE"
             ),
         });
     }
@@ -238,7 +241,7 @@ mod tests {
         let failure = settled_in(&["a", "c"], &PolicyArgs::default()).unwrap_err();
         let said = format!("{failure:?}");
         assert!(
-            said.contains("not have: b. Say") && said.contains("--zones a,c"),
+            said.contains("not have: b; select") && said.contains("--zones a,c"),
             "{said}"
         );
         let elsewhere = PolicyArgs {

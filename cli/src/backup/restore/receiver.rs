@@ -155,7 +155,8 @@ impl<'a> Receiver<'a> {
 
     fn stalled(&self) -> Failure {
         Failure::other(format!(
-            "zone {} has received nothing of shard {} for {}: see kv status; --zones restores into those that are there",
+            "the restore stalled: zone {} has accepted no data of shard {} for {}; check `kv status`, or use --zones to restore to \
+             the reachable zones only",
             self.nodes.zone(),
             self.shard,
             human::age(STALLED_MAX)

@@ -83,7 +83,7 @@ impl Site {
         if made.shards != request.shards {
             let (made, wanted) = (made.shards, request.shards);
             return Err(Failure::other(format!(
-                "{made} shards were made, not {wanted}"
+                "cannot restore: the cluster created the keyspace with {made} shards, but the backup has {wanted}"
             )));
         }
         self.wait_until_heard(made.keyspace).await;
@@ -133,7 +133,8 @@ impl Site {
     pub(in crate::backup) async fn give_up(&self, app: &mut App<'_>, keyspace: u64) {
         if let Err(error) = self.end_or_not(keyspace, true).await {
             app.out.hint(&format!(
-                "note: what was restored so far takes room until something is restored under the same name: {error}"
+                "note: could not delete the partially restored data, which uses disk space until the next restore under the \
+                 same keyspace name: {error}"
             ));
         }
     }

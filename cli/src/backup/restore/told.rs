@@ -46,7 +46,7 @@ pub(super) fn tell(
     });
     let rows: Vec<_> = rows.collect();
     app.out.line(&human::table(
-        ["keyspace", "keys", "as it was in", "at"],
+        ["keyspace", "keys", "source keyspace", "snapshot time"],
         &rows,
     ))?;
     for one in restored {
@@ -70,7 +70,8 @@ pub(super) fn without(app: &mut App<'_>, plans: &[Plan<'_>]) -> bool {
             .concat()
             .join(",");
         app.out.note(&format!(
-            "{name} is not in {zones}, which does not answer. Once it does: kv keyspace alter {name} --zones {all}"
+            "keyspace {name} was restored without these unreachable zones: {zones}; when they are reachable again, run `kv keyspace \
+             alter {name} --zones {all}`"
         ));
         is_any = true;
     }
@@ -83,25 +84,27 @@ fn left_out(restored: &Restored<'_>) -> Vec<String> {
     let mut hints = Vec::new();
     if changed.expired > 0 {
         hints.push(format!(
-            "{name}: {} versions have expired since; they are left out unless --keep-expired is given",
+            "keyspace {name}: skipped {} values that have expired since the backup; use --keep-expired to restore them without a TTL",
             changed.expired
         ));
     }
     if changed.lost > 0 {
         hints.push(format!(
-            "{name}: {} versions that had lost to newer ones are left out, as the cluster's upgrade is not finished",
+            "keyspace {name}: skipped {} older conflicting values (last-writer-wins losers), which cannot be restored until the \
+             cluster's upgrade is finished",
             changed.lost
         ));
     }
     let leased = restored.filled.read.counts.leased;
     if leased > 0 {
         hints.push(format!(
-            "{name}: {leased} versions were attached to leases; they are in no backup"
+            "keyspace {name}: {leased} values were not restored because they were attached to leases, and backups exclude such values"
         ));
     }
     for (zone, versions) in &changed.strangers {
         hints.push(format!(
-            "{name}: {versions} versions of zone {zone}, which the cluster does not have, count as written where they were restored"
+            "keyspace {name}: {versions} values were written in zone {zone}, which this cluster does not have; they are now \
+             recorded as written in the zone that received the restore"
         ));
     }
     hints

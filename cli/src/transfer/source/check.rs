@@ -69,7 +69,8 @@ impl Findings {
         match refused.or(broken.filter(|_| has_none)) {
             Some(why) => Err(Refusal::Broken(why)),
             None if found.is_of_keys_only(shape, wanted) => {
-                let why = "no key has a value, as in an answer to --keys-only: ask etcd without that, or say --nulls empty";
+                let why = "the etcd output contains no values, as when `etcdctl get` is run with --keys-only; export it again \
+                    without that option, or use --nulls empty to import the keys with empty values";
                 Err(Refusal::Unclear(Doubt::new(why).or(&["--nulls", "empty"])))
             }
             None => Ok(found),

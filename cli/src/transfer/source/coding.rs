@@ -32,7 +32,10 @@ impl Coding {
             Some(SavedIn::Encoding(encoding)) if encoding != UTF_8 => {
                 let is_utf_8 = facts.foreign_line.is_none() && facts.has_wide;
                 if is_utf_8 && encoding.is_single_byte() {
-                    return Err("it is UTF-8: leave --encoding out".into());
+                    return Err(
+                        "the file is UTF-8, which does not match --encoding; omit --encoding"
+                            .into(),
+                    );
                 }
                 return Ok(Self::Encoded(encoding));
             }
@@ -60,7 +63,9 @@ impl Coding {
 fn marked(beginning: &[u8]) -> Result<Option<Coding>, String> {
     Ok(match beginning {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
-            return Err("it is UTF-32: save it as UTF-8".to_owned());
+            return Err(
+                "the file is UTF-32, which is not supported; convert it to UTF-8".to_owned(),
+            );
         }
         [0xff, 0xfe, ..] => Some(Coding::Encoded(UTF_16LE)),
         [0xfe, 0xff, ..] => Some(Coding::Encoded(UTF_16BE)),
@@ -70,18 +75,20 @@ fn marked(beginning: &[u8]) -> Result<Option<Coding>, String> {
 
 fn foreign(line: u64, facts: &Facts) -> Doubt {
     if facts.has_zero {
-        let why = "it holds bytes that are no text: have the program that made it write CSV or JSON, or say --encoding bytes to take them as they are";
+        let why = "the file contains binary data; export the data as CSV or JSON, or use --encoding bytes to import the bytes unchanged";
         return Doubt::new(why).or(&["--encoding", "bytes"]);
     }
     let likeliest = likeliest(&facts.foreign).name();
     if facts.has_wide {
         let why = format!(
-            "line {line} is not UTF-8, though others may be: say --encoding bytes to take all as they are, or what it was saved in, as --encoding {likeliest}"
+            "line {line} is not valid UTF-8, although other lines appear to be; use --encoding bytes to import the bytes unchanged, \
+             or specify the file's encoding, for example --encoding {likeliest}"
         );
         return Doubt::new(why).either("--encoding", &["bytes", likeliest]);
     }
     let why = format!(
-        "line {line} is not UTF-8: say what it was saved in, as --encoding {likeliest}, or --encoding bytes to take it as it is"
+        "line {line} is not valid UTF-8; specify the file's encoding, for example --encoding {likeliest}, or use --encoding bytes \
+         to import the bytes unchanged"
     );
     Doubt::new(why).either("--encoding", &[likeliest, "windows-1252", "bytes"])
 }

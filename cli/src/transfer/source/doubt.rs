@@ -31,7 +31,10 @@ impl Doubt {
 
     /// The last way takes this, too.
     pub(super) fn and(mut self, choice: &[&str]) -> Self {
-        let way = self.ways.last_mut().expect("`or` begins a way");
+        let way = self
+            .ways
+            .last_mut()
+            .expect("`and` must be called after `or`");
         way.push(choice.iter().map(|word| (*word).to_owned()).collect());
         self
     }

@@ -55,7 +55,8 @@ pub(super) fn unescape(field: &[u8], is_export: bool) -> Result<Vec<u8>, String>
             b'f' if is_export => Some(b'\x0c'),
             letter => character(letter),
         });
-        plain.push(escaped.ok_or("a backslash stands before none of t, n, r and \\: say --escapes no if they are letters")?);
+        plain.push(escaped.ok_or("a backslash is not followed by t, n, r or another backslash; use --escapes no to treat \
+            backslashes as ordinary characters")?);
     }
     Ok(plain)
 }

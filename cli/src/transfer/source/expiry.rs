@@ -37,7 +37,11 @@ pub(super) fn moment(name: &str, content: &Content<'_>, zone_ms: Option<i64>) ->
             None => None,
         },
     };
-    let why = || format!("{name} {text:?} is no time like 2026-12-31T23:59:59Z");
+    let why = || {
+        format!(
+            "field {name} has the value {text:?}, which is not a timestamp such as 2026-12-31T23:59:59Z"
+        )
+    };
     found.map(Some).ok_or_else(|| for_ever(name, &why()))
 }
 
@@ -47,7 +51,9 @@ fn since_1970_ms(number: u64) -> Option<u64> {
 }
 
 fn no_zone(name: &str, text: &str) -> Doubt {
-    let why = format!("{name} {text:?} names no zone: say --time-zone UTC, or as +02:00");
+    let why = format!(
+        "the timestamp {text:?} in field {name} has no time zone; specify one, for example --time-zone UTC or --time-zone +02:00"
+    );
     Doubt::new(why)
         .or(&["--time-zone", "UTC"])
         .or(&["--ignore", name])
@@ -58,7 +64,11 @@ pub(super) fn moment_ms(name: &str, content: &Content<'_>) -> Found {
     let Some(text) = content.plain() else {
         return nothing(name, content);
     };
-    let why = || format!("{name} {text:?} is no number of milliseconds since 1970");
+    let why = || {
+        format!(
+            "field {name} has the value {text:?}, which is not a Unix timestamp in milliseconds"
+        )
+    };
     text.parse()
         .map(Some)
         .map_err(|_malformed| for_ever(name, &why()))
@@ -75,7 +85,9 @@ pub(super) fn left(name: &str, content: &Content<'_>, unit: Option<TtlUnit>) -> 
     let Ok(number) = text.parse::<u64>() else {
         return Err(for_ever(
             name,
-            &format!("{name} {text:?} is no time to live"),
+            &format!(
+                "field {name} has the value {text:?}, which is not a valid TTL (a whole number, or -1 for no expiry)"
+            ),
         ));
     };
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
@@ -101,14 +113,18 @@ pub(super) fn left(name: &str, content: &Content<'_>, unit: Option<TtlUnit>) -> 
 fn no_unit(name: &str, number: u64, may_be_moment: bool) -> Doubt {
     let (say, units) = if may_be_moment {
         (
-            "which looks like the moment of its end: say --ttl-unit moment",
+            "which looks like a Unix timestamp instead of a duration; use --ttl-unit moment to read it as the expiry time",
             ["moment", "ms"],
         )
     } else {
-        ("of seconds or not: say --ttl-unit s or ms", ["s", "ms"])
+        (
+            "and its unit is unknown; use --ttl-unit s or --ttl-unit ms",
+            ["s", "ms"],
+        )
     };
-    let why =
-        format!("{name} is {number}, {say}, or --ignore {name} to store such records for ever");
+    let why = format!(
+        "the TTL field {name} is {number}, {say}, or --ignore {name} to import the records without a TTL"
+    );
     Doubt::new(why)
         .either("--ttl-unit", &units)
         .or(&["--ignore", name])
@@ -117,14 +133,15 @@ fn no_unit(name: &str, number: u64, may_be_moment: bool) -> Doubt {
 fn nothing(name: &str, content: &Content<'_>) -> Found {
     match content {
         Content::Null => Ok(None),
-        Content::Text(_) | Content::Bare(_) | Content::Nested(_) => {
-            Err(for_ever(name, &format!("{name} is no time")))
-        }
+        Content::Text(_) | Content::Bare(_) | Content::Nested(_) => Err(for_ever(
+            name,
+            &format!("field {name} contains an object or array instead of an expiry time or TTL"),
+        )),
     }
 }
 
 fn for_ever(name: &str, why: &str) -> Doubt {
-    let why = format!("{why}: --ignore {name} stores such records for ever");
+    let why = format!("{why}; use --ignore {name} to import the records without an expiry time");
     Doubt::new(why).or(&["--ignore", name])
 }
 

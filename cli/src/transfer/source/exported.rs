@@ -34,7 +34,8 @@ pub(super) fn read(mut lines: Lines<Text>, sink: &mut Sink<'_>) -> io::Result<()
 
 fn record(row: &[u8]) -> Result<Record, String> {
     let tab = row.iter().position(|byte| *byte == b'\t');
-    let (key, value) = row.split_at(tab.ok_or("there is no tab")?);
+    let (key, value) =
+        row.split_at(tab.ok_or("the line has no tab between the key and the value")?);
     let value = value.get(1..).unwrap_or_default();
     Record::new(unescape(key, true)?.into(), unescape(value, true)?.into())
 }

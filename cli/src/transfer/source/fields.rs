@@ -75,7 +75,7 @@ impl<'a> Fields<'a> {
                 once(&mut self.expiry, name, (role, name.to_owned(), content))
             }
             Role::Siblings if matches!(content, Content::Nested(_)) => Err(
-                "it is an answer of `kv get` or `kv scan`: `kv export` writes what can be imported"
+                "the record is output of `kv get` or `kv scan`, which cannot be imported; create the file with `kv export`"
                     .into(),
             ),
             Role::Sibling => number(name, &content).map(|number| self.sibling.0 = number),
@@ -92,7 +92,7 @@ impl<'a> Fields<'a> {
             }
             Role::Zero if content.is_no() => Ok(()),
             Role::Zero => Err(Doubt::new(format!(
-                "its {name} is not 0 and cannot be kept: --ignore {name} stores such records without it"
+                "field {name} is not 0, and Meridian cannot store it; use --ignore {name} to import the records without this field"
             )).or(&["--ignore", name])),
             Role::Nothing => Ok(()),
         }
@@ -104,8 +104,9 @@ impl<'a> Fields<'a> {
             if self.rules.drops(name) {
                 return Ok(None);
             }
-            let why =
-                format!("it is marked as {name}: --drop-marked {name} leaves such records out");
+            let why = format!(
+                "field {name} marks the record as deleted; use --drop-marked {name} to skip such records"
+            );
             return Err(Doubt::new(why).or(&["--drop-marked", name]));
         }
         if self.rules.nulls == Some(Nulls::Skip) && matches!(self.value, Some((Content::Null, _))) {
@@ -116,7 +117,7 @@ impl<'a> Fields<'a> {
         let expires_at_ms = self.expires_at_ms()?;
         let key = match &self.key {
             Some((key, is_base64)) => self.bytes("key", key, *is_base64 || in_key)?,
-            None => return Err("it has no key".into()),
+            None => return Err("the record has no key".into()),
         };
         let fields = match &self.value {
             Some((Content::Nested(json), is_base64)) if self.is_map() => {
@@ -176,7 +177,7 @@ impl<'a> Fields<'a> {
             && !is_whole
         {
             let why = format!(
-                "its value is a {kind} of Redis, not a text: --json-values stores it as JSON"
+                "the value has the Redis type {kind}, which cannot be imported as a string; use --json-values to store it as JSON text"
             );
             return Err(Doubt::new(why).or(&["--json-values"]));
         }
@@ -199,7 +200,8 @@ impl<'a> Fields<'a> {
             Content::Text(text) => text.as_ref(),
             Content::Bare(text) => text.as_bytes(),
             Content::Null if name == "value" => {
-                let why = "its value is null: say --nulls skip, empty or text";
+                let why = "the value is null; use --nulls skip to skip such records, --nulls empty to store an empty value, or \
+                    --nulls text to store the null marker as text";
                 return Err(Doubt::new(why).either("--nulls", &["skip", "empty", "text"]));
             }
             Content::Null => return Err(not_text(name, "null")),
@@ -213,15 +215,17 @@ impl<'a> Fields<'a> {
         }
         let decoded = BASE64.decode(text);
         let decoded = decoded.map_err(|error| {
-            let why =
-                format!("its {name} is no base64 ({error}): say --base64 none if it is plain text");
+            let why = format!(
+                "the {name} is not valid base64 ({error}); use --base64 none if it is plain text"
+            );
             Doubt::new(why).or(&["--base64", "none"])
         })?;
         // Of Consul there is little to tell it by; short words are base64 by chance, and become no text.
         let is_sure = self.rules.base64.is_some() || self.dialect != Dialect::Consul;
         if !is_sure && std::str::from_utf8(&decoded).is_err() {
             let why = format!(
-                "its {name} may be base64 or plain text: say --base64 value, or --base64 none"
+                "cannot determine whether the {name} is base64 or plain text; use --base64 value to decode it, or --base64 \
+                 none to store it unchanged"
             );
             return Err(Doubt::new(why).either("--base64", &["none", "value"]));
         }
@@ -231,20 +235,24 @@ impl<'a> Fields<'a> {
 
 fn not_text(name: &str, what: &str) -> Doubt {
     if name == "key" {
-        return format!("its key is {what}").into();
+        return format!("the key is {what}, but must be a string or a number").into();
     }
-    let why = format!("its {name} is {what}, not a text: --json-values stores such values as JSON");
+    let why = format!(
+        "the {name} is {what}, not a string; use --json-values to store such values as JSON text"
+    );
     Doubt::new(why).or(&["--json-values"])
 }
 
 /// A field that is not understood, and can be passed over.
 fn ignorable(name: &str, why: &str) -> Doubt {
-    Doubt::new(format!("{why}: --ignore {name} passes over it")).or(&["--ignore", name])
+    Doubt::new(format!("{why}; use --ignore {name} to ignore this field")).or(&["--ignore", name])
 }
 
 fn once<T>(place: &mut Option<T>, name: &str, content: T) -> Result<(), Doubt> {
     if place.is_some() {
-        let why = format!("{name} says again what another field says");
+        let why = format!(
+            "field {name} duplicates another field that sets the record's key, value or expiry time"
+        );
         return Err(ignorable(name, &why));
     }
     *place = Some(content);
@@ -253,7 +261,7 @@ fn once<T>(place: &mut Option<T>, name: &str, content: T) -> Result<(), Doubt> {
 
 fn number(name: &str, content: &Content<'_>) -> Result<u32, Doubt> {
     let number = content.plain().and_then(|text| text.parse().ok());
-    number.ok_or_else(|| ignorable(name, &format!("{name} is no number")))
+    number.ok_or_else(|| ignorable(name, &format!("field {name} is not a whole number")))
 }
 
 /// A type of Redis.
@@ -264,7 +272,7 @@ fn kind(name: &str, content: &Content<'_>) -> Result<String, Doubt> {
     }
     Err(ignorable(
         name,
-        &format!("its {name} {kind:?} is not understood"),
+        &format!("field {name} has the value {kind:?}, which is not a known Redis data type"),
     ))
 }
 

@@ -84,7 +84,7 @@ impl Input {
             return self.look();
         };
         let rest = rest.lock().ok().and_then(|mut rest| rest.take());
-        let rest = rest.expect("one reading of a stream is stored");
+        let rest = rest.expect("an input stream is consumed only once");
         Ok(Box::new(Cursor::new(kept.clone()).chain(rest)))
     }
 

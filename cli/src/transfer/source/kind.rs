@@ -5,80 +5,114 @@ use super::facts::Facts;
 /// Where it begins, how, what it is, and the way out.
 type Kind = (usize, &'static [u8], &'static str);
 
-const SQL: &str = "a dump of SQL: have the database write CSV or JSON, of SQLite by `sqlite3 -csv -header :memory: '.read FILE' 'select * from TABLE' >table.csv`";
+const SQL: &str = "an SQL dump; export the table as CSV or JSON instead (for SQLite: `sqlite3 -csv -header :memory: '.read FILE' \
+    'select * from TABLE' >table.csv`)";
 
 /// Archives of many parts, by the names of the parts.
 const PACKED: [(&[u8], &str); 5] = [
-    (b"xl/", "an Excel workbook (xlsx): save it as CSV"),
+    (
+        b"xl/",
+        "an Excel workbook (xlsx); save it as CSV and import that file",
+    ),
     (
         b"application/vnd.oasis.opendocument.spreadsheet",
-        "a spreadsheet (ods): save it as CSV",
+        "an OpenDocument spreadsheet (ods); save it as CSV and import that file",
     ),
-    (b"word/", "a Word document: save its table as CSV"),
-    (b"ppt/", "a presentation: it holds no records"),
-    (b"Index/", "a Numbers or Pages document: export it as CSV"),
+    (
+        b"word/",
+        "a Word document; save its table as CSV and import that file",
+    ),
+    (
+        b"ppt/",
+        "a PowerPoint presentation, not a CSV, TSV or JSON file",
+    ),
+    (
+        b"Index/",
+        "a Numbers or Pages document; export it as CSV and import that file",
+    ),
 ];
 
 const BINARY: [Kind; 23] = [
     (
         0,
         b"\xd0\xcf\x11\xe0",
-        "an old Excel workbook (xls): save it as CSV",
+        "an Excel workbook (xls); save it as CSV and import that file",
     ),
     (
         0,
         b"SQLite format 3\0",
-        "an SQLite database: `sqlite3 -csv -header FILE 'select … as key, … as value from …'` gives CSV",
+        "an SQLite database; convert it to CSV with `sqlite3 -csv -header FILE 'select KEY_COLUMN as key, \
+         VALUE_COLUMN as value from TABLE'`",
     ),
-    (0, b"PAR1", "a Parquet file: write it as CSV or JSON lines"),
-    (0, b"ARROW1", "an Arrow file: write it as CSV or JSON lines"),
-    (0, b"ORC", "an ORC file: write it as CSV or JSON lines"),
-    (0, b"Obj\x01", "an Avro file: write it as JSON lines"),
+    (
+        0,
+        b"PAR1",
+        "a Parquet file; convert it to CSV or JSON Lines",
+    ),
+    (
+        0,
+        b"ARROW1",
+        "an Arrow file; convert it to CSV or JSON Lines",
+    ),
+    (0, b"ORC", "an ORC file; convert it to CSV or JSON Lines"),
+    (0, b"Obj\x01", "an Avro file; convert it to JSON Lines"),
     (
         0,
         b"REDIS0",
-        "a dump of Redis (rdb): `redis-dump` or `rdb -c json` give JSON",
+        "a Redis RDB dump; export the data as JSON with `redis-dump` or `rdb -c json FILE`",
     ),
     (
         0,
         b"PGDMP",
-        "a dump of PostgreSQL: `\\copy (select …) to 'FILE' csv header` gives CSV",
+        "a PostgreSQL dump; export the table as CSV in psql with `\\copy TABLE to 'FILE' csv header`",
     ),
     (
         16,
         b"\xed\xda\x0c\xed",
-        "a database file (bolt), as snapshots of etcd: `etcdctl get --prefix '' -w json` gives JSON",
+        "a bolt database, such as an etcd snapshot; export the keys as JSON with `etcdctl get --prefix '' -w json`",
     ),
-    (257, b"ustar", "a tar archive: unpack it first"),
-    (0, b"%PDF", "a PDF: it holds no records"),
-    (0, b"\x89PNG", "an image"),
-    (0, b"\xff\xd8\xff", "an image"),
-    (0, b"GIF8", "an image"),
-    (0, b"RIFF", "an image or a recording"),
-    (0, b"\x1f\x8b", "packed with gzip twice: unpack it first"),
+    (257, b"ustar", "a tar archive; extract it first"),
+    (0, b"%PDF", "a PDF document, not a CSV, TSV or JSON file"),
+    (0, b"\x89PNG", "an image, not a CSV, TSV or JSON file"),
+    (0, b"\xff\xd8\xff", "an image, not a CSV, TSV or JSON file"),
+    (0, b"GIF8", "an image, not a CSV, TSV or JSON file"),
+    (
+        0,
+        b"RIFF",
+        "an image, audio or video file, not a CSV, TSV or JSON file",
+    ),
+    (
+        0,
+        b"\x1f\x8b",
+        "compressed twice with gzip; decompress it first",
+    ),
     (
         0,
         b"BZh",
-        "packed with bzip2: `bzip2 -dc FILE | kv import -`",
+        "compressed with bzip2; run `bzip2 -dc FILE | kv import -`",
     ),
     (
         0,
         b"\xfd7zXZ",
-        "packed with xz: `xz -dc FILE | kv import -`",
+        "compressed with xz; run `xz -dc FILE | kv import -`",
     ),
     (
         0,
         b"\x28\xb5\x2f\xfd",
-        "packed with zstd: `zstd -dc FILE | kv import -`",
+        "compressed with zstd; run `zstd -dc FILE | kv import -`",
     ),
     (
         0,
         b"\x04\x22\x4d\x18",
-        "packed with lz4: `lz4 -dc FILE | kv import -`",
+        "compressed with lz4; run `lz4 -dc FILE | kv import -`",
     ),
-    (0, b"7z\xbc\xaf\x27\x1c", "a 7z archive: unpack it first"),
-    (0, b"Rar!", "a rar archive: unpack it first"),
-    (0, b"\x7fELF", "a program"),
+    (0, b"7z\xbc\xaf\x27\x1c", "a 7z archive; extract it first"),
+    (0, b"Rar!", "a rar archive; extract it first"),
+    (
+        0,
+        b"\x7fELF",
+        "an executable program, not a CSV, TSV or JSON file",
+    ),
 ];
 
 /// What the file is, if it is surely no text.
@@ -105,7 +139,7 @@ fn archive(beginning: &[u8]) -> &'static str {
     let holds = |name: &[u8]| beginning.windows(name.len()).any(|there| there == name);
     let known = PACKED.iter().find(|(name, _)| holds(name));
     known.map_or(
-        "a zip archive: unpack it first, and save a spreadsheet as CSV",
+        "a zip archive; extract it first, or save it as CSV if it is a spreadsheet",
         |(_, what)| *what,
     )
 }
@@ -119,10 +153,12 @@ pub(super) fn written(beginning: &[u8]) -> Option<&'static str> {
         there.is_some_and(|there| there.eq_ignore_ascii_case(tag))
     };
     if begins(b"<!doctype html") || begins(b"<html") || begins(b"<table") {
-        return Some("a web page (HTML), perhaps instead of the file that was asked for");
+        return Some(
+            "a web page (HTML); if you downloaded it, check that the server returned the data file and not an error page",
+        );
     }
     if begins(b"<?xml") {
-        return Some("XML: write it as CSV or JSON");
+        return Some("an XML document; convert it to CSV or JSON");
     }
     let dumps: [&[u8]; 5] = [
         b"insert into ",
@@ -141,9 +177,9 @@ pub(super) fn written(beginning: &[u8]) -> Option<&'static str> {
         return Some(SQL);
     }
     if matches!(text, [b'*', b'0'..=b'9', b'\r', b'\n', b'$', ..]) {
-        return Some("commands of Redis (aof): `redis-dump` gives JSON");
+        return Some("a Redis append-only file (AOF); export the data as JSON with `redis-dump`");
     }
-    begins(b"{\\rtf").then_some("a text document (rtf): save its table as CSV")
+    begins(b"{\\rtf").then_some("an RTF document; save its table as CSV and import that file")
 }
 
 fn is_of_dump(line: &[u8]) -> bool {

@@ -92,7 +92,7 @@ impl<R: BufRead> Lines<R> {
     fn too_long(&self) -> io::Error {
         let (line, most) = (self.number + 1, RECORD_BYTES_MAX >> 20);
         io::Error::other(format!(
-            "line {line}: it belongs to a record of more than {most} MiB; is a quote left open?"
+            "line {line}: the record exceeds the limit of {most} MiB; check for a missing closing quote"
         ))
     }
 }

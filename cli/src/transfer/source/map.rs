@@ -13,7 +13,8 @@ use super::doubt::Doubt;
 pub(super) fn fields(json: &str, is_base64: bool) -> Result<BTreeMap<Bytes, Bytes>, Doubt> {
     let members: Option<BTreeMap<String, &RawValue>> = serde_json::from_str(json).ok();
     let members = members.filter(|members| !members.is_empty());
-    let members = members.ok_or("a map is an object with a field at least")?;
+    let members =
+        members.ok_or("the value of a map must be a JSON object with at least one field")?;
     let field = |(name, value): (String, &RawValue)| {
         let value = text(&name, value.get());
         let value = value.map_err(|why| Doubt::new(why).or(&["--json-values"]))?;
@@ -24,11 +25,10 @@ pub(super) fn fields(json: &str, is_base64: bool) -> Result<BTreeMap<Bytes, Byte
 
 fn text(name: &str, json: &str) -> Result<String, String> {
     match json.as_bytes().first() {
-        Some(b'"') => {
-            serde_json::from_str(json).map_err(|error| format!("a text in it is broken: {error}"))
-        }
+        Some(b'"') => serde_json::from_str(json)
+            .map_err(|error| format!("a map field contains an invalid JSON string: {error}")),
         Some(b'{' | b'[' | b'n') => Err(format!(
-            "its field {name:?} is no text: --json-values stores the whole object as JSON"
+            "map field {name:?} is an object, an array or null, not a string; use --json-values to store the whole map as JSON text"
         )),
         Some(_) | None => Ok(json.to_owned()),
     }
@@ -39,5 +39,6 @@ fn bytes(text: String, is_base64: bool) -> Result<Bytes, String> {
         return Ok(text.into());
     }
     let decoded = BASE64.decode(text).map(Bytes::from);
-    decoded.map_err(|error| format!("a field of it is no base64 ({error})"))
+    decoded
+        .map_err(|error| format!("the name or value of a map field is not valid base64 ({error})"))
 }

@@ -139,7 +139,8 @@ impl Source {
         let (sender, entries) = mpsc::channel(AHEAD);
         let read = Arc::<AtomicU64>::default();
         let (shape, count) = (self.shape, Arc::clone(&read));
-        let failed = |error: io::Error| Failure::other(format!("reading: {error}"));
+        let failed =
+            |error: io::Error| Failure::other(format!("cannot read the import file: {error}"));
         let text = self.opened.take(count).map_err(failed)?;
         std::thread::spawn(move || {
             let mut hand_on = |entry| match sender.blocking_send(Ok(entry)) {

@@ -44,7 +44,7 @@ impl Opened {
             && wanted.reading.encoding.is_none()
             && let Some(what) = kind::told(&facts)
         {
-            return Err(Refusal::Unclear(format!("it is {what}").into()));
+            return Err(Refusal::Unclear(format!("the file is {what}").into()));
         }
         let coding = Coding::of(&facts, wanted.reading.encoding).map_err(Refusal::Unclear)?;
         let mut opened = Self {

@@ -93,9 +93,10 @@ impl<R: BufRead> Rows<R> {
     }
 }
 
-pub(super) const OPEN: &str =
-    "a quote is left open: close it, or say --quotes no if quotes mean nothing here";
-const CLOSED: &str = "text follows a closing quote: double the quotes inside of quotes, or say --quotes no if they mean nothing here";
+pub(super) const OPEN: &str = "a quoted field has no closing quote; add the quote, or use --quotes no to treat \
+    quotes as ordinary characters";
+const CLOSED: &str = "unexpected text after a closing quote; write a quote inside a quoted field as \"\", or use --quotes no to \
+    treat quotes as ordinary characters";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {

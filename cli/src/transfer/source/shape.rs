@@ -44,13 +44,16 @@ impl Shape {
             let rules = Rules::of(&wanted.reading);
             let json = json::judge(opened, told.or(named), rules)?;
             if wanted.reading.until.is_some() && json.place() != "line" {
-                let why = "it is one document, not lines: leave --until out";
+                let why =
+                    "--until selects lines, but the file is a single JSON document; omit --until";
                 return Err(Refusal::Unclear(why.into()));
             }
             return Ok(Self::Json(json));
         }
         if wanted.reading.under.is_some() {
-            return Err(Refusal::Unclear("it is no JSON: leave --under out".into()));
+            return Err(Refusal::Unclear(
+                "--under applies only to JSON, and the file is not JSON; omit --under".into(),
+            ));
         }
         if opened.is_export() && is_as_exported(&wanted.reading) {
             return Ok(Self::Export);

@@ -222,7 +222,12 @@ async fn what_can_be_read_in_two_ways_is_refused_with_the_option_that_decides() 
     ] {
         refused(content, "", option).await;
     }
-    refused("id,name\n7,ann\n", "--key nam", "there are id, name").await;
+    refused(
+        "id,name\n7,ann\n",
+        "--key nam",
+        "available columns: id, name",
+    )
+    .await;
     refused("Stock,\nsku,price\na,1\n", "--header yes", "--skip").await;
     refused("Stock,\nkey,value\na,1\n", "--header yes", "--skip 1").await;
 }

@@ -35,9 +35,7 @@ impl Read for Unpacked {
             if is_beyond(&error) {
                 return error;
             }
-            io::Error::other(format!(
-                "what gzip has packed is cut off or broken: {error}"
-            ))
+            io::Error::other(format!("the gzip data is truncated or corrupt: {error}"))
         })
     }
 }
@@ -107,7 +105,8 @@ impl<R: BufRead> Decoded<R> {
         self.lines.take(&self.text);
         let (line, name) = (self.lines.number(), self.encoding.name());
         io::Error::other(format!(
-            "line {line} holds a byte that {name} has no letter for: it was saved in something else; --encoding bytes takes it as it is"
+            "line {line} contains a byte that is not valid in {name}; specify the correct --encoding, or use --encoding bytes to \
+             import the bytes unchanged"
         ))
     }
 }
@@ -171,7 +170,7 @@ mod tests {
             assert!(why.contains("line 2"), "{name}: {why}");
         }
         let already = read("\u{e4}".as_bytes(), Some("windows-1252"));
-        assert!(already.unwrap_err().contains("leave --encoding out"));
+        assert!(already.unwrap_err().contains("omit --encoding"));
     }
 
     #[test]

@@ -48,9 +48,13 @@ impl Refusal {
     pub(super) fn of(&self, path: &Path) -> Failure {
         let path = path.display();
         match self {
-            Self::Unreadable(error) => Failure::other(format!("{path}: {error}")),
-            Self::Broken(Doubt { why, .. }) => Failure::other(format!("{path}: {why}")),
-            Self::Unclear(Doubt { why, .. }) => Failure::usage(format!("{path}: {why}")),
+            Self::Unreadable(error) => Failure::other(format!("cannot import {path}: {error}")),
+            Self::Broken(Doubt { why, .. }) => {
+                Failure::other(format!("cannot import {path}: {why}"))
+            }
+            Self::Unclear(Doubt { why, .. }) => {
+                Failure::usage(format!("cannot import {path}: {why}"))
+            }
         }
     }
 

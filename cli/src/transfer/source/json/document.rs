@@ -51,14 +51,20 @@ pub(super) fn walk(text: impl BufRead, layout: &Layout, take: &mut Take<'_>) -> 
                 value.and_then(|value| walk.hand_on(None, &value))
             }
             (b'{' | b'[', _) => json.deserialize_any(&mut walk),
-            (_, _) => return Err(io::Error::other("no JSON: neither an object nor an array")),
+            (_, _) => {
+                return Err(io::Error::other(
+                    "invalid JSON document: expected an object or an array at the top level",
+                ));
+            }
         };
         if walk.is_over {
             return Ok(());
         }
         walked.map_err(broken)?;
         if let (Layout::Under(name), false) = (layout, walk.has_entered) {
-            return Err(io::Error::other(format!("it has no field {name:?}")));
+            return Err(io::Error::other(format!(
+                "the JSON document has no field {name:?} at the top level; check the value of --under"
+            )));
         }
     }
     Ok(())
@@ -68,7 +74,7 @@ fn broken(error: serde_json::Error) -> io::Error {
     if error.is_io() {
         return error.into();
     }
-    io::Error::other(format!("no JSON: {error}"))
+    io::Error::other(format!("invalid JSON: {error}"))
 }
 
 /// Ends a text in which one element goes on for too long.
@@ -100,7 +106,7 @@ impl<R: Read> Read for Bounded<'_, R> {
         let left = self.left.get().checked_sub(read);
         self.left.set(left.ok_or_else(|| {
             let most = RECORD_BYTES_MAX >> 20;
-            io::Error::other(format!("a record of more than {most} MiB"))
+            io::Error::other(format!("a JSON record exceeds the limit of {most} MiB"))
         })?);
         Ok(read)
     }

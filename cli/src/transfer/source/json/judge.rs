@@ -116,7 +116,8 @@ impl Outline {
             return Ok(Layout::Values);
         }
         if !opened.is_whole() {
-            let why = "it may be one object whose fields are the keys: say --format map";
+            let why = "cannot detect the JSON layout because the input stream has not ended; use --format map if it is a single \
+                object whose field names are the keys";
             return Err(Refusal::Unclear(Doubt::new(why).or(&["--format", "map"])));
         }
         match &self.nested {
@@ -128,8 +129,9 @@ impl Outline {
     fn nested(&self, name: &str) -> Doubt {
         let under = self.listed.as_deref().unwrap_or(name);
         let doubt = Doubt::new(format!(
-            "its field {name:?} holds more than a text: --json-values stores such values as JSON under the names of the fields; \
-             --under {under} takes the records that stand there; --key and --value name the fields of records"
+            "the JSON field {name:?} contains an object or array; use --json-values to import each top-level field as a key with a \
+             JSON value, --under {under} to import the records inside that field, or --key FIELD --value FIELD to select \
+             the fields of each record"
         ));
         if self.listed.is_some() {
             return doubt.or(&["--under", under]).or(&["--json-values"]);

@@ -89,7 +89,7 @@ impl Json {
 
     fn line(&self, line: &[u8]) -> Found {
         let Ok(text) = std::str::from_utf8(line) else {
-            let why = "it is not UTF-8: say what it was saved in, as --encoding windows-1252";
+            let why = "the line is not valid UTF-8; specify the file's encoding, for example --encoding windows-1252";
             return Err(Fault::File(why.into()));
         };
         match Object::parse(text) {
@@ -101,7 +101,9 @@ impl Json {
                 let why = error.to_string();
                 let why = why.split(" at line ").next().unwrap_or_default();
                 let column = error.column();
-                Err(Fault::Record(format!("no JSON at column {column}: {why}")))
+                Err(Fault::Record(format!(
+                    "invalid JSON at column {column}: {why}"
+                )))
             }
         }
     }
@@ -136,14 +138,15 @@ impl Json {
         let role = self.rules.role(name, Dialect::Etcd);
         let role = role.filter(|role| matches!(role, Role::Nothing | Role::Zero));
         let role = role.ok_or_else(|| {
-            let why = format!("{name}: not understood beside kvs; --ignore {name} passes over it");
+            let why = format!("unknown field {name} next to \"kvs\" in the etcd output; use --ignore {name} to ignore this field");
             Doubt::new(why).or(&["--ignore", name])
         })?;
         let added =
             Fields::new(&self.rules, Dialect::Etcd).add(role, name, content(element.value)?);
         added.map_err(|_not_zero| {
             let why = format!(
-                "the answer says that there is {name}: --ignore {name} takes this part alone"
+                "the etcd output may be incomplete because its field {name} is set; use --ignore {name} to import only \
+                 the keys that it contains"
             );
             Doubt::new(why).or(&["--ignore", name])
         })
@@ -188,4 +191,4 @@ impl Json {
     }
 }
 
-const NO_OBJECT: &str = "it is no object like {\"key\":\"a\",\"value\":\"1\"}";
+const NO_OBJECT: &str = "the record is not a JSON object such as {\"key\":\"a\",\"value\":\"1\"}";

@@ -75,7 +75,9 @@ impl<'a> Object<'a> {
         }
         if !unknown.is_empty() {
             let unknown = unknown.join(",");
-            let why = format!("{unknown}: not understood; --ignore {unknown} passes over it");
+            let why = format!(
+                "the record has unknown fields ({unknown}); use --ignore {unknown} to import the records without them"
+            );
             return Err(Doubt::new(why).or(&["--ignore", &unknown]));
         }
         fields.record()
@@ -90,11 +92,12 @@ impl<'a> Object<'a> {
         let field = wanted.as_deref().unwrap_or(what);
         let names: Vec<_> = self.names().take(12).collect();
         let there = match names.as_slice() {
-            [] => "it has none at all".to_owned(),
-            names => format!("there are {}", names.join(", ")),
+            [] => "the object is empty".to_owned(),
+            names => format!("available fields: {}", names.join(", ")),
         };
         let why = format!(
-            "it has no field {field:?}; {there}: say which with --key and --value, or --format map if each field is a record"
+            "the record has no field {field:?} ({there}); select the fields with --key FIELD --value FIELD, or use --format map to \
+             import each field as a separate key"
         );
         Doubt::new(why).pairs(&names).or(&["--format", "map"])
     }
@@ -115,7 +118,8 @@ pub(super) fn content(value: &RawValue) -> Result<Content<'_>, String> {
     Ok(match json.as_bytes().first() {
         Some(b'"') => {
             let text = serde_json::from_str::<String>(json);
-            let text = text.map_err(|error| format!("a text in it is broken: {error}"))?;
+            let text = text
+                .map_err(|error| format!("the record contains an invalid JSON string: {error}"))?;
             Content::Text(text.into_bytes().into())
         }
         Some(b'{' | b'[') => Content::Nested(json),
@@ -171,13 +175,13 @@ mod tests {
             (r#"{"key":"a","type":"list","value":[]}"#, "list"),
             (
                 r#"{"key":"a","type":"hash","value":{}}"#,
-                "a field at least",
+                "at least one field",
             ),
             (r#"{"key":"a","fields":{"b":[1]}}"#, "--json-values"),
             (r#"{"key":"a","fields_base64":{"b":"1"}}"#, "base64"),
             (r#"{"key":"a","value":{"b":1}}"#, "--json-values"),
             (r#"{"key":"a","value":null}"#, "--nulls"),
-            (r#"{"key":"a","key":"b","value":"1"}"#, "again"),
+            (r#"{"key":"a","key":"b","value":"1"}"#, "duplicates"),
             (r#"{"key":"a"}"#, "--value"),
             (r#"{"id":1,"name":"x"}"#, "--key"),
             ("{}", "--key"),

@@ -71,8 +71,9 @@ pub(super) fn of(
         return Ok((columns, rest.map(|_| value)));
     }
     let unknown = unknown.join(",");
-    let why =
-        format!("there are more columns than key and value: --ignore {unknown:?} passes over them");
+    let why = format!(
+        "the table has other columns in addition to the key and the value; use --ignore {unknown:?} to import the records without them"
+    );
     Err(Doubt::new(why).or(&["--ignore", &unknown]))
 }
 
@@ -120,7 +121,7 @@ impl Heading<'_> {
             _ => {
                 let width = self.width;
                 let why = format!(
-                    "it has {width} columns: say which with --key and --value, by name or number"
+                    "the table has {width} columns; select two of them by name or number with --key COLUMN --value COLUMN"
                 );
                 let names: Vec<_> = (0..width).map(|at| self.name(at)).collect();
                 let names: Vec<_> = names.iter().map(String::as_str).collect();
@@ -133,14 +134,15 @@ impl Heading<'_> {
                 .is_some_and(|row| row.fields.get(at).is_none_or(Field::is_blank))
         };
         if !is_chosen && (is_unnamed(key) || is_unnamed(value)) {
-            let why = "its first line does not name both columns: say --skip N if the names stand below, or --key 1 --value 2";
+            let why = "the header line has no name for the key column or the value column; use --skip N to skip N lines above the \
+                real header, or select the columns with --key 1 --value 2";
             let below = self.row.map_or(0, |row| row.line).to_string();
             let doubt = Doubt::new(why).or(&["--skip", &below]);
             return Err(doubt.or(&["--key", "1"]).and(&["--value", "2"]));
         }
         if key == value {
             return Err(
-                "key and value are the same column: say which with --key and --value".into(),
+                "the key and the value refer to the same column; select two different columns with --key COLUMN --value COLUMN".into(),
             );
         }
         Ok((key, value))
@@ -162,7 +164,7 @@ impl Heading<'_> {
             ([], None) => Ok(None),
             ([], Some(name)) => self.number(name, option).map(Some),
             (_, _) => Err(format!(
-                "several columns are named {:?}: say --{option} with a number",
+                "several columns are named {:?}; select one by number with --{option} NUMBER",
                 wanted.unwrap_or(option)
             )),
         }
@@ -171,14 +173,19 @@ impl Heading<'_> {
     fn number(&self, name: &str, option: &str) -> Result<usize, String> {
         match name.trim_end_matches('-').parse::<usize>() {
             Ok(number) if (1..=self.width).contains(&number) => Ok(number - 1),
-            Ok(_) => Err(format!("there is no column {name}, but {}", self.width)),
+            Ok(_) => Err(format!(
+                "column {name} does not exist; the table has {} columns",
+                self.width
+            )),
             Err(_) if self.row.is_none() => Err(format!(
-                "--{option} {name:?} is no number, and no line names the columns"
+                "--{option} {name:?} is not a column number, and the table has no header line; specify the column by number"
             )),
             Err(_) => {
                 let names: Vec<_> = (0..self.width).map(|at| self.name(at)).collect();
                 let names = names.join(", ");
-                Err(format!("there is no column {name:?}; there are {names}"))
+                Err(format!(
+                    "column {name:?} does not exist; available columns: {names}"
+                ))
             }
         }
     }

@@ -12,8 +12,8 @@ use crate::transfer::source::opened::Opened;
 use crate::transfer::source::rules::Rules;
 use crate::transfer::source::wanted::{Refusal, Wanted};
 
-const HEADER: &str =
-    "its first line may be a record, or name the columns: say --header no, or --header yes";
+const HEADER: &str = "cannot determine whether the first line is a header; use --header yes if it contains column names, or \
+    --header no if it is a record";
 
 pub(in crate::transfer::source) fn judge(
     opened: &mut Opened,
@@ -36,16 +36,18 @@ pub(in crate::transfer::source) fn judge(
         even(&look, opened, reading)?;
     }
     if look.survey.second.is_some() && reading.until.is_none() && !wanted.is_tolerant {
-        let why = "a second table may begin below a blank line";
+        let why = "the file appears to contain a second table after a blank line";
         return Err(Refusal::Unclear(tables(why.into(), &look.survey)));
     }
     let unclear = Refusal::Unclear;
     if look.is_open {
-        let why = "fields begin with quotes: say --quotes yes if they enclose the fields, or --quotes no if they are letters";
+        let why = "some fields begin with a double quote; use --quotes yes if the quotes enclose fields as in CSV, or --quotes no \
+            if they are part of the data";
         return Err(unclear(Doubt::new(why).either("--quotes", &["yes", "no"])));
     }
     if reading.quotes != Some(false) && look.survey.columns.iter().any(Column::is_enclosed) {
-        let why = "its fields stand in other quotes than \": replace these, or say --quotes no to store them, too";
+        let why = "the fields are enclosed in single or typographic quotes; replace them with double quotes (\"), or use --quotes \
+            no to import them as part of the data";
         return Err(unclear(Doubt::new(why).or(&["--quotes", "no"])));
     }
     let has_header = header(&look, named_at, opened, reading).map_err(unclear)?;
@@ -77,8 +79,9 @@ fn below(opened: &Opened, reading: &ReadingArgs) -> Result<(), Doubt> {
     match lines.position(is_json) {
         Some(above @ 1..) if reading.format.is_none() && reading.delimiter.is_none() => {
             let skip = reading.skip + u64::try_from(above).unwrap_or(0);
-            let why =
-                format!("JSON begins below its first lines: say --skip {skip} to begin there");
+            let why = format!(
+                "the file has other text before the JSON data; use --skip {skip} to skip those lines"
+            );
             Err(Doubt::new(why).or(&["--skip", &skip.to_string()]))
         }
         Some(_) | None => Ok(()),
@@ -94,7 +97,7 @@ fn above(survey: &Survey, named_at: Option<usize>, reading: &ReadingArgs) -> Res
     };
     let (line, above) = (row.line, row.line - 1);
     let why = format!(
-        "line {line} names the columns: say --skip {above} to begin there, or --header no if it is a record"
+        "line {line} looks like the header; use --skip {above} to skip the lines before it, or --header no if it is a record"
     );
     Err(Doubt::new(why)
         .or(&["--skip", &above.to_string()])
@@ -129,7 +132,7 @@ fn tables(doubt: Doubt, survey: &Survey) -> Doubt {
     };
     let (until, skip) = ((gap - 1).to_string(), (second - 1).to_string());
     let why = format!(
-        "{}; --until {until} takes what stands above line {gap}, --skip {skip} what stands below",
+        "{}; use --until {until} to import the table above line {gap}, or --skip {skip} to import the table below it",
         doubt.why
     );
     let mut either = Doubt::new(why)
@@ -187,11 +190,13 @@ fn escapes(look: &Look, reading: &ReadingArgs) -> Result<bool, Doubt> {
         return Ok(false);
     }
     if look.survey.backslashes == Backslashes::Null {
-        let why = "a field is \\N, as databases write null: say --escapes yes and what --nulls become, or --escapes no to store it so";
+        let why = "a field contains \\N, which database exports use for null; use --escapes yes with --nulls skip, empty or text to \
+            treat it as null, or --escapes no to import it unchanged";
         return Err(Doubt::new(why).either("--escapes", &["yes", "no"]));
     }
     if look.survey.backslashes == Backslashes::Either {
-        let why = "its backslashes may be letters, as in CORP\\nora, or begin \\t, \\n, \\r and \\\\ as older releases exported them: say --escapes no, or --escapes yes";
+        let why = "cannot determine whether backslashes are ordinary characters (as in CORP\\nora) or the escape sequences \\t, \
+            \\n, \\r and \\\\ (as in exports of older releases); use --escapes no to keep them, or --escapes yes to decode them";
         return Err(Doubt::new(why).either("--escapes", &["no", "yes"]));
     }
     Ok(false)
@@ -211,6 +216,6 @@ fn trims(survey: &Survey, reading: &ReadingArgs, has_header: bool) -> Result<boo
     if has_header && names.all(|name| name.is_padded) {
         return Ok(true);
     }
-    let why = "a blank stands before every value: say --trim yes to leave it out, or --trim no to keep it";
+    let why = "every value begins with a space; use --trim yes to remove spaces around fields, or --trim no to keep them";
     Err(Doubt::new(why).either("--trim", &["yes", "no"]))
 }

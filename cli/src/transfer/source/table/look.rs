@@ -105,7 +105,7 @@ pub(super) fn choose(
         let both = [first, second].map(|look| look.writing.delimiter);
         let [one, other] = both.map(delimiter);
         let why = format!(
-            "columns may stand between {one} or {other}: say --delimiter {one}, or --delimiter {other}"
+            "the column delimiter could be {one} or {other}; use --delimiter {one} or --delimiter {other}"
         );
         // A comma is the likeliest to be a letter.
         let [one, other] = both.map(unquoted);
@@ -122,7 +122,8 @@ pub(super) fn choose(
     closest.ok_or_else(nothing)
 }
 
-const NOTHING: &str = "its form is not known, and no line has two columns: say what stands between them, and whether the first line names them, as --delimiter = --header no";
+const NOTHING: &str = "cannot detect the file format because no line has two columns separated by a comma, semicolon or tab; \
+    specify the delimiter and whether there is a header line, for example --delimiter = --header no";
 
 /// The row that names the columns, among the first.
 pub(super) fn named_at(survey: &Survey, reading: &ReadingArgs) -> Option<usize> {

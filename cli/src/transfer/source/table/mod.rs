@@ -158,7 +158,8 @@ impl Table {
             (Some(inner), Some(true)) => Ok(inner),
             // An export would have put it in quotes.
             (Some(_), None) if self.writing.quotes && !field.is_quoted => {
-                let why = "a field stands in =\"…\", as written for spreadsheets: say --formulas yes to take what is inside, or --formulas no";
+                let why = "a field has the spreadsheet formula form =\"…\"; use --formulas yes to import the text inside the \
+                    quotes, or --formulas no to import the field unchanged";
                 Err(Doubt::new(why).either("--formulas", &["yes", "no"]))
             }
             _ => Ok(text),
@@ -175,10 +176,13 @@ impl Table {
         }
         let first = row.fields.first().filter(|field| !field.is_quoted);
         if first.is_some_and(|first| first.text.starts_with(&[END_OF_EXPORT])) {
-            return Err("exports were joined here: import them one by one".into());
+            return Err(
+                "the file consists of several concatenated exports; import each export separately"
+                    .into(),
+            );
         }
         if self.has_header && self.repeats_header(row) {
-            return Err("it names the columns again: take it out, or put its first field in quotes if it is a record".into());
+            return Err("the line repeats the header; remove it, or quote its first field if it is a record".into());
         }
         Ok(())
     }
@@ -195,7 +199,8 @@ impl Table {
 
     fn text<'f>(&self, text: &'f [u8]) -> Result<Cow<'f, [u8]>, Doubt> {
         if !self.takes_bytes && std::str::from_utf8(text).is_err() {
-            return Err("it is not UTF-8: say what it was saved in, as --encoding windows-1252, or --encoding bytes to take it as it is".into());
+            return Err("the line is not valid UTF-8; specify the file's encoding, for example --encoding windows-1252, or use \
+                --encoding bytes to import the bytes unchanged".into());
         }
         Ok(if self.escapes {
             let letters = |why| Doubt::new(why).or(&["--escapes", "no"]);

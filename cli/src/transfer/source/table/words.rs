@@ -27,21 +27,22 @@ pub(super) fn quoted(text: &str) -> String {
 
 /// What to do about a row that has more or fewer fields than there are columns.
 pub(super) fn uneven((found, width): (usize, usize), delimited_by: u8) -> Doubt {
-    let what = format!("it does not have {width} fields as the first line, but {found}");
+    let what = format!("expected {width} fields as in the first line, but found {found}");
     let by = delimiter(delimited_by);
     if found > width && width >= 2 {
         let why = format!(
-            "{what}: put a field that holds {by} in quotes, or say --value 2- if all behind the first one is the value"
+            "{what}; quote the fields that contain the delimiter ({by}), or use --value 2- to import everything after the \
+             first column as the value"
         );
         return Doubt::new(why).or(&["--value", "2-"]).or(TOLERANT);
     }
     if found > width {
         return Doubt::new(format!(
-            "{what}: say --skip N if the table begins below a title, or --delimiter if something else stands between columns"
+            "{what}; use --skip N to skip N title lines above the table, or --delimiter CHAR if the columns use another delimiter"
         ));
     }
     Doubt::new(format!(
-        "{what}: mend it, or say --max-failures N to pass over such lines"
+        "{what}; fix the line, or use --max-failures N to report such lines and import the rest"
     ))
     .or(TOLERANT)
 }
