@@ -15,7 +15,7 @@ kv delete before/20 >/dev/null
 kv --keyspace pages --forward put front page >/dev/null
 kv mirror now pages >/dev/null
 eventually kv lag --wait 20s
-for zone in z1 z2 z3; do refused "zone $zone is not lost" zone retire "$zone"; done
+for zone in z1 z2 z3; do refused "zone $zone is still running" zone retire "$zone"; done
 kv --keyspace orders put first order >/dev/null
 say "three zones, one of them is to go"
 

@@ -256,6 +256,20 @@ mod tests {
     }
 
     #[test]
+    fn configuration_reference_lists_exactly_the_profile_keys() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let page = std::fs::read_to_string(root.join("docs/reference/configuration.md")).unwrap();
+        let (_, rest) = page.split_once("\n## kv settings and profiles\n").unwrap();
+        let section = rest.split("\n## ").next().unwrap();
+        let rows = section.lines().filter_map(|line| line.strip_prefix("| `"));
+        let mut documented: Vec<&str> = rows.filter_map(|row| row.split('`').next()).collect();
+        documented.sort_unstable();
+        let written = Table::try_from(from_flags(&all_flags())).unwrap();
+        let fields: Vec<&str> = written.keys().map(String::as_str).collect();
+        assert_eq!(documented, fields);
+    }
+
+    #[test]
     fn a_damaged_file_is_named_in_the_error() {
         let (_folder, path) = kept("curent = 1");
         let failure = Profiles::load_from(&path).unwrap_err();

@@ -35,14 +35,14 @@ def ask(link: str, headers: dict[str, str], what: str = "cluster") -> int:
 
 def check_cut(page: Page) -> float:
     """How soon the headline tells that something is wrong. What is selected meanwhile stays so."""
-    page.shows("All is well: 9 nodes serve in 3 zones.", "#headline")
+    page.shows("The cluster is healthy: 9 nodes are serving in 3 zones.", "#headline")
     page.driver.execute_script("getSelection().selectAllChildren(document.querySelector('td'))")
     cut_off()
     noticed = page.shows("eu-west", "#headline")
-    page.shows("eu-west is cut off or down since", "#headline")
-    page.shows("orders refuses writes there; all else goes on.", "#headline")
+    page.shows("Zone eu-west has been down or partitioned since", "#headline")
+    page.shows("Keyspace orders rejects writes in eu-west. Other requests are served normally.", "#headline")
     page.shows("partitioned", "#map")
-    page.until("kv says so, too", lambda: "orders refuses writes there; all else goes on." in kv("status").splitlines()[0])
+    page.until("kv says so, too", lambda: "Keyspace orders rejects writes in eu-west. Other requests are served normally." in kv("status").splitlines()[0])
     assert page.driver.execute_script("return getSelection().toString()").strip() == "us-east"
     page.driver.execute_script("getSelection().empty()")
     page.keep("Cut")
@@ -57,7 +57,7 @@ def check_hour(page: Page) -> None:
         return [round(10 * sum(filter(None, zone["writes"]["per_second"]))) for zone in zones]
 
     page.until("all writes are counted", lambda: writes() == [0, 0, 3])
-    page.tab("Last hour", "eu-west is not heard by ap-south, us-east")
+    page.tab("Last hour", "eu-west is not reachable by ap-south, us-east")
     page.find("#charts svg").send_keys(Keys.END)
     page.shows("UTC", "#charts figcaption")
     assert page.ask("hour", {"keyspace": "none"}) == "keyspace none does not exist"

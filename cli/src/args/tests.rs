@@ -212,7 +212,7 @@ fn what_a_variable_that_is_not_set_leaves_empty_is_refused_and_said() {
     ] {
         let refused = parse(line).unwrap_err().to_string();
         assert!(
-            refused.contains("is a variable not set?"),
+            refused.contains("check for an unset shell variable"),
             "{line}: {refused}"
         );
     }

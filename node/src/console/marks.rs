@@ -50,7 +50,7 @@ pub(super) fn of(nodes: &[Node<'_>], from_ms: u64) -> Vec<Value> {
         .skip(all.len().saturating_sub(HISTORY_EVENTS_MAX));
     let shown = latest.map(|(event, witnesses)| {
         let by = event.subjective.then(|| named(nodes, witnesses));
-        json!({ "what": event.what, "zone": event.zone, "from_ms": event.from_ms, "to_ms": event.to_ms, "by": by })
+        json!({ "what": Events::label(event), "zone": event.zone, "from_ms": event.from_ms, "to_ms": event.to_ms, "by": by })
     });
     shown.collect()
 }

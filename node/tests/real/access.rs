@@ -194,14 +194,14 @@ async fn every_call_serves_those_it_is_for_and_nobody_else() {
             };
             let expected = match caller {
                 "another-ca" => Met::NoConnection(
-                    "it does not know the CA that made the certificate shown to it".to_owned(),
+                    "the peer does not trust the CA that issued our certificate".to_owned(),
                 ),
                 // It is the caller that leaves; what the node would say, `rules` shows.
                 "another-cluster" => Met::NoConnection(
-                    "its certificate is not the one of the node that was meant".to_owned(),
+                    "the peer's certificate does not belong to the expected node and cluster".to_owned(),
                 ),
                 "ended" => Met::NoConnection(
-                    "the certificate shown to it has ended, or a clock is wrong".to_owned(),
+                    "the peer rejected our certificate as expired: renew it, or check the system clocks".to_owned(),
                 ),
                 _ if served.split(' ').any(|one| one == caller) => Met::Served,
                 _ => Met::Denied,
