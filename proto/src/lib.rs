@@ -1,9 +1,9 @@
-//! The wire contract of Meridian: kv.v1 (clients), admin.v1 (operators) and peer.v1 (between nodes).
+//! Meridian's gRPC API: kv.v1 (clients), admin.v1 (operators) and peer.v1 (between nodes).
 //!
-//! Generated from `proto/**/*.proto`; nothing here is written by hand except [`retry`] and [`routing`], which clients and nodes must
-//! agree on as much as on the messages. Field numbers are never used twice, and fields are never renamed.
+//! The messages are generated from `proto/**/*.proto`. The hand-written modules [`retry`] and [`routing`] hold the logic on which clients
+//! and nodes must also agree. Field numbers are never reused, and fields are never renamed.
 
-/// What clients say.
+/// The API for reading and writing data.
 pub mod kv {
     /// Version 1.
     pub mod v1 {
@@ -11,7 +11,7 @@ pub mod kv {
     }
 }
 
-/// What operators say.
+/// The API for administering a cluster.
 pub mod admin {
     /// Version 1.
     pub mod v1 {
@@ -19,7 +19,7 @@ pub mod admin {
     }
 }
 
-/// What nodes send each other.
+/// The internal protocol between nodes.
 pub mod peer {
     /// Version 1.
     pub mod v1 {
@@ -30,11 +30,11 @@ pub mod peer {
 pub mod retry;
 pub mod routing;
 
-/// In the metadata of a call of kv.v1: the largest message that its caller takes, in bytes, as a decimal number. An answer that is
-/// larger becomes an error of that call. A call without it takes 16 MiB.
+/// The metadata key with which a kv.v1 call specifies the largest response that the client accepts, as a decimal number of bytes. The node
+/// returns an error instead of a larger response. The default is 16 MiB.
 pub const MESSAGE_BYTES_MAX_KEY: &str = "message-bytes-max";
 
-/// In the metadata of a call of admin.v1 that sets a fault: after how many milliseconds it ends by itself, as a decimal number.
+/// The metadata key with which an admin.v1 call that injects a fault specifies the fault's duration, as a decimal number of milliseconds.
 pub const FAULT_FOR_MS_KEY: &str = "fault-for-ms";
 
 /// The encoded descriptors of all services, for reflection.

@@ -1,13 +1,12 @@
-//! Which shard a key belongs to: the one computation that clients and nodes must do alike.
+//! The mapping from keys to shards, which clients and nodes must compute identically.
 //!
-//! FNV-1a with 64 bits, modulo the keyspace's number of shards. It spreads keys; it does not protect against somebody
-//! who chooses keys so that they meet in one shard. Changing it would move stored keys to other shards: it never
-//! changes for an existing keyspace.
+//! A key's shard is its 64-bit FNV-1a hash modulo the keyspace's number of shards. The hash spreads ordinary keys evenly, but does not
+//! resist keys that are chosen to collide. It must never change for an existing keyspace, because stored keys would become unreachable.
 
 const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const PRIME: u64 = 0x0000_0100_0000_01b3;
 
-/// FNV-1a, 64 bits.
+/// Returns the 64-bit FNV-1a hash of a key.
 #[must_use]
 pub const fn fnv1a_64(bytes: &[u8]) -> u64 {
     let mut hash = OFFSET_BASIS;
@@ -19,7 +18,7 @@ pub const fn fnv1a_64(bytes: &[u8]) -> u64 {
     hash
 }
 
-/// The shard of `key` in a keyspace of `shards` shards. A keyspace without shards does not exist; 0 counts as 1.
+/// Returns the shard of `key` in a keyspace of `shards` shards. Every keyspace has at least one shard, so 0 is treated as 1.
 #[must_use]
 pub fn shard_of(key: &[u8], shards: u32) -> u32 {
     let shard = fnv1a_64(key) % u64::from(shards.max(1));
