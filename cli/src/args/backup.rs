@@ -66,7 +66,7 @@ pub(crate) struct BackupRehearseArgs {
 pub(crate) struct BackupCreateArgs {
     #[command(flatten)]
     pub(crate) dest: DestArgs,
-    /// Keyspace to back up; repeat for several. KV_KEYSPACE and profiles are ignored [default: all keyspaces]
+    /// Keyspace to back up; repeat for several. A keyspace set in KV_KEYSPACE or a profile is ignored [default: all keyspaces]
     #[arg(
         id = "keyspace",
         long = "keyspace",

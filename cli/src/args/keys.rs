@@ -29,13 +29,13 @@ pub(crate) struct WriteArgs {
     /// Replace all versions of the key in this zone, including conflicting ones
     #[arg(long, group = "intent")]
     pub(crate) overwrite: bool,
-    /// Write only if the key does not exist
+    /// Apply the change only if the key does not exist
     #[arg(long, group = "intent")]
     pub(crate) if_absent: bool,
-    /// Write only if the key has not changed since the read that returned this context
+    /// Apply the change only if the key has not changed since the read that returned this context
     #[arg(long, value_name = "TOKEN", group = "intent")]
     pub(crate) if_context: Option<Context>,
-    /// Write only if the key has this value and no conflicting versions
+    /// Apply the change only if the key has this value and no conflicting versions
     #[arg(long, value_name = "VALUE", group = "intent")]
     pub(crate) if_value: Option<OsString>,
     /// Zones that must store the write before it is acknowledged: zone (the minimum for the keyspace's mode), zones:N or all
