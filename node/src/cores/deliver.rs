@@ -252,10 +252,10 @@ impl CoreThread {
                 self.shared.learn_difference(difference);
             }
             Notice::Comparing { group } => {
-                tracing::info!(core, %group, "started anti-entropy to catch up with another zone")
+                tracing::info!(core, %group, "started anti-entropy to catch up with another zone");
             }
             Notice::Compared { group } => {
-                tracing::info!(core, %group, "finished anti-entropy and caught up with another zone")
+                tracing::info!(core, %group, "finished anti-entropy and caught up with another zone");
             }
             Notice::SnapshotInstalled { group, index } => {
                 tracing::info!(core, %group, index, "installed a Raft snapshot");

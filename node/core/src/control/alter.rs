@@ -65,7 +65,7 @@ pub(super) fn alter(
     let moves = !policy.same_walls(&old.policy);
     if moves && old.policy.mode == Mode::Snapshot && old.groups.iter().any(|group| group.disk_lost)
     {
-        let promote = catalog.promote_hint(old);
+        let promote = catalog.promote_hint(&old);
         return Err(refused(format!(
             "cannot move keyspace {name}: its home zone has lost its disks and has no data to transfer. Promote a mirror instead: \
              {promote}"

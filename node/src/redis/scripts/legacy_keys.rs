@@ -70,7 +70,7 @@ impl Redis {
             tracing::debug!(
                 error.message,
                 "cannot read a script that an earlier release stored as a key"
-            )
+            );
         });
         let Ok(Worded::Get(get)) = answer else {
             return None;
