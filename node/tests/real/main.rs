@@ -9,7 +9,7 @@ mod answers;
 #[cfg(test)]
 mod backups;
 #[cfg(test)]
-#[path = "../../../tls/tests/broken/mod.rs"]
+#[path = "../../../tls/tests/integration/broken/mod.rs"]
 mod broken;
 #[cfg(test)]
 mod certs;

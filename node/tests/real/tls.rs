@@ -195,7 +195,10 @@ async fn a_certificate_that_no_other_node_would_take_is_not_used_and_status_says
         std::fs::copy(kept.join(name), good.join(name)).unwrap();
     }
     for (names, told) in [
-        (["n1.key", "n1.crt"].as_slice(), "issued by a CA that is not in ca.crt"),
+        (
+            ["n1.key", "n1.crt"].as_slice(),
+            "issued by a CA that is not in ca.crt",
+        ),
         (
             ["ca.crt"].as_slice(),
             "a CA that the other nodes do not trust yet",

@@ -1,0 +1,14 @@
+//! Integration tests that run `kv` against a mock node.
+//!
+//! They share one binary, because each additional binary is compiled and linked separately.
+#![expect(clippy::unwrap_used, reason = "a test may panic")]
+
+mod backups;
+#[path = "../../../tls/tests/integration/broken/mod.rs"]
+mod broken;
+mod commands;
+mod locks;
+mod scripts;
+mod secrets;
+mod support;
+mod transfer;

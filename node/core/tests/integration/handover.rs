@@ -1,0 +1,471 @@
+//! Leases and transaction op ids survive an alter: three zones of one node, with messages that have no delay.
+
+use bytes::Bytes;
+use meridian_causal::{Content, OpId, ZoneId};
+use meridian_core::api::lease::{LeaseAcquire, LeaseRef};
+use meridian_core::api::request::{
+    AlterAsk, KeyspaceAlter, Query, Read, ReadLevel, Request, Response,
+};
+use meridian_core::api::transaction::{Action, Transaction};
+use meridian_core::api::write::WriteIntent;
+use meridian_core::catalog::{Alter, Mode, Policy, PolicyChange};
+use meridian_core::ids::{KeyspaceId, ShardId};
+use meridian_core::limits::{COMPARE_OP_IDS_MAX, HANDOVER_LEASE_BYTES_MAX, LEASE_NAME_BYTES_MAX};
+use meridian_core::store::keys::{Place, ShardMetaKey};
+use meridian_core::{Error, Input};
+
+use crate::three_zones::{TICK_MS, World, ZONES};
+
+const SHARDS: u16 = 2;
+const TTL_MS: u64 = 20_000;
+
+/// Keys of both shards.
+const KEYS: [&str; 2] = ["a", "b"];
+
+fn text(text: &str) -> Bytes {
+    Bytes::copy_from_slice(text.as_bytes())
+}
+
+fn policy(mode: Mode) -> Policy {
+    Policy {
+        mode,
+        home: (mode == Mode::Snapshot).then_some(ZoneId(1)),
+        interval_ms: if mode == Mode::Snapshot {
+            500
+        } else {
+            Policy::default().interval_ms
+        },
+        ..Policy::default()
+    }
+}
+
+fn cluster(mode: Mode) -> World {
+    let mut world = World::with_policy(SHARDS, policy(mode));
+    world.rise();
+    world
+}
+
+fn to_mode(mode: Mode) -> PolicyChange {
+    PolicyChange {
+        mode: Some(mode),
+        home: (mode == Mode::Snapshot).then_some(ZoneId(2)),
+        ..PolicyChange::default()
+    }
+}
+
+fn to_zones(zones: &[u16]) -> PolicyChange {
+    PolicyChange {
+        zones: Some(zones.iter().copied().map(ZoneId).collect()),
+        ..PolicyChange::default()
+    }
+}
+
+/// Every change of mode, and a failover.
+fn all_moves() -> impl Iterator<Item = (Mode, Mode)> {
+    let modes = [Mode::Async, Mode::Sync, Mode::Snapshot];
+    let pairs = modes
+        .into_iter()
+        .flat_map(move |from| modes.map(|to| (from, to)));
+    pairs.filter(|(from, to)| from != to || *from == Mode::Snapshot)
+}
+
+impl World {
+    fn call(&mut self, node: usize, request: Request) -> Result<Response, Error> {
+        self.ask_for(node, Request::AtHome(Box::new(request)), 2_000)
+    }
+
+    fn start_alter(&mut self, ask: AlterAsk) {
+        let alter = KeyspaceAlter {
+            name: "default".to_owned(),
+            ask,
+            near: ZoneId(1),
+        };
+        let request = Request::KeyspaceAlter(Box::new(alter));
+        self.ask_for(1, request, 2_000).unwrap();
+    }
+
+    fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) {
+        for _ in 0..1_000 {
+            if is_done(self) {
+                return;
+            }
+            self.run(TICK_MS);
+        }
+        panic!("the condition was not reached: {:?}", self.alter_state());
+    }
+
+    fn finish_alter(&mut self) {
+        let old = self.keyspace(0);
+        self.run_until(|world| (0..ZONES).all(|node| world.keyspace(node) != old));
+        assert_eq!(self.damage, [""; 0]);
+    }
+
+    fn alter(&mut self, change: PolicyChange) {
+        self.start_alter(AlterAsk::Change(change));
+        self.finish_alter();
+    }
+
+    fn alter_state(&self) -> Option<Alter> {
+        let catalog = self.nodes[0].core.as_ref().unwrap().catalog();
+        catalog.keyspace_named("default").unwrap().alter.clone()
+    }
+
+    fn is_sealed(&self, node: usize, keyspace: KeyspaceId, shard: u16) -> bool {
+        let place = Place {
+            keyspace,
+            shard: ShardId(shard),
+        };
+        let meta = ShardMetaKey::newest(&*self.nodes[node].engine, place).unwrap();
+        meta.is_some_and(|meta| meta.is_sealed())
+    }
+
+    fn op_id(&self, id: u128) -> OpId {
+        OpId {
+            stamp_ms: self.now().wall_ms,
+            id: id | 1 << 100,
+        }
+    }
+
+    fn acquire(&mut self, node: usize, name: &str, owner: u128) -> Result<LeaseRef, Error> {
+        let acquire = LeaseAcquire {
+            keyspace: self.keyspace(node),
+            name: text(name),
+            ttl_ms: TTL_MS,
+            op_id: self.op_id(owner),
+            wait: false,
+        };
+        let response = self.call(node, Request::LeaseAcquire(acquire))?;
+        let Response::LeaseHeld(holding) = response else {
+            panic!("unexpected response: {response:?}")
+        };
+        Ok(holding.lease)
+    }
+
+    fn renew(&mut self, node: usize, lease: &LeaseRef) -> Result<(), Error> {
+        let (keyspace, lease) = (self.keyspace(node), lease.clone());
+        self.call(node, Request::LeaseRenew { keyspace, lease })
+            .map(drop)
+    }
+
+    fn release(&mut self, node: usize, lease: &LeaseRef) -> Result<(), Error> {
+        let (keyspace, lease) = (self.keyspace(node), lease.clone());
+        self.call(node, Request::LeaseEnd { keyspace, lease })
+            .map(drop)
+    }
+
+    fn attach(&mut self, node: usize, lease: &LeaseRef, key: &str) {
+        let Request::Write(write) = self.request_to_write(node, key, "attached") else {
+            panic!("not a write")
+        };
+        let lease = lease.clone();
+        self.call(node, Request::LeasedWrite { lease, write })
+            .unwrap();
+    }
+
+    /// Writes `value` to `keys` in one transaction. Returns whether an earlier attempt had already committed.
+    fn transact(
+        &mut self,
+        node: usize,
+        op_id: OpId,
+        keys: &[&str],
+        value: &str,
+    ) -> Result<bool, Error> {
+        let write = |key: &&str| Action::Write {
+            key: text(key),
+            content: Content::Value(text(value)),
+            intent: WriteIntent::Overwrite,
+            expires_at_ms: None,
+        };
+        let transaction = Transaction {
+            keyspace: self.keyspace(node),
+            op_id,
+            compare: Vec::new(),
+            then: keys.iter().map(write).collect(),
+            otherwise: Vec::new(),
+        };
+        let response = self.call(node, Request::Transact(Box::new(transaction)))?;
+        let Response::Transacted(done) = response else {
+            panic!("unexpected response: {response:?}")
+        };
+        Ok(done.repeated)
+    }
+
+    /// The values of both keys in the second zone, which has a group in every mode that these tests alter to.
+    fn values(&mut self) -> [Vec<Bytes>; 2] {
+        KEYS.map(|key| self.get(1, key, ReadLevel::Linearizable).unwrap())
+    }
+}
+
+#[test]
+fn a_transaction_that_commits_during_an_alter_is_not_applied_again_after_it() {
+    for (from, to) in all_moves() {
+        let mut world = cluster(from);
+        world.start_alter(AlterAsk::Change(to_mode(to)));
+        let old = world.keyspace(0);
+        let mut committed = Vec::new();
+        for id in 0.. {
+            let (op_id, keys) = (world.op_id(id), &KEYS[..=usize::from(id % 2 == 0)]);
+            match world.transact(0, op_id, keys, "early") {
+                Ok(_) => committed.push((op_id, keys)),
+                Err(error) => assert_eq!(error, Error::KeyspaceMoving),
+            }
+            world.run(TICK_MS);
+            if (0..ZONES).all(|node| world.keyspace(node) != old) {
+                break;
+            }
+            assert!(id < 400, "{from:?} to {to:?} does not finish");
+        }
+        assert_eq!(
+            world.transact(1, world.op_id(1_000), &KEYS, "late"),
+            Ok(false)
+        );
+        assert!(committed.len() > 1);
+        for (op_id, keys) in committed {
+            assert_eq!(
+                world.transact(0, op_id, keys, "early"),
+                Ok(true),
+                "{from:?} to {to:?}"
+            );
+        }
+        world.run(1_000);
+        assert_eq!(world.values(), [["late"], ["late"]]);
+    }
+}
+
+#[test]
+fn op_ids_and_leases_of_several_pages_arrive_completely() {
+    let mut world = World::with_policy(1, policy(Mode::Snapshot));
+    world.rise();
+    let names: Vec<String> = (0..=HANDOVER_LEASE_BYTES_MAX / LEASE_NAME_BYTES_MAX)
+        .map(|n| format!("{n:LEASE_NAME_BYTES_MAX$}"))
+        .collect();
+    let leases: Vec<LeaseRef> = names
+        .iter()
+        .map(|name| world.acquire(0, name, 1).unwrap())
+        .collect();
+    world.start_alter(AlterAsk::Change(to_mode(Mode::Sync)));
+    // The successor's first anti-entropy round copies the op ids that exist by then, so these commit after it.
+    world.run_until(|world| world.alter_state().is_some_and(|alter| alter.sealing > 0));
+    let op_ids = (0..=COMPARE_OP_IDS_MAX).map(|id| world.op_id(id.try_into().unwrap()));
+    let op_ids: Vec<OpId> = op_ids.collect();
+    for op_id in &op_ids {
+        assert_eq!(world.transact(0, *op_id, &["k"], "v"), Ok(false));
+    }
+    world.finish_alter();
+    for op_id in op_ids.iter().step_by(COMPARE_OP_IDS_MAX / 16) {
+        assert_eq!(world.transact(0, *op_id, &["k"], "v"), Ok(true));
+    }
+    for lease in &leases {
+        assert_eq!(world.renew(0, lease), Ok(()));
+    }
+}
+
+#[test]
+fn a_transaction_in_a_promoted_cut_does_not_run_again_even_if_stamps_are_ahead_of_the_clock() {
+    for ahead_ms in [0, 3_600_000] {
+        let mut world = cluster(Mode::Snapshot);
+        let stamped = |world: &World, id| OpId {
+            stamp_ms: world.now().wall_ms + ahead_ms,
+            id,
+        };
+        let op_id = stamped(&world, 1);
+        assert_eq!(world.transact(0, op_id, &KEYS, "early"), Ok(false));
+        world.run(5_000);
+        let issued_ms = stamped(&world, 0).stamp_ms;
+        for node in &mut world.nodes {
+            node.core.as_mut().unwrap().stamps_are(issued_ms);
+        }
+        world.start_alter(AlterAsk::Promote {
+            zone: ZoneId(2),
+            force: true,
+        });
+        world.finish_alter();
+        world.run(10_000);
+        assert_eq!(
+            world.transact(1, stamped(&world, 2), &KEYS, "late"),
+            Ok(false)
+        );
+        let unknown = Err(Error::OutcomeUnknown { op_id });
+        assert_eq!(world.transact(1, op_id, &KEYS[..1], "early"), unknown);
+        world.alter(to_mode(Mode::Sync));
+        assert_eq!(world.transact(1, op_id, &KEYS[..1], "early"), unknown);
+        assert_eq!(world.values(), [["late"], ["late"]]);
+    }
+}
+
+#[test]
+fn no_zone_grants_a_held_lease_until_its_ttl_has_passed_after_the_move() {
+    for (from, to) in all_moves() {
+        let mut world = cluster(from);
+        let held = world.acquire(0, "job", 1).unwrap();
+        world.alter(to_mode(to));
+        world.run(TTL_MS - 1_000);
+        for node in 0..ZONES {
+            assert_eq!(
+                world.acquire(node, "job", 2),
+                Err(Error::LeaseHeld),
+                "{from:?} to {to:?}"
+            );
+            world.acquire(node, &format!("other {node}"), 2).unwrap();
+        }
+        world.run(2_000);
+        assert!(world.acquire(1, "job", 2).unwrap().token > held.token);
+    }
+}
+
+#[test]
+fn a_holder_keeps_its_lease_and_attached_keys_if_the_scope_is_unchanged() {
+    for (from, change) in [
+        (Mode::Sync, to_mode(Mode::Snapshot)),
+        (Mode::Snapshot, to_mode(Mode::Snapshot)),
+        (Mode::Snapshot, to_mode(Mode::Sync)),
+        (Mode::Async, to_zones(&[1, 2])),
+    ] {
+        let mut world = cluster(from);
+        let held = world.acquire(0, "job", 1).unwrap();
+        for key in KEYS {
+            world.attach(0, &held, key);
+        }
+        world.alter(change);
+        for _ in 0..3 {
+            assert_eq!(world.renew(0, &held), Ok(()), "from {from:?}");
+            world.run(TTL_MS / 2);
+        }
+        assert_eq!(world.acquire(0, "job", 1), Ok(held.clone()));
+        assert_eq!(world.values(), [["attached"], ["attached"]]);
+        world.release(0, &held).unwrap();
+        world.run(3_000);
+        assert!(world.values().iter().all(Vec::is_empty), "from {from:?}");
+    }
+}
+
+#[test]
+fn holders_cannot_renew_or_release_a_lease_whose_scope_changed() {
+    let mut world = cluster(Mode::Async);
+    let held = [0, 1].map(|node| world.acquire(node, "job", 1).unwrap());
+    world.attach(0, &held[0], KEYS[0]);
+    world.alter(to_mode(Mode::Sync));
+    for (node, lease) in held.iter().enumerate() {
+        assert_eq!(world.renew(node, lease), Err(Error::LeaseLost));
+        assert_eq!(world.release(node, lease), Err(Error::LeaseLost));
+    }
+    assert_eq!(world.acquire(2, "job", 1), Err(Error::LeaseHeld));
+    assert!(world.values()[0].is_empty());
+}
+
+#[test]
+fn a_lease_of_a_removed_zone_still_blocks_when_the_zone_is_added_again() {
+    let mut world = cluster(Mode::Async);
+    world.acquire(2, "job", 1).unwrap();
+    world.alter(to_zones(&[1, 2]));
+    world.alter(to_zones(&[1, 2, 3]));
+    assert_eq!(world.acquire(2, "job", 2), Err(Error::LeaseHeld));
+}
+
+#[test]
+fn a_sealed_group_renews_nothing_and_an_abandoned_round_leaves_no_leases_behind() {
+    let mut world = cluster(Mode::Async);
+    let released = world.acquire(0, "released", 1).unwrap();
+    world.attach(0, &released, KEYS[0]);
+    world.start_alter(AlterAsk::Change(to_zones(&[1, 2])));
+    world.run_until(|world| world.alter_state().is_some_and(|alter| alter.sealing > 0));
+    // The third zone cannot seal, so the round is abandoned after the first zone has adopted its own leases.
+    world.cut[2] = true;
+    world.run_until(|world| (0..SHARDS).all(|shard| world.is_sealed(0, world.keyspace(0), shard)));
+    assert_eq!(world.renew(0, &released), Err(Error::KeyspaceMoving));
+    world.run(10_000);
+    assert_eq!(world.values()[0], ["attached"]);
+    world.release(0, &released).unwrap();
+    let held = world.acquire(0, "held", 1).unwrap();
+    world.cut[2] = false;
+    world.finish_alter();
+    assert_eq!(world.renew(0, &held), Ok(()));
+    assert_eq!(world.renew(0, &released), Err(Error::LeaseLost));
+}
+
+#[test]
+fn a_round_that_began_before_the_upgrade_finished_starts_again_with_the_handover() {
+    let mut world = World::with_policy(SHARDS, policy(Mode::Async));
+    world.acquire(0, "job", 1).unwrap();
+    world.start_alter(AlterAsk::Change(to_mode(Mode::Sync)));
+    world.run_until(|world| world.alter_state().is_some_and(|alter| alter.sealing > 0));
+    let (old, round) = (world.keyspace(0), world.alter_state().unwrap().sealing);
+    world.announce_release();
+    world.ask_for(0, Request::UpgradeFinish, 1_000).unwrap();
+    assert_ne!(world.alter_state().unwrap().sealing, round);
+    world.run_until(|world| world.keyspace(1) != old);
+    assert_eq!(world.acquire(1, "job", 2), Err(Error::LeaseHeld));
+}
+
+/// Delivers messages one at a time, with a tick whenever none is left, until `find` returns a node.
+fn step_until(world: &mut World, find: impl Fn(&World, usize) -> bool) -> usize {
+    for _ in 0..100_000 {
+        if let Some(node) = (0..ZONES).find(|node| find(world, *node)) {
+            return node;
+        }
+        if !world.deliver_one() {
+            world.ms += TICK_MS;
+            for node in 0..ZONES {
+                world.input(node, Input::Tick);
+            }
+        }
+    }
+    panic!("the condition was not reached");
+}
+
+#[test]
+fn a_new_leader_serves_no_read_past_a_seal_that_it_applies_after_the_read_arrived() {
+    let mut world = World::with_policy(1, policy(Mode::Sync));
+    world.rise();
+    let keyspace = world.keyspace(0);
+    world.start_alter(AlterAsk::Change(to_mode(Mode::Async)));
+    // The leader has committed the `Seal`, and is partitioned before its followers learn that.
+    let leader = step_until(&mut world, |world, node| world.is_sealed(node, keyspace, 0));
+    world.cut[leader] = true;
+    world.messages.retain(|(from, _, _)| *from != leader);
+    let elected = step_until(&mut world, |world, node| {
+        let core = world.nodes[node].core.as_ref().unwrap();
+        let leads =
+            core.leader_of(keyspace, ShardId(0)).map(|id| id.0) == u64::try_from(node + 1).ok();
+        node != leader && leads
+    });
+    assert!(!world.is_sealed(elected, keyspace, 0));
+    let read = Read {
+        keyspace,
+        level: ReadLevel::Linearizable,
+        query: Query::Get { key: text("k") },
+        session: None,
+    };
+    let id = world.begin(elected, Request::Read(read));
+    assert_eq!(world.answer_to(id), Some(Err(Error::KeyspaceMoving)));
+}
+
+#[test]
+fn a_successor_grants_no_lease_until_its_own_catalog_has_opened_it() {
+    let mut world = cluster(Mode::Snapshot);
+    world.acquire(0, "lock", 1).unwrap();
+    world.start_alter(AlterAsk::Promote {
+        zone: ZoneId(2),
+        force: true,
+    });
+    world.run_until(|world| world.alter_state().is_some());
+    let successor = world.alter_state().unwrap().successor;
+    let mut rejections = Vec::new();
+    while world.keyspace(1) != successor {
+        // A node whose catalog is newer than that of the successor's leader forwards such a request.
+        let acquire = LeaseAcquire {
+            keyspace: successor,
+            name: text("lock"),
+            ttl_ms: TTL_MS,
+            op_id: world.op_id(2),
+            wait: false,
+        };
+        let result = world.ask_for(1, Request::LeaseAcquire(acquire), TICK_MS);
+        rejections.push(result.unwrap_err());
+        world.run(TICK_MS);
+    }
+    assert!(
+        rejections.contains(&Error::KeyspaceMoving),
+        "{rejections:?}"
+    );
+}

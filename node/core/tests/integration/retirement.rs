@@ -1,0 +1,177 @@
+//! Retirement of one of three zones: when it is rejected, and how sessions behave afterwards.
+
+use bytes::Bytes;
+use meridian_causal::{Dot, VersionVector};
+use meridian_core::Error;
+use meridian_core::api::levels::{OnBehind, Session};
+use meridian_core::api::node::NodeAsk;
+use meridian_core::api::request::{
+    AlterAsk, Answer, KeyspaceAlter, Query, Read, ReadLevel, Request, Response,
+};
+use meridian_core::catalog::PolicyChange;
+use meridian_core::ids::GroupId;
+
+use crate::three_zones::{World, ZONES};
+
+/// The counter that release `9b32469` put into session tokens for a retired zone.
+const MARKER: u64 = 1 << 48;
+
+fn healthy() -> World {
+    let mut world = World::new(1);
+    world.rise();
+    world
+}
+
+/// The control leader, then the two other nodes. Each node is a zone.
+fn roles(world: &mut World) -> [usize; ZONES] {
+    let Some(Ok(Response::Groups(groups))) = world.ask(0, Request::Groups) else {
+        panic!("a node reports its groups")
+    };
+    let control = groups.iter().find(|one| one.group == GroupId::CONTROL);
+    let leader = usize::try_from(control.unwrap().leader.unwrap().0).unwrap() - 1;
+    [0, 1, 2].map(|offset| (leader + offset) % ZONES)
+}
+
+fn retire(world: &mut World, via: usize, zone: usize, force: bool) -> Result<Response, Error> {
+    let name = format!("z{}", zone + 1);
+    let request = Request::Nodes(Box::new(NodeAsk::ZoneRetire { name, force }));
+    world.ask_for(via, request, 3_000)
+}
+
+fn assert_rejected(world: &mut World, via: usize, zone: usize) {
+    let message = retire(world, via, zone, false).unwrap_err().to_string();
+    assert!(message.contains("is still running"), "{message}");
+}
+
+#[test]
+fn no_zone_of_a_healthy_cluster_is_retired_without_force() {
+    let mut world = healthy();
+    for (via, zone) in (0..ZONES * ZONES).map(|pair| (pair / ZONES, pair % ZONES)) {
+        assert_rejected(&mut world, via, zone);
+    }
+    let [leader, _, other] = roles(&mut world);
+    retire(&mut world, leader, other, true).unwrap();
+}
+
+#[test]
+fn a_zone_that_only_a_third_one_reaches_is_not_retired() {
+    let mut world = healthy();
+    let [leader, _, zone] = roles(&mut world);
+    world.cut_links = [(leader, zone), (zone, leader)].into();
+    world.run(20_000);
+    assert_rejected(&mut world, leader, zone);
+}
+
+#[test]
+fn a_brief_contact_with_any_node_protects_a_zone_for_five_seconds() {
+    for contact_is_leader in [true, false] {
+        let mut world = healthy();
+        let [leader, third, zone] = roles(&mut world);
+        let apart = if contact_is_leader { third } else { leader };
+        world.cut_links = [(apart, zone), (zone, apart)].into();
+        world.cut[zone] = true;
+        world.run(20_000);
+        world.cut[zone] = false;
+        world.run(1_000);
+        world.cut[zone] = true;
+        world.run(3_500);
+        assert_rejected(&mut world, leader, zone);
+        world.run(1_600);
+        retire(&mut world, leader, zone, false).unwrap();
+    }
+}
+
+#[test]
+fn a_zone_that_fails_can_be_retired_after_five_seconds() {
+    let mut world = healthy();
+    let [leader, _, zone] = roles(&mut world);
+    world.cut[zone] = true;
+    world.run(3_900);
+    assert_rejected(&mut world, leader, zone);
+    world.run(1_200);
+    retire(&mut world, leader, zone, false).unwrap();
+}
+
+/// The third zone is retired. Returns its last surviving write, and one that was lost with it.
+fn retired() -> (World, Dot, Dot) {
+    let mut world = healthy();
+    let kept = world.write(2, "kept", "1").unwrap().dot;
+    world.run(1_000);
+    world.cut[2] = true;
+    let lost = world.write(2, "lost", "1").unwrap().dot;
+    world.run(10_000);
+    retire(&mut world, 0, 2, false).unwrap();
+    world.run(15_000);
+    let catalog = world.nodes[0].core.as_ref().unwrap().catalog();
+    assert!(catalog.has_removed_zone(lost.zone()));
+    (world, kept, lost)
+}
+
+/// Reads an absent key in a session, and returns the vector that enters its token.
+fn read_after(
+    world: &mut World,
+    node: usize,
+    after: VersionVector,
+) -> Result<VersionVector, Error> {
+    let behind = OnBehind::Fail;
+    let read = Read {
+        keyspace: world.keyspace(node),
+        level: ReadLevel::Session,
+        query: Query::Get {
+            key: Bytes::from_static(b"absent"),
+        },
+        session: Some(Box::new(Session { after, behind })),
+    };
+    let response = world.ask_for(node, Request::Read(read), 1_000)?;
+    let Response::Read(Answer::Shown(shown)) = response else {
+        panic!("unexpected response: {response:?}")
+    };
+    Ok(shown.seen)
+}
+
+fn through(dot: Dot) -> VersionVector {
+    [(dot.incarnation, dot.counter)].into_iter().collect()
+}
+
+#[test]
+fn a_session_that_begins_after_a_retirement_continues_in_every_zone() {
+    let (mut world, kept, _) = retired();
+    let token = read_after(&mut world, 0, VersionVector::new()).unwrap();
+    assert_eq!(token, through(kept));
+    for node in [0, 1] {
+        read_after(&mut world, node, token.clone()).unwrap();
+    }
+}
+
+#[test]
+fn a_token_with_the_marker_is_accepted_and_one_with_a_lost_write_is_not() {
+    let (mut world, kept, lost) = retired();
+    for node in [0, 1] {
+        let marker = through(Dot::new(kept.incarnation, MARKER));
+        read_after(&mut world, node, marker).unwrap();
+        let result = read_after(&mut world, node, through(lost));
+        assert_eq!(result, Err(Error::SessionLost));
+    }
+}
+
+#[test]
+fn sessions_continue_when_the_keyspace_is_altered_after_a_retirement() {
+    let (mut world, kept, _) = retired();
+    let near = world.group(0).zone;
+    let change = PolicyChange {
+        mode: Some(meridian_core::catalog::Mode::Snapshot),
+        ..PolicyChange::default()
+    };
+    let alter = KeyspaceAlter {
+        name: "default".to_owned(),
+        ask: AlterAsk::Change(change),
+        near,
+    };
+    let before = world.keyspace(0);
+    let request = Request::KeyspaceAlter(Box::new(alter));
+    world.ask_for(0, request, 3_000).unwrap();
+    world.run(20_000);
+    assert_ne!(world.keyspace(0), before);
+    let token = read_after(&mut world, 0, through(kept)).unwrap();
+    read_after(&mut world, 0, token).unwrap();
+}

@@ -1,0 +1,18 @@
+//! Integration tests of the storage engines: conformance, crashes and disk faults.
+//!
+//! They share one binary, because each additional binary is compiled and linked separately.
+#![expect(
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "a test may panic"
+)]
+
+mod apart_crashes;
+mod conformance;
+mod halves;
+mod memory_faults;
+mod rocks_crashes;
+mod rocks_recovery;
+mod rocks_syncs;
+mod value_file_faults;

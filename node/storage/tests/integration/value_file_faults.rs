@@ -1,0 +1,259 @@
+//! Value files that are missing, damaged, or on a disk that fails.
+
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use meridian_storage::{
+    ApartEngine, Batch, Durability, Engine, Files, MemoryFiles, Op, PartialRecord,
+    PlantedValueBugs, Read, StorageError, checksum, prefix_end,
+};
+
+use crate::halves::Disk;
+
+fn open(disk: &Disk) -> ApartEngine {
+    disk.open(PlantedValueBugs::default())
+}
+
+fn try_put(engine: &ApartEngine, key: u8, value: &[u8]) -> Result<(), StorageError> {
+    let mut batch = Batch::new();
+    batch.put(vec![key], value.to_vec());
+    engine.write(&batch, Durability::Synced)
+}
+
+/// Writes a record that fills one file.
+fn put(engine: &ApartEngine, key: u8, value: &[u8]) {
+    try_put(engine, key, value).unwrap();
+}
+
+fn put_partial(engine: &ApartEngine, key: u8, record: PartialRecord) {
+    let (key, record) = (Bytes::from(vec![key]), Box::new(record));
+    let mut batch = Batch::new();
+    batch.push(Op::PutPartial { key, record });
+    engine.write(&batch, Durability::Synced).unwrap();
+}
+
+/// Overwrites a few keys many times, and collects all that is worth it after each write.
+fn churn(engine: &ApartEngine) {
+    for round in 0..40 {
+        put(
+            engine,
+            10 + round % 4,
+            format!("{round:06}{round:>6x}").as_bytes(),
+        );
+        while engine.collect(true, &mut || {}).unwrap() {}
+    }
+}
+
+fn stored_records(disk: &Disk) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let mut all = Vec::new();
+    let mut add = |key: &[u8], record: &[u8]| {
+        all.push((key.to_vec(), record.to_vec()));
+        ControlFlow::Continue(())
+    };
+    disk.records.scan(&[], &prefix_end(&[]), &mut add).unwrap();
+    all
+}
+
+fn file_numbers(disk: &Disk) -> Vec<u32> {
+    let files = disk.files.list().unwrap();
+    files.into_iter().map(|(number, _)| number).collect()
+}
+
+fn damaged_keys(engine: &ApartEngine) -> Vec<Bytes> {
+    let records = engine.damaged_records().unwrap();
+    records.into_iter().map(|record| record.key).collect()
+}
+
+#[test]
+fn a_missing_file_that_a_record_refers_to_stops_the_start_without_a_write() {
+    let disk = Disk::default();
+    let engine = open(&disk);
+    put(&engine, 1, b"first value!");
+    put(&engine, 1, b"second entry");
+    let before = stored_records(&disk);
+    let without_files = disk.open_over(Arc::new(MemoryFiles::default()));
+    let missing = StorageError::MissingValueFiles { files: vec![1] };
+    assert_eq!(without_files.err(), Some(missing));
+    assert_eq!(stored_records(&disk), before);
+
+    let engine = open(&disk);
+    churn(&engine);
+    assert_eq!(engine.get(&[1]).unwrap().unwrap(), "second entry");
+}
+
+#[test]
+fn index_entries_of_a_file_that_was_collected_before_a_crash_are_dropped() {
+    let disk = Disk::default();
+    let engine = open(&disk);
+    put(&engine, 1, b"first value!");
+    put(&engine, 1, b"second entry");
+    engine.collect(false, &mut || {}).unwrap();
+    disk.crash(0);
+    assert_eq!(file_numbers(&disk), [1]);
+    let before = stored_records(&disk).len();
+    assert_eq!(open(&disk).get(&[1]).unwrap().unwrap(), "second entry");
+    assert_eq!(stored_records(&disk).len(), before - 1);
+}
+
+#[test]
+fn the_collector_skips_and_reports_a_damaged_file_until_the_record_is_replaced() {
+    let disk = Disk::default();
+    let engine = open(&disk);
+    put(&engine, 1, b"aaaaaabbbbbb");
+    put(&engine, 2, b"aaaaaacccccc");
+    put(&engine, 1, b"");
+    disk.files.corrupt(0, 0);
+    disk.files.corrupt(0, 6);
+    churn(&engine);
+    assert_eq!(damaged_keys(&engine), [&[2_u8][..]]);
+    let files = file_numbers(&disk);
+    assert!(files.contains(&0) && files.len() < 10, "{files:?}");
+
+    put(&engine, 2, b"");
+    churn(&engine);
+    assert!(damaged_keys(&engine).is_empty());
+    assert!(!file_numbers(&disk).contains(&0));
+}
+
+/// A store in which the first half of the record of key 1 is damaged.
+fn half_damaged() -> (Disk, ApartEngine, PartialRecord) {
+    let disk = Disk::default();
+    let engine = open(&disk);
+    put(&engine, 1, b"aaaaaabbbbbb");
+    let mut first = [0];
+    disk.files.read(0, 0, &mut first).unwrap();
+    disk.files.corrupt(0, if first == *b"a" { 0 } else { 6 });
+    let record = engine.get_partial(&[1]).unwrap().unwrap();
+    (disk, engine, record)
+}
+
+#[test]
+fn a_partial_record_has_the_intact_values_and_the_checksums_of_the_others() {
+    let (_, engine, record) = half_damaged();
+    assert_eq!(record.bytes.slice(6..), "bbbbbb");
+    assert_eq!(record.checksum(), checksum(b"aaaaaabbbbbb"));
+    let [damaged] = &record.damaged[..] else {
+        panic!("{record:?}");
+    };
+    assert_eq!(damaged.range(), 0..6);
+    assert!(damaged.matches(b"aaaaaa") && !damaged.matches(b"aaaaab"));
+    assert_eq!(damaged_keys(&engine), [&[1_u8][..]]);
+}
+
+#[test]
+fn a_damaged_value_that_is_written_back_stays_damaged_until_its_file_is_restored() {
+    let (disk, engine, record) = half_damaged();
+    let changed = PartialRecord {
+        bytes: [b"cccccc", &record.bytes[..6]].concat().into(),
+        damaged: vec![record.damaged[0].moved_to(6)],
+    };
+    put_partial(&engine, 1, changed);
+    let engine = open(&disk);
+    churn(&engine);
+    let read = engine.get(&[1]);
+    assert!(matches!(read, Err(StorageError::Corruption { .. })));
+    disk.files.restore();
+    assert_eq!(engine.get(&[1]).unwrap().unwrap(), "ccccccaaaaaa");
+}
+
+#[test]
+fn a_value_that_is_restored_and_moved_before_it_is_written_back_is_kept() {
+    let (disk, engine, record) = half_damaged();
+    disk.files.restore();
+    put(&engine, 1, b"");
+    churn(&engine);
+    put_partial(&engine, 1, record);
+    assert_eq!(engine.get(&[1]).unwrap().unwrap(), "aaaaaabbbbbb");
+}
+
+type Hook = Mutex<Option<Box<dyn FnOnce() -> Result<(), StorageError> + Send>>>;
+
+/// Files that run a hook before the next call of a kind.
+#[derive(Default)]
+struct HookedFiles {
+    files: MemoryFiles,
+    on_create: Hook,
+    on_append: Hook,
+    on_sync: Hook,
+}
+
+fn run(hook: &Hook) -> Result<(), StorageError> {
+    let hook = hook.lock().unwrap().take();
+    hook.map_or(Ok(()), |hook| hook())
+}
+
+fn set(hook: &Hook, run: impl FnOnce() -> Result<(), StorageError> + Send + 'static) {
+    *hook.lock().unwrap() = Some(Box::new(run));
+}
+
+impl Files for HookedFiles {
+    fn list(&self) -> Result<Vec<(u32, u64)>, StorageError> {
+        self.files.list()
+    }
+
+    fn create(&self, number: u32) -> Result<(), StorageError> {
+        run(&self.on_create).and_then(|()| self.files.create(number))
+    }
+
+    fn append(&self, number: u32, at: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        run(&self.on_append).and_then(|()| self.files.append(number, at, bytes))
+    }
+
+    fn sync(&self, number: u32) -> Result<(), StorageError> {
+        run(&self.on_sync).and_then(|()| self.files.sync(number))
+    }
+
+    fn read(&self, number: u32, at: u64, into: &mut [u8]) -> Result<(), StorageError> {
+        self.files.read(number, at, into)
+    }
+
+    fn remove(&self, number: u32) {
+        self.files.remove(number);
+    }
+}
+
+#[test]
+fn a_write_that_overlaps_a_failed_fsync_is_not_acknowledged() {
+    let (disk, files) = (Disk::default(), Arc::new(HookedFiles::default()));
+    let engine = Arc::new(disk.open_over(files.clone()).unwrap());
+    let (started, second) = std::sync::mpsc::channel();
+    let (hooked, other) = (Arc::clone(&files), Arc::clone(&engine));
+    // As on Linux, only the first fsync reports the error. It does so when a second writer has appended to the same file.
+    set(&files.on_sync, move || {
+        let (appending, appended) = std::sync::mpsc::channel();
+        set(&hooked.on_append, move || {
+            appending.send(()).unwrap();
+            Ok(())
+        });
+        let writer = std::thread::spawn(move || try_put(&other, 2, b"bbbb"));
+        started.send(writer).unwrap();
+        appended.recv().unwrap();
+        // Gives an unsynchronized second fsync the chance to finish first.
+        (0..1000).for_each(|_| std::thread::yield_now());
+        let detail = "writeback failed".to_owned();
+        Err(StorageError::Io { detail })
+    });
+    try_put(&engine, 1, b"aaaa").unwrap_err();
+    second.recv().unwrap().join().unwrap().unwrap_err();
+    assert_eq!(stored_records(&disk), []);
+    assert_eq!(engine.damaged_records(), Err(StorageError::Poisoned));
+}
+
+#[test]
+fn a_write_that_finds_the_disk_full_can_be_retried_and_wastes_no_file() {
+    let (disk, files) = (Disk::default(), Arc::new(HookedFiles::default()));
+    let engine = disk.open_over(files.clone()).unwrap();
+    let full = StorageError::DiskFull {
+        free_bytes: 0,
+        reserve_bytes: 1,
+    };
+    for hook in [&files.on_create, &files.on_append, &files.on_append] {
+        let error = full.clone();
+        set(hook, move || Err(error));
+        assert_eq!(try_put(&engine, 1, b"aaaaaabbbbbb"), Err(full.clone()));
+    }
+    put(&engine, 1, b"aaaaaabbbbbb");
+    assert_eq!(engine.get(&[1]).unwrap().unwrap(), "aaaaaabbbbbb");
+    assert_eq!(files.list().unwrap(), [(0, 12)]);
+}
