@@ -11,6 +11,7 @@
     reason = "a command line tool"
 )]
 
+mod compare;
 mod cpu;
 mod disk;
 mod grants;
@@ -24,7 +25,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use clap::{Parser, ValueEnum};
+use clap::{Parser, Subcommand, ValueEnum};
 use meridian_chaos::processes::cluster::{Cluster, Setting};
 use meridian_chaos::processes::ends::Ends;
 use meridian_chaos::processes::plan::Shape;
@@ -32,6 +33,7 @@ use meridian_client::Client;
 use tempfile::TempDir;
 use tokio::task::LocalSet;
 
+use crate::compare::CompareArgs;
 use crate::cpu::Cpu;
 use crate::lag::Backlog;
 use crate::load::{Form, Kind, Load, Outcomes, Span};
@@ -50,7 +52,7 @@ const FDATASYNC_WRITERS: usize = 3;
 
 /// Measure the throughput, latency and CPU usage of a Meridian cluster.
 #[derive(Debug, Parser)]
-#[command(name = "kv-bench", version)]
+#[command(name = "kv-bench", version, args_conflicts_with_subcommands = true)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 struct Args {
     /// Comma-separated node addresses (HOST:PORT) of an existing cluster. Default: start a temporary local cluster.
@@ -111,6 +113,14 @@ struct Args {
     /// Exit with code 1 if a built-in performance target is missed.
     #[arg(long)]
     assert: bool,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run the same load against running Meridian, etcd and Redis servers, and print a table.
+    Compare(CompareArgs),
 }
 
 /// Transactions of two reads and two writes.
@@ -151,6 +161,11 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return failed(&error.to_string()),
     };
+    if let Some(Command::Compare(compare)) = &args.command {
+        return runtime
+            .block_on(compare.run())
+            .unwrap_or_else(|why| failed(&why));
+    }
     match LocalSet::new().block_on(&runtime, run_or_end(&args)) {
         Ok(report) => show(&args, &report),
         Err(why) => failed(&why),

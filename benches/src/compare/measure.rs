@@ -1,0 +1,191 @@
+//! One measurement: a closed loop of requests against one store, and the resources that its servers use meanwhile.
+
+use std::cell::RefCell;
+use std::fs;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{try_join, try_join_all};
+use hdrhistogram::Histogram;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use tokio::time::{Instant, sleep_until};
+
+use super::store::{Store, StoreClient};
+use crate::cpu::Cpu;
+use crate::latency::{self, Latencies};
+use crate::values::Values;
+
+/// Concurrent puts while the keys are written before a measurement of gets.
+const FILL_IN_FLIGHT: usize = 64;
+
+/// The operation to measure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Workload {
+    /// Durable, replicated writes.
+    Put,
+    /// Reads of existing keys: linearizable in Meridian and etcd, from the primary in Redis.
+    Get,
+}
+
+/// The parameters of a measurement.
+pub(super) struct Case {
+    pub(super) workload: Workload,
+    pub(super) value_bytes: usize,
+    pub(super) in_flight: usize,
+    pub(super) keys: u64,
+    pub(super) warm_up: Duration,
+    pub(super) length: Duration,
+}
+
+/// The result of a measurement.
+#[derive(Clone, Default)]
+pub(super) struct Measurement {
+    pub(super) per_second: f64,
+    pub(super) latencies: Latencies,
+    /// `None` if the store's processes are not known.
+    pub(super) cost: Option<CostPerOperation>,
+    /// Failed operations, including those of the warm-up.
+    pub(super) failed: u64,
+    pub(super) first_error: Option<String>,
+}
+
+/// The resources that all servers of a store together use for one operation.
+#[derive(Clone, Copy)]
+pub(super) struct CostPerOperation {
+    pub(super) cpu_us: f64,
+    pub(super) disk_bytes: f64,
+}
+
+/// The state that the concurrent clients of a measurement share.
+struct Recorder {
+    /// Operations count if they complete within this time.
+    window: Range<Instant>,
+    values: Values,
+    latencies: RefCell<Histogram<u64>>,
+    result: RefCell<Measurement>,
+}
+
+impl Case {
+    /// Writes every key once.
+    pub(super) async fn fill(&self, store: &Store) -> Result<(), String> {
+        let values = &Values::new(self.value_bytes);
+        let clients = store.connect(FILL_IN_FLIGHT).await?;
+        let writers = (0..).zip(clients).map(async |(first, mut client)| {
+            for number in (first..self.keys).step_by(FILL_IN_FLIGHT) {
+                let put = client.put(key(number), values.next()).await;
+                put.map_err(|error| format!("cannot write the keys to read: {error}"))?;
+            }
+            Ok::<(), String>(())
+        });
+        try_join_all(writers).await?;
+        Ok(())
+    }
+
+    /// Runs the load for the warm-up and the measured time.
+    pub(super) async fn measure(&self, store: &Store) -> Result<Measurement, String> {
+        let clients = store.connect(self.in_flight).await?;
+        let values = Values::new(self.value_bytes);
+        let start = Instant::now() + self.warm_up;
+        let recorder = Recorder {
+            window: start..start + self.length,
+            values,
+            latencies: RefCell::new(latency::histogram()),
+            result: RefCell::default(),
+        };
+        let loops = (0..).zip(clients);
+        let loops = loops.map(|(seed, client)| self.run_client(store, client, seed, &recorder));
+        let (cost, _) = try_join(measure_cost(store, &recorder), try_join_all(loops)).await?;
+        let latencies = Latencies::of(&recorder.latencies.into_inner());
+        Ok(Measurement {
+            per_second: latencies.count as f64 / self.length.as_secs_f64(),
+            latencies,
+            cost,
+            ..recorder.result.into_inner()
+        })
+    }
+
+    /// Sends one request after another until the window ends.
+    async fn run_client(
+        &self,
+        store: &Store,
+        mut client: StoreClient,
+        seed: u64,
+        recorder: &Recorder,
+    ) -> Result<(), String> {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        while Instant::now() < recorder.window.end {
+            let key = key(rng.random_range(0..self.keys));
+            let sent = Instant::now();
+            let outcome = match self.workload {
+                Workload::Put => client.put(key, recorder.values.next()).await,
+                Workload::Get => client.get(key).await,
+            };
+            match outcome {
+                Ok(()) => recorder.record_success(sent),
+                Err(error) => {
+                    recorder.record_failure(error.to_string());
+                    // The failed request may still get a reply on the old connection.
+                    if matches!(client, StoreClient::Redis(_)) {
+                        client = store.connect(1).await?.swap_remove(0);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Recorder {
+    fn record_success(&self, sent: Instant) {
+        let now = Instant::now();
+        if self.window.contains(&now) {
+            latency::record(&mut self.latencies.borrow_mut(), now - sent);
+        }
+    }
+
+    fn record_failure(&self, error: String) {
+        let mut result = self.result.borrow_mut();
+        result.failed += 1;
+        result.first_error.get_or_insert(error);
+    }
+}
+
+fn key(number: u64) -> Bytes {
+    Bytes::from(format!("k{number:015}"))
+}
+
+/// Samples the servers' resource use at both ends of the window.
+async fn measure_cost(
+    store: &Store,
+    recorder: &Recorder,
+) -> Result<Option<CostPerOperation>, String> {
+    if store.pids.is_empty() {
+        return Ok(None);
+    }
+    let Range { start, end } = recorder.window;
+    sleep_until(start).await;
+    let (cpu, written) = (Cpu::now(&store.pids), disk_bytes_written(&store.pids)?);
+    sleep_until(end).await;
+    let operations = recorder.latencies.borrow().len().max(1);
+    let used = Cpu::now(&store.pids).since(&cpu, operations, (end - start).as_secs_f64());
+    Ok(Some(CostPerOperation {
+        cpu_us: used.nodes_us_per_op,
+        disk_bytes: (disk_bytes_written(&store.pids)? - written) as f64 / operations as f64,
+    }))
+}
+
+/// Returns the bytes that the processes have sent to the storage layer since they started.
+fn disk_bytes_written(pids: &[u32]) -> Result<u64, String> {
+    let of_process = |pid: &u32| {
+        let path = format!("/proc/{pid}/io");
+        let text =
+            fs::read_to_string(&path).map_err(|error| format!("cannot read {path}: {error}"))?;
+        let bytes = text
+            .lines()
+            .find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<u64>().ok());
+        bytes.ok_or_else(|| format!("{path} has no line `write_bytes`"))
+    };
+    pids.iter().map(of_process).sum()
+}
