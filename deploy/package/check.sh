@@ -65,8 +65,10 @@ say "it installs, with all it depends on"
 chroot "$root" dpkg --install /meridian.deb
 say "every page that its manual links to is there"
 manual=$root/usr/share/doc/meridian
-for page in $(grep -ohE '\]\([^)#:]+' "$manual"/*.md | cut -c3- | sort -u); do
-    [[ -f $manual/$page ]] || fail "$page is linked to, and missing"
+for from in "$manual"/*.md "$manual"/*/*.md; do
+    for page in $(grep -ohE '\]\([^)#:]+[)#]' "$from" | sed -E 's/^..|.$//g' | sort -u); do
+        [[ -f ${from%/*}/$page ]] || fail "$from links to $page, which is missing"
+    done
 done
 say "the unit's command line starts and serves, as its own user"
 command=$(sed -n 's/^ExecStart=//p' "$root/lib/systemd/system/meridian.service")

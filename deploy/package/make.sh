@@ -15,16 +15,18 @@ mkdir -p "$out_dir"
 
 # The pages for who uses and operates Meridian. A link to a file that does not come along, as those on the design, becomes its name.
 manual() { # folder
-    cp "$top"/docs/*.md "$1"
-    FOLDER=$1 perl -i -pe '
+    cp -r "$top"/docs/{*.md,guides,operations,reference,images} "$1"
+    FOLDER=$1 perl -MFile::Basename -i -pe '
         s{!?\[([^\]]*)\]\(([^)#:]+)(#[^)]*)?\)}{
             my ($link, $text, $file) = ($&, $1, $2);
-            -e "$ENV{FOLDER}/$file" ? $link : ($named = "$text, see `" . ("docs/$file" =~ s|^docs/\.\./||r) . "`")
+            my $source = "docs" . substr(dirname($ARGV), length $ENV{FOLDER}) . "/$file";
+            1 while $source =~ s|[^/.]+/\.\./||;
+            -e dirname($ARGV) . "/$file" ? $link : ($named = "$text, see `$source`")
         }ge;
         if (eof) {
             $_ .= "\nFiles that are named without a link are in the sources of Meridian, not in this package.\n" if $named;
             $named = "";
-        }' "$1"/*.md
+        }' "$1"/*.md "$1"/*/*.md
 }
 
 # What both packages hold, below a prefix.
