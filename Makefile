@@ -1,125 +1,155 @@
-# Every target does its own set-up: prerequisites (deploy/prerequisites.sh), and RocksDB compiled once into a cache
-# outside the clone (deploy/rocksdb.sh). A target directory of your own is respected: CARGO_TARGET_DIR=... make test
+# Every target does its own setup: it installs prerequisites (deploy/prerequisites.sh), and compiles RocksDB once into a cache outside
+# the clone (deploy/rocksdb.sh). To use another target directory: CARGO_TARGET_DIR=... make test
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-# Where rustup puts cargo, for shells that do not know it yet.
+# rustup's directory, for shells that were started before Rust was installed.
 export PATH := $(PATH):$(HOME)/.cargo/bin
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
-# Where cargo puts what it builds by a profile.
+# The directory of the binaries of the selected profile.
 BIN_DIR = $(TARGET)/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))
 SEEDS ?= 200
 MODE ?= async
 ALTERS ?= by-seed
-# One profile for demonstrations, containers and tests: a machine compiles the workspace once. `release` is for what is installed or measured.
+FROM ?= 1
+# The demo, containers and tests share one profile, so that the workspace is compiled once. Packages and benchmarks use `release`.
 PROFILE ?= dev
-# jemalloc takes minutes to compile, and gains what only measurements show.
+# The dev profile leaves out jemalloc, which takes minutes to compile and matters only for performance.
 FEATURES = $(if $(filter dev,$(PROFILE)),--no-default-features --features 'meridian-chaos/local meridian-storage/rocks')
-# Cargo compiles a library anew for each set of features and of users. With both programs and one small test it picks those of `make test`.
-AS_TESTS = $(if $(filter dev,$(PROFILE)),--bin kv --bin kv-node --test handshakes)
+# Cargo recompiles a library for each set of features. With both binaries and one small test, it selects the features of `make test`.
+AS_TESTS = $(if $(filter dev,$(PROFILE)),--bin kv --bin kv-node --test formats)
 
-# Put before a cargo command. ROCKSDB_LIB_DIR from outside wins.
+# The prefix of every cargo command. ROCKSDB_LIB_DIR from the environment takes precedence.
 SETUP = deploy/prerequisites.sh; \
 	ROCKSDB_LIB_DIR=$${ROCKSDB_LIB_DIR:-$$(deploy/rocksdb.sh)}; \
 	export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1;
 
-# Put before the programs that are wanted.
-BUILD = $(SETUP) KV_COMMIT=$$(git rev-parse --short=12 HEAD 2>/dev/null || true) \
-	cargo build --workspace --profile $(PROFILE) $(FEATURES) $(AS_TESTS)
+# Builds the binaries that are named after it. PREBUILT=1 skips the build.
+BUILD = $(if $(PREBUILT),true,$(SETUP) KV_COMMIT=$$(git rev-parse --short=12 HEAD 2>/dev/null || true) \
+	cargo build --workspace --profile $(PROFILE) $(FEATURES) $(AS_TESTS))
 
-.PHONY: help setup build binaries test demo tour image package release containers-check grpc-check redis-check console-check python python-check analytics-check members-check sites-check up down swarm experiments clippy fmt fmt-check
+.PHONY: help setup build build-tests binaries all-binaries bench-binaries test demo tour image package release containers-check grpc-check redis-check \
+	console-check python python-check analytics-check members-check sites-check up down swarm swarm-long experiments clippy lint audit fmt fmt-check
 
-help: ## This list
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 12
+help: ## List the targets
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
 
-setup: ## Install what is missing and compile RocksDB once
+setup: ## Install missing prerequisites and compile RocksDB once
 	@$(SETUP) echo "RocksDB: $$ROCKSDB_LIB_DIR"
 
-build: ## The whole workspace, for development
+build: ## Build the whole workspace for development
 	@$(SETUP) cargo build --workspace --all-targets $(FEATURES)
 
-binaries: ## kv and kv-node, quick to compile; PROFILE=release: quick to run
+binaries: ## Build kv and kv-node (PROFILE=release for optimized builds)
 	@$(BUILD) --bin kv --bin kv-node
 
-test: ## All tests of the workspace
-	@$(SETUP) cargo test --workspace $(FEATURES)
+all-binaries: ## Build kv, kv-node and kv-chaos
+	@$(BUILD) --bin kv --bin kv-node --bin kv-chaos
 
-demo: binaries ## Three zones on this machine, and a shell on them
+bench-binaries: PROFILE = release
+bench-binaries: ## Build kv, kv-node, kv-bench and kv-chaos for benchmarks, in target/release
+	@$(BUILD) --bins
+
+build-tests: ## Compile the tests without running them
+	@$(SETUP) cargo test --workspace $(FEATURES) --no-run
+
+test: ## Run all tests of the workspace
+	@$(SETUP) if command -v cargo-nextest >/dev/null; then \
+		cargo nextest run --workspace $(FEATURES) --test-threads $$(($$(nproc) + 2)); \
+		cargo test --workspace $(FEATURES) --doc; \
+	else \
+		cargo test --workspace $(FEATURES); \
+	fi
+
+demo: binaries ## Start three zones on this machine and open a prompt
 	@$(BIN_DIR)/kv demo
 
-tour: binaries ## The tour on real input: partition, conflicts, resolution, a killed node
+tour: binaries ## Run a scripted tour on real data: a partition, conflicts, their resolution, a killed node
 	@PATH="$(BIN_DIR):$$PATH" deploy/tour.sh
 
-image: binaries ## A container image of kv and kv-node; needs a Docker engine, and no registry
+image: binaries ## Build a container image of kv and kv-node; needs a Docker engine, but no registry
 	@deploy/containers.sh image "$(BIN_DIR)"
 
 package: PROFILE = release
-package: binaries ## A tar and a .deb of kv and kv-node, in target/package
+package: binaries ## Build a tar archive and a .deb of kv and kv-node, in target/package
 	@deploy/package/make.sh "$(BIN_DIR)" "$(TARGET)/package"
 
-release: ## What to publish of this version: packages, image, wheel, checksums, notes (SINCE=REVISION, FORCE=1), in target/release-files
+release: ## Build packages, image, wheel, checksums and release notes (SINCE=REVISION, FORCE=1), in target/release-files
 	@deploy/release/ready.sh >/dev/null
 	@$(MAKE) binaries python PROFILE=release
 	@deploy/release/make.sh "$(TARGET)/release" "$(TARGET)/release-files" "$(TARGET)"/python/meridian-*.whl
 
-containers-check: binaries ## Starts a cluster of its own on containers, tours it, makes an experiment on it, and leaves nothing
+containers-check: binaries ## Test a temporary cluster in containers, with the tour and an experiment
 	@$(BUILD) --bin kv-chaos
 	@deploy/containers-check.sh "$(BIN_DIR)"
 
-grpc-check: binaries ## The examples of docs/guides/grpc.md, in Python, against a cluster of their own
+grpc-check: binaries ## Run the examples of docs/guides/grpc.md against a temporary cluster
 	@deploy/grpc-check.sh "$(BIN_DIR)"
 
-redis-check: binaries ## Clients of Redis, and Redis itself beside it, against a cluster of their own
+redis-check: binaries ## Compare replies with Redis, and run Redis client libraries against a temporary cluster
 	@deploy/redis-check.sh "$(BIN_DIR)"
 
-console-check: binaries ## The console in a real browser, against a cluster of its own
+console-check: binaries ## Test the web console in a browser against a temporary cluster
 	@deploy/console-check.sh "$(BIN_DIR)"
 
 python: PROFILE = release
-python: ## The Python package as a wheel, in target/python
+python: ## Build the Python wheel, in target/python
 	@deploy/prerequisites.sh
 	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python" $(PROFILE)
 
-# With the profile that lints and tests have compiled much of already.
-python-check: binaries ## The Python package, its manual and its type hints, against a cluster of its own
+# The dev profile reuses most of the test build.
+python-check: binaries ## Test the Python package, its guide and its type hints against a temporary cluster
 	@CARGO_TARGET_DIR="$(TARGET)" python/wheel.sh "$(TARGET)/python-check" dev
 	@deploy/python-check.sh "$(BIN_DIR)" "$(TARGET)/python-check"
 
-analytics-check: ## The same with Spark and Dask
+analytics-check: ## Run python-check with Spark and Dask as well
 	@ENGINES=all $(MAKE) python-check
 
-members-check: binaries ## A zone grows from one node to six, moves and shrinks back, under load
+members-check: binaries ## Grow a zone from one node to six, move the nodes and shrink it again, under load
 	@$(BUILD) --bin kv-chaos
 	@deploy/members-check.sh "$(BIN_DIR)"
 
-sites-check: binaries ## Sites are lost for good, retired and built anew: one of three, and both of two with a witness
+sites-check: binaries ## Destroy, retire and rebuild sites: one of three, and each of two that have a witness
 	@deploy/retire-check.sh "$(BIN_DIR)"
 	@deploy/witness-check.sh "$(BIN_DIR)"
 
-up: ## Three zones on containers (NODES=3: three nodes in each; WAN=1: far apart)
+up: ## Start three zones in containers (NODES=3: three nodes per zone; WAN=1: delays between zones)
 	@deploy/containers.sh fits
 	@$(MAKE) image
 	@KV="$(BIN_DIR)/kv" deploy/containers.sh up
 
-down: ## End them (WIPE=1: with their data)
+down: ## Stop the containers (WIPE=1: also delete their data)
 	@deploy/containers.sh down
 
-swarm: ## The simulator over many seeds (SEEDS=200 MODE=async ALTERS=by-seed); PROFILE=sim for thousands
+swarm: ## Simulate a range of seeds (FROM=1 SEEDS=200 MODE=async ALTERS=by-seed); use PROFILE=sim for thousands
 	@$(BUILD) --bin kv-chaos
-	@"$(BIN_DIR)/kv-chaos" swarm --seeds $(SEEDS) --mode $(MODE) --alters $(ALTERS)
+	@"$(BIN_DIR)/kv-chaos" swarm --from $(FROM) --seeds $(SEEDS) --mode $(MODE) --alters $(ALTERS)
 
-experiments: binaries ## Shipped experiments: all on the simulator, some on real processes
+swarm-long: SEEDS = 1000
+swarm-long: FROM := $(shell date +%s)
+swarm-long: ## Simulate new seeds of every mode (SEEDS=1000, about 45 minutes on two cores); run it after changing the core
+	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=sim FROM=$(FROM) SEEDS=$(SEEDS) MODE=$$mode; done
+	@$(MAKE) swarm PROFILE=sim FROM=$$(($(FROM) + $(SEEDS))) SEEDS=$$(($(SEEDS) / 2)) ALTERS=always
+
+experiments: binaries ## Run the built-in experiments: all on the simulator, some on real processes
 	@$(BUILD) --bin kv-chaos
 	@deploy/experiments.sh "$(BIN_DIR)"
 
-clippy: ## Lints; warnings are errors
+clippy: ## Lint the Rust code; warnings are errors
 	@$(SETUP) cargo clippy --workspace --all-targets $(FEATURES) -- -D warnings
 
-fmt: ## Format the sources
+lint: ## Lint Python and shell files (ruff, mypy, shellcheck)
+	@.ci/lint.sh
+
+audit: ## Check the dependencies' licenses and security advisories; needs internet access; run it before a release
+	@command -v cargo-deny >/dev/null || cargo install --locked cargo-deny
+	@cargo deny check
+
+fmt: ## Format the Rust code
 	@cargo fmt --all
 
-fmt-check: ## Fail when a source is not formatted
+fmt-check: ## Fail if any Rust code is not formatted
 	@cargo fmt --all --check
