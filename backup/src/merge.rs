@@ -46,14 +46,14 @@ impl Merge {
     pub fn feed(&mut self, layer: usize, entries: Option<Vec<BackupEntry>>) -> Result<(), Damage> {
         let Some(reading) = self.layers.get_mut(layer) else {
             return Err(Damage::Senseless(format!(
-                "layer {layer} of the shard's backup does not exist"
+                "the shard's chain of full and incremental backups has no entry number {layer}"
             )));
         };
         reading.is_at_end = entries.is_none();
         for entry in entries.into_iter().flatten() {
             if entry.key <= reading.last {
                 return Err(Damage::Senseless(
-                    "the keys are not in ascending order".to_owned(),
+                    "the keys in the backup data are not in ascending order".to_owned(),
                 ));
             }
             reading.last = entry.key.clone();

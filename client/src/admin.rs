@@ -442,6 +442,8 @@ where
     Err(last.unwrap_or_else(|| Failed {
         zone: String::new(),
         node: String::new(),
-        error: Error::unreachable("the cluster topology lists no node to send the request to"),
+        error: Error::unreachable(
+            "cannot send the request: the cluster topology lists no node that could receive it",
+        ),
     }))
 }

@@ -58,7 +58,7 @@ impl Client {
             let sum = write.number;
             let sum = sum.ok_or_else(|| {
                 Error::bad_answer(
-                    "invalid response from the node: the result of the add has no counter value",
+                    "invalid response from the node: the result of the counter increment does not include the new value",
                 )
             })?;
             let written = Written::from_wire(key, write);
@@ -140,7 +140,8 @@ fn check_plain(options: &WriteOptions) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::invalid(
-        "add and expire do not support write conditions or leases: leave the options `intent` and `lease` at their defaults",
+        "counter increments (`add`) and TTL changes (`expire`) do not support write conditions or leases: leave the write \
+         options `intent` and `lease` at their defaults",
     ))
 }
 

@@ -110,7 +110,8 @@ async fn topology_of_data_zone(
     match asking.run(&places, false).await {
         Ok(topology) => Some(endpoints.seen_from_here(topology)),
         Err(error) => {
-            tracing::debug!(%error, "no node that stores data responded; using the topology from a witness node");
+            tracing::debug!(%error, "no node that stores data responded; using the cluster topology reported by a witness (a \
+                node that only votes and stores no keys)");
             None
         }
     }

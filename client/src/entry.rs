@@ -135,7 +135,8 @@ impl Entry {
             _ => Err(Error::new(
                 ErrorKind::Refused,
                 reason::WRONG_TYPE,
-                "cannot read map fields: the key holds a plain value, either alone or in conflict with a map; read it with get",
+                "cannot read map fields: the key holds a plain value instead of a map, or concurrent writes left it with both; \
+                 read the key with `get`",
             )),
         }
     }
@@ -181,7 +182,8 @@ pub(crate) fn number_of(text: &Bytes) -> Option<i64> {
 }
 
 pub(crate) fn not_a_number() -> Error {
-    let message = "the key cannot be used as a counter: its value is not a 64-bit decimal integer, or it has conflicting versions";
+    let message = "the key cannot be used as a counter: its value is not a 64-bit decimal integer, or it has conflicting values \
+        from concurrent writes";
     Error::new(ErrorKind::Refused, reason::NOT_A_NUMBER, message)
 }
 

@@ -26,7 +26,8 @@ pub enum TokenError {
     NotBase64(String),
     /// The string is not an op id of the form `STAMP-ID`.
     #[error(
-        "invalid op id {0:?}: expected STAMP-ID, where STAMP is a decimal number and ID is 32 hexadecimal digits"
+        "invalid op id {0:?}: an op id (idempotency key) has the form STAMP-ID, where STAMP is a decimal number and ID is 32 \
+         hexadecimal digits"
     )]
     NotOpId(String),
 }

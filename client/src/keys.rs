@@ -143,7 +143,8 @@ impl Client {
     ) -> Result<Written, Error> {
         if options.ttl.is_none() {
             return Err(Error::invalid(
-                "put_until also requires a TTL, because nodes of earlier releases ignore the expiry time: set the option `ttl`",
+                "`put_until` was called without a TTL: set the write option `ttl` as a fallback for nodes that run an earlier \
+                 release, which ignore the absolute expiry time",
             ));
         }
         let borne = self.bear(&options.session);

@@ -137,7 +137,8 @@ impl Client {
             };
             let number = write.number.ok_or_else(|| {
                 Error::bad_answer(
-                    "an earlier attempt already applied this map update, and the number of changed fields is no longer available",
+                    "the map update succeeded in an earlier attempt, but the response to the retry does not include the number \
+                     of changed fields",
                 )
             })?;
             let written = Written::from_wire(key, write);

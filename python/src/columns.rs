@@ -28,7 +28,7 @@ fn end_of(column: &[u8]) -> [u8; 4] {
     let end = i32::try_from(column.len());
     assert!(
         end.is_ok(),
-        "an Arrow column exceeds 2 GiB, although a batch can exceed its size limit by at most one page"
+        "internal error: an Arrow column exceeds 2 GiB, which the limit on the batch size should have prevented"
     );
     end.unwrap_or_default().to_le_bytes()
 }

@@ -60,7 +60,8 @@ impl<T> Drop for Own<T> {
 
 fn forked() -> PyErr {
     PyRuntimeError::new_err(
-        "a forked process cannot use a lock, session, transaction, view, scan or watch of its parent: create a new one in this process",
+        "this object (a lock, session, transaction, snapshot view, scan or watch) belongs to the parent process and cannot be \
+         used in a forked process: create a new one in this process",
     )
 }
 

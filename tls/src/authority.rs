@@ -162,7 +162,8 @@ fn signing(path: &Path, text: &[u8]) -> Result<KeyPair, TlsError> {
 
 fn params(name: &str, ends: SystemTime) -> Result<CertificateParams, TlsError> {
     if ends > SystemTime::UNIX_EPOCH + LAST_END {
-        let what = "the expiry time must not be later than the year 9999";
+        let what =
+            "the certificate would expire after the year 9999: choose a shorter validity period";
         return Err(TlsError::Refused(what.to_owned()));
     }
     let mut params = CertificateParams::default();

@@ -131,7 +131,7 @@ impl Trouble {
 /// Why other nodes would not take one's own certificate.
 pub(crate) fn unfit(error: &Error) -> &'static str {
     let Error::InvalidCertificate(error) = error else {
-        return "other nodes cannot verify the certificate";
+        return "the certificate failed verification, so other nodes would reject it";
     };
     match error {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {

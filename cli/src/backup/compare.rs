@@ -37,7 +37,7 @@ pub(super) async fn run(
             Ok(held) if held == written => return read(&client, filled.shown).await,
             Ok(held) => {
                 return Err(Failure::other(format!(
-                    "restored keyspace {name} does not match the backup: its digest is {held}, expected {written}"
+                    "restored keyspace {name} does not match the backup: the checksum of the restored data is {held}, expected {written}"
                 )));
             }
             Err(error) if error.reason() == reason::VIEW_LOST => {}
@@ -72,7 +72,8 @@ async fn read(client: &Client, shown: Digest) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::other(format!(
-        "a scan of the restored keyspace does not return the values in the backup: the digest of the scan is {all}, expected {shown}"
+        "a scan of the restored keyspace does not return the values in the backup: the checksum of the scanned values is {all}, \
+         expected {shown}"
     )))
 }
 

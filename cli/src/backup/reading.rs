@@ -88,7 +88,7 @@ pub(super) async fn verify(
 /// A shard whose objects are all as they were written, and are not what the manifest says.
 pub(super) fn differs(keyspace: &str, shard: u32) -> Failure {
     Failure::other(format!(
-        "the backup data of shard {shard} of keyspace {keyspace} does not match the digest in the manifest; select \
+        "the backup data of shard {shard} of keyspace {keyspace} does not match the checksum in the backup's manifest; select \
          another backup with --at ID"
     ))
 }

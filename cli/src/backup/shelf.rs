@@ -119,8 +119,8 @@ pub(super) async fn contents(dest: &Dest) -> Result<Contents, Failure> {
 /// What an unread manifest names is not known, and may be needed: it may be of a later release, or come back from a copy.
 fn unpruned(id: Id, failure: &Failure) -> Failure {
     Failure::other(format!(
-        "nothing was deleted because backup {id} cannot be read, so the files that it needs are unknown ({}); restore {} from a \
-         copy or delete it, then prune again",
+        "nothing was deleted because backup {id} cannot be read, so the files that it needs are unknown ({}); replace its \
+         manifest {} with an intact copy or delete that manifest, then run `kv backup prune` again",
         human::reason(failure),
         paths::manifest(id)
     ))

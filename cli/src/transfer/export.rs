@@ -277,10 +277,10 @@ fn lost(format: Format, (conflicts, expiring, maps): (u64, u64, u64)) -> Vec<Str
         let lost = if is_whole {
             ""
         } else {
-            "; importing this file keeps the last sibling only (use --format jsonl to preserve all siblings)"
+            "; importing this file keeps the last value of each key and drops the others (use --format jsonl to preserve all conflicting values)"
         };
         hints.push(format!(
-            "{conflicts} keys have conflicting values (siblings), and each sibling was exported as a separate record{lost}"
+            "{conflicts} keys have conflicting values (siblings), and each value was exported as a separate record{lost}"
         ));
     }
     if expiring > 0 && !is_whole {
@@ -291,7 +291,8 @@ fn lost(format: Format, (conflicts, expiring, maps): (u64, u64, u64)) -> Vec<Str
     }
     if maps > 0 && !is_whole {
         hints.push(format!(
-            "{maps} records are maps and will become plain strings if this file is imported; use --format jsonl to preserve maps"
+            "{maps} records are maps (like Redis hashes) and will become plain strings if this file is imported; use --format \
+             jsonl to preserve maps"
         ));
     }
     hints

@@ -56,7 +56,8 @@ pub(super) async fn follow(
             }
             Err(error) => {
                 memory.held().doubt();
-                tracing::debug!(%error, "cache invalidation request failed; reads bypass the cache until one succeeds");
+                tracing::debug!(%error, "the client cache could not fetch the list of changed keys; reads bypass the cache \
+                    until a retry succeeds");
                 tell.send_replace(Some(Err(error)));
                 (turn, failures) = (turn.wrapping_add(1), failures.saturating_add(1));
                 inner.refresh_soon();

@@ -180,8 +180,8 @@ fn check(keyspace: &Keyspace, options: &CacheOptions) -> Result<(), Error> {
         ReadLevel::Session | ReadLevel::Bounded(_) | ReadLevel::Zones(_)
     );
     if spans_zones || !keyspace.client().bear(&read.session).token.is_empty() {
-        let message = "a cache tracks changes in one zone only, so it does not support sessions or the read levels session, \
-                       bounded and zones: create the cache from a keyspace handle that uses none of these";
+        let message = "cannot create the cache: the keyspace handle uses a session token or the read level `session`, `bounded` \
+            or `zones`, but a cache tracks changes in one zone only; use a handle with another read level and no session token";
         return Err(Error::invalid(message));
     }
     if options.bytes == 0 || options.max_age < Duration::from_millis(1) {

@@ -72,7 +72,7 @@ impl Keyspace {
         }?;
         let moment = opened.moment.ok_or_else(|| {
             Error::bad_answer(
-                "invalid response from the node: the parallel read has no snapshot description",
+                "invalid response from the node: it does not identify the snapshot that was opened for the parallel read",
             )
         })?;
         let request = wire::PartReadRequest {

@@ -74,8 +74,11 @@ impl Part {
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let described = Described::decode(bytes).ok();
         let described = described.filter(|described| described.request.moment.is_some());
-        described
-            .map(Self)
-            .ok_or_else(|| Error::invalid("cannot decode the part of a parallel read: the bytes were not produced by Part::to_bytes"))
+        described.map(Self).ok_or_else(|| {
+            Error::invalid(
+                "cannot decode the bytes as a `Part` (one key range of a parallel read): pass the \
+                unchanged output of `Part::to_bytes`",
+            )
+        })
     }
 }

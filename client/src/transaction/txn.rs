@@ -156,7 +156,8 @@ impl Txn {
         let stamp = std::mem::take(&mut get.stamp);
         if stamp.is_empty() {
             return Err(Error::bad_answer(
-                "invalid response from the node: the transactional read has no version stamp",
+                "invalid response from the node: the result of a read in a transaction lacks the version that is needed to \
+                 detect conflicts at commit",
             ));
         }
         get.served_by.get_or_insert_with(|| via.as_ref().clone());

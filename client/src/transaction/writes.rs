@@ -160,7 +160,7 @@ fn action(key: Bytes, own: Own, intent: wire::Intent) -> wire::Action {
 }
 
 fn out_of_range() -> Error {
-    let message = "the add would overflow the counter, which is a signed 64-bit integer";
+    let message = "the increment would overflow the counter, which is a signed 64-bit integer";
     Error::new(ErrorKind::InvalidArgument, reason::OUT_OF_RANGE, message)
 }
 

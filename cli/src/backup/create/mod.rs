@@ -96,8 +96,8 @@ async fn finish(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(
     if let Err(failure) = dest.put(&paths::manifest(manifest.id), bytes).await {
         let (id, place) = (manifest.id, dest.name());
         app.out.hint(&format!(
-            "writing the manifest failed, so backup {id} may or may not be complete; it is complete if `kv backup list \
-             {place}` lists it in the table"
+            "writing the manifest failed, so backup {id} may or may not be complete; run `kv backup list {place}`: the backup \
+             is complete if it appears in the table"
         ));
         return Err(failure);
     }
@@ -117,8 +117,8 @@ async fn finish(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(
 fn remember(app: &mut App<'_>, place: &str, manifest: &Manifest) {
     if let Err(error) = remembered::note(place, manifest.taken_ms()) {
         app.out.hint(&format!(
-            "note: could not record {place} as a known backup destination, so the next backup cannot detect whether its \
-             disk is unmounted: {error}"
+            "note: could not record {place} as a known backup destination, so the next backup cannot warn you if the \
+             destination's disk is not mounted: {error}"
         ));
     }
 }

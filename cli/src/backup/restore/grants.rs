@@ -65,7 +65,8 @@ impl Grants {
         if self.has_roles && self.of_roles.is_empty() {
             let keyspace = &self.keyspace;
             app.out.hint(&format!(
-                "note: no role has a grant specifically on the restored keyspace {keyspace}; to add one, run `kv role grant ROLE \
+                "note: no role has a grant that names the restored keyspace {keyspace}; to give a role access to the keyspace, \
+                 run `kv role grant ROLE \
                  read,write -k {keyspace}`"
             ));
         }

@@ -63,7 +63,8 @@ pub(super) fn refuse_unfit(
     if policy.mode == "sync" && !zones.is_empty() && zones.len() < SYNC_ZONES_MIN {
         return Err(Failure::usage(format!(
             "cannot restore keyspace {keyspace}: sync mode needs at least {SYNC_ZONES_MIN} zones, but only {} are selected; add \
-             zones with --zones, choose another --mode, or restore it separately with `-k {keyspace} --as {keyspace}`",
+             zones with --zones, choose another --mode, or restore this keyspace separately, with its own options, using `-k \
+             {keyspace} --as {keyspace}`",
             zones.len()
         )));
     }

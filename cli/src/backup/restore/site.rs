@@ -83,7 +83,7 @@ impl Site {
         if made.shards != request.shards {
             let (made, wanted) = (made.shards, request.shards);
             return Err(Failure::other(format!(
-                "cannot restore: the cluster created the keyspace with {made} shards, but the backup has {wanted}"
+                "cannot restore: the cluster created the keyspace with {made} shards, but the keyspace in the backup has {wanted} shards"
             )));
         }
         self.wait_until_heard(made.keyspace).await;

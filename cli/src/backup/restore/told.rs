@@ -90,8 +90,8 @@ fn left_out(restored: &Restored<'_>) -> Vec<String> {
     }
     if changed.lost > 0 {
         hints.push(format!(
-            "keyspace {name}: skipped {} older conflicting values (last-writer-wins losers), which cannot be restored until the \
-             cluster's upgrade is finished",
+            "keyspace {name}: skipped {} older conflicting values that lost under last-writer-wins; such values can be restored \
+             only after the cluster's upgrade is finished",
             changed.lost
         ));
     }
@@ -103,8 +103,8 @@ fn left_out(restored: &Restored<'_>) -> Vec<String> {
     }
     for (zone, versions) in &changed.strangers {
         hints.push(format!(
-            "keyspace {name}: {versions} values were written in zone {zone}, which this cluster does not have; they are now \
-             recorded as written in the zone that received the restore"
+            "keyspace {name}: {versions} values were written in zone {zone}, which this cluster does not have; they were \
+             restored, and their metadata now names the zone that received the restored data as their origin"
         ));
     }
     hints

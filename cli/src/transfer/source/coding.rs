@@ -81,7 +81,8 @@ fn foreign(line: u64, facts: &Facts) -> Doubt {
     let likeliest = likeliest(&facts.foreign).name();
     if facts.has_wide {
         let why = format!(
-            "line {line} is not valid UTF-8, although other lines appear to be; use --encoding bytes to import the bytes unchanged, \
+            "line {line} is not valid UTF-8, although other lines contain UTF-8 text; use --encoding bytes to import the bytes \
+             unchanged, \
              or specify the file's encoding, for example --encoding {likeliest}"
         );
         return Doubt::new(why).either("--encoding", &["bytes", likeliest]);

@@ -113,7 +113,7 @@ pub(super) fn left(name: &str, content: &Content<'_>, unit: Option<TtlUnit>) -> 
 fn no_unit(name: &str, number: u64, may_be_moment: bool) -> Doubt {
     let (say, units) = if may_be_moment {
         (
-            "which looks like a Unix timestamp instead of a duration; use --ttl-unit moment to read it as the expiry time",
+            "which looks like a Unix timestamp instead of a duration; use `--ttl-unit moment` to read it as an absolute expiry time",
             ["moment", "ms"],
         )
     } else {

@@ -92,7 +92,8 @@ impl<'a> Fields<'a> {
             }
             Role::Zero if content.is_no() => Ok(()),
             Role::Zero => Err(Doubt::new(format!(
-                "field {name} is not 0, and Meridian cannot store it; use --ignore {name} to import the records without this field"
+                "field {name} is not 0, so it holds metadata that Meridian cannot store; use --ignore {name} to import the \
+                 records without this field"
             )).or(&["--ignore", name])),
             Role::Nothing => Ok(()),
         }
@@ -224,8 +225,8 @@ impl<'a> Fields<'a> {
         let is_sure = self.rules.base64.is_some() || self.dialect != Dialect::Consul;
         if !is_sure && std::str::from_utf8(&decoded).is_err() {
             let why = format!(
-                "cannot determine whether the {name} is base64 or plain text; use --base64 value to decode it, or --base64 \
-                 none to store it unchanged"
+                "cannot determine whether the {name} is base64 or plain text; use `--base64 value` to decode it, or `--base64 \
+                 none` to store it unchanged"
             );
             return Err(Doubt::new(why).either("--base64", &["none", "value"]));
         }
@@ -251,7 +252,7 @@ fn ignorable(name: &str, why: &str) -> Doubt {
 fn once<T>(place: &mut Option<T>, name: &str, content: T) -> Result<(), Doubt> {
     if place.is_some() {
         let why = format!(
-            "field {name} duplicates another field that sets the record's key, value or expiry time"
+            "field {name} and an earlier field both set the same part of the record (its key, value or expiry time)"
         );
         return Err(ignorable(name, &why));
     }

@@ -116,7 +116,8 @@ impl Outline {
             return Ok(Layout::Values);
         }
         if !opened.is_whole() {
-            let why = "cannot detect the JSON layout because the input stream has not ended; use --format map if it is a single \
+            let why = "cannot detect the JSON layout from the part of the input received so far; use --format map if the input \
+                is a single \
                 object whose field names are the keys";
             return Err(Refusal::Unclear(Doubt::new(why).or(&["--format", "map"])));
         }

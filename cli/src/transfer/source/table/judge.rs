@@ -190,8 +190,8 @@ fn escapes(look: &Look, reading: &ReadingArgs) -> Result<bool, Doubt> {
         return Ok(false);
     }
     if look.survey.backslashes == Backslashes::Null {
-        let why = "a field contains \\N, which database exports use for null; use --escapes yes with --nulls skip, empty or text to \
-            treat it as null, or --escapes no to import it unchanged";
+        let why = "a field contains \\N, which database exports use for null; to treat it as null, use `--escapes yes` together \
+            with `--nulls skip`, `--nulls empty` or `--nulls text`; to import it unchanged, use `--escapes no`";
         return Err(Doubt::new(why).either("--escapes", &["yes", "no"]));
     }
     if look.survey.backslashes == Backslashes::Either {

@@ -182,7 +182,8 @@ impl Table {
             );
         }
         if self.has_header && self.repeats_header(row) {
-            return Err("the line repeats the header; remove it, or quote its first field if it is a record".into());
+            return Err("the line repeats the header; remove the line or, if it is real data, put its first field in double \
+                quotes".into());
         }
         Ok(())
     }
