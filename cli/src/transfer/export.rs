@@ -277,7 +277,8 @@ fn lost(format: Format, (conflicts, expiring, maps): (u64, u64, u64)) -> Vec<Str
         let lost = if is_whole {
             ""
         } else {
-            "; importing this file keeps the last value of each key and drops the others (use --format jsonl to preserve all conflicting values)"
+            "; importing this file keeps the last value of each key and drops the others \
+             (use --format jsonl to preserve all conflicting values)"
         };
         hints.push(format!(
             "{conflicts} keys have conflicting values (siblings), and each value was exported as a separate record{lost}"
