@@ -75,7 +75,9 @@ impl Case {
         let writers = (0..).zip(clients).map(async |(first, mut client)| {
             for number in (first..self.keys).step_by(FILL_IN_FLIGHT) {
                 let put = client.put(key(number), values.next()).await;
-                put.map_err(|error| format!("cannot write the keys to read: {error}"))?;
+                put.map_err(|error| {
+                    format!("cannot preload the keys for the read benchmark: {error}")
+                })?;
             }
             Ok::<(), String>(())
         });

@@ -60,7 +60,10 @@ impl CompareArgs {
             for (store, rounds) in self.stores.iter().zip(&results) {
                 println!("{}", table::row(&case, &store.name, rounds, baseline));
                 if let Some(error) = rounds.iter().find_map(|round| round.first_error.as_ref()) {
-                    eprintln!("{}: operations failed, the first with: {error}", store.name);
+                    eprintln!(
+                        "{}: some operations failed; the first error was: {error}",
+                        store.name
+                    );
                     code = ExitCode::FAILURE;
                 }
             }

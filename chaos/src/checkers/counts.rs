@@ -125,13 +125,13 @@ impl Counts {
                 if live.count() > 1 || found < *least || found > *most {
                     let node = replica.node + 1;
                     let message = format!(
-                        "counter {key:?} is {found} on n{node}, expected {least} to {most}: {set:?}"
+                        "counter {key:?} is {found} on n{node}, expected a value from {least} to {most}; stored versions: {set:?}"
                     );
                     let acts = self.acts.iter().filter(|(_, act)| act.key == **key);
                     let told = acts.map(|(id, act)| {
                         let there = self.sight.took_effect(*id);
                         format!(
-                            "op id {id:x}: {act:?}, applied: {there}, contribution to the counter: {:?}",
+                            "counter update {act:?} (op id {id:x}), applied: {there}, contribution to the counter: {:?}",
                             self.worth(*id, act)
                         )
                     });

@@ -105,7 +105,7 @@ impl Cuts {
         }
         Some(first.unwrap_or_else(|| {
             format!(
-                "no snapshot of shard {} was ever taken for this view",
+                "the data claims to come from a snapshot that shard {} never took",
                 shard.0
             )
         }))
@@ -135,7 +135,7 @@ impl At<'_> {
         let odd = keys.find(|key| self.live(key) != other.get(key).copied())?;
         let (here, there) = (self.live(odd).is_some(), other.contains_key(odd));
         Some(format!(
-            "key {odd:?} differs from the source (present in the copy: {there}; present in the source at log index {}: {here})",
+            "the copy of key {odd:?} differs from the source shard at log index {} (exists in the copy: {there}, in the source: {here})",
             self.index
         ))
     }
@@ -145,7 +145,7 @@ impl At<'_> {
         (!same).then(|| {
             let shown = crate::sim::history::show_set(set);
             format!(
-                "key {key:?} is {shown}, which differs from its value at log index {}",
+                "the snapshot has key {key:?} as {shown}, but the key had another value at the snapshot's log index {}",
                 self.index
             )
         })
@@ -169,7 +169,7 @@ impl At<'_> {
             .find(|key| self.live(key).is_some() && !shown.contains(key))
             .map(|key| {
                 format!(
-                    "key {key:?} is missing, although it existed at log index {}",
+                    "key {key:?} is missing from the snapshot, although it existed at the snapshot's log index {}",
                     self.index
                 )
             })

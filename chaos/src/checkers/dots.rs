@@ -91,7 +91,7 @@ impl Dots {
                 "dots",
                 now,
                 format!(
-                    "log entry {} of group {} produced write id (dot) {} on n{}, but {dot} when it was first applied",
+                    "log entry {} of group {} produced write id {} on node n{}, but write id {dot} on the replica that applied it first",
                     seen.index,
                     seen.group,
                     seen.dot,
@@ -118,7 +118,8 @@ impl Dots {
             "dots",
             now,
             format!(
-                "write id (dot) {} was used twice in shard {}: for key {key:?} op {op_id:?} and for key {:?} op {:?}",
+                "two writes in shard {1} got the same write id {0}: one to key {key:?} (op id {op_id:?}) and one to key \
+                 {2:?} (op id {3:?})",
                 seen.dot, seen.group.shard.0, seen.key, seen.op_id
             ),
         ))
@@ -138,7 +139,7 @@ impl GroupLog {
             "dots",
             now,
             format!(
-                "group {} applied write {} out of sequence: the previous sequence number was {last} (log entry {})",
+                "Raft group {} applied write {} out of order: the previous write had sequence number {last} (detected at log entry {})",
                 seen.group, seen.dot, seen.index
             ),
         ))

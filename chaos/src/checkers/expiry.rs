@@ -67,7 +67,7 @@ pub(super) fn check_judged(
     };
     let late_ms = agreed_ms - ends_ms;
     let message = format!(
-        "a write to key {key:?} on n{} saw a value that had expired {late_ms} ms earlier",
+        "a write to key {key:?} on n{} treated the old value as live, although it had expired {late_ms} ms earlier",
         node + 1
     );
     Err(Violation::new("expiry", now, message))
@@ -111,7 +111,7 @@ fn check_limited(state: &FinalState) -> Checked {
         return Ok(());
     };
     let message = format!(
-        "the rate limit counter never expired on n{node}: {}",
+        "a counter with a TTL (the workload's rate limiter) never expired on n{node}: {}",
         show_set(set)
     );
     Err(Violation::new("expiry", state.at_ns, message))

@@ -40,7 +40,7 @@ pub(super) fn check_promoted(cuts: &Cuts, now: u64, shards: u16, promoted: &Prom
         });
         if let Some(wrong) = wrong {
             let message = format!(
-                "promoted keyspace {} does not match snapshot {view} of keyspace {}, from which it was created: {wrong}",
+                "keyspace {} was created by promoting a mirror, but differs from the mirror's snapshot {view} of keyspace {}: {wrong}",
                 promoted.keyspace.0, promoted.before.0
             );
             return Err(Violation::new("promotion", now, message));
@@ -64,7 +64,7 @@ impl Mirrors {
         let named = *self.views.entry(generation).or_insert(stamp.view);
         if named != stamp.view {
             let message = format!(
-                "the mirror in zone {} served two different snapshots, {named} and {}, as generation {}",
+                "the mirror in zone {} served two different snapshots, {named} and {}, under the same version number (generation {})",
                 zone + 1,
                 stamp.view,
                 stamp.generation
@@ -86,13 +86,14 @@ impl Mirrors {
                 | Action::Write { .. }
                 | Action::Visit { .. },
                 _,
-            ) => Some("the response type does not match the request".to_owned()),
+            ) => Some("the mirror's response is of the wrong type for the request".to_owned()),
         };
         match wrong {
             None => Ok(()),
             Some(wrong) => {
                 let message = format!(
-                    "the mirror in zone {} returned wrong data for generation {} (snapshot {}): {wrong}; request: {action:?}",
+                    "the mirror in zone {} returned data that does not match the snapshot it serves (generation {}, snapshot \
+                     id {}): {wrong}; request: {action:?}",
                     zone + 1,
                     stamp.generation,
                     stamp.view

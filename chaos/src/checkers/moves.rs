@@ -40,7 +40,7 @@ pub(super) fn check_opened(
         return Ok(());
     }
     let message = format!(
-        "write {} to key {:?} was applied to keyspace {} before the mode change switched clients to that keyspace",
+        "write {} to key {:?} was applied too early: a replication mode change had not yet switched clients to the new keyspace {}",
         seen.dot, seen.key, keyspace.0
     );
     Err(Violation::new("moves", now, message))
@@ -71,7 +71,7 @@ pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
                 (None, None) => continue,
             };
             let message = format!(
-                "op {} read key {:?} in keyspace {} and {} {}, which was made before a mode change",
+                "op {} read key {:?} in keyspace {} and {} {}; that write dates from before the replication mode was changed",
                 read.number,
                 key.name,
                 keyspace.0,
@@ -103,7 +103,8 @@ pub(super) fn check_times(history: &History, lineage: &Lineage, at_ns: u64) -> C
         let overtaken = later.find(|(_, (at, _))| *at < operation.attempt_ns);
         if let Some((keyspace, (at, first))) = overtaken {
             let message = format!(
-                "op {number} was sent at {} ms and served by old keyspace {}, although its successor {} had served op {first} at {} ms",
+                "op {number} was sent at {} ms and served by old keyspace {}, although keyspace {}, which replaced it in a \
+                 mode change, had already served op {first} at {} ms",
                 operation.attempt_ns / MS,
                 operation.keyspace.0,
                 keyspace.0,

@@ -99,7 +99,7 @@ pub(super) fn check_receipts(history: &History) -> Checked {
                 "op-ids",
                 operation.return_ns.unwrap_or(0),
                 format!(
-                    "operations {first} and {number} on key {key:?} were both acknowledged with the same write id (dot) {}",
+                    "operations {first} and {number} on key {key:?} were both acknowledged with the same write id {}",
                     receipt.dot
                 ),
             ));

@@ -73,7 +73,9 @@ fn indispensable_zone(catalog: &Catalog) -> Option<String> {
             nodes.filter(|node| node.zone == *zone).count(),
             voters.len(),
         );
-        (2 * own >= all).then(|| format!("zone {zone} holds {own} of {all} control group voters, so losing it would lose the quorum"))
+        (2 * own >= all).then(|| {
+            format!("zone {zone} holds {own} of {all} voters of the metadata Raft group, so losing the zone would lose the quorum")
+        })
     })
 }
 
@@ -87,7 +89,7 @@ fn uneven(catalog: &Catalog, zone: ZoneId, loads: &Loads) -> Option<String> {
     let most = takers.iter().map(load).max()?;
     if most > least + 1 {
         return Some(format!(
-            "replicas are unbalanced in zone {zone}: its nodes hold between {least} and {most} each"
+            "replicas are unbalanced in zone {zone}: its nodes hold between {least} and {most} replicas each"
         ));
     }
     let draining = catalog.members.draining.iter();
@@ -188,6 +190,6 @@ mod tests {
         assert_eq!(misplaced(&catalog), None);
         catalog.control_voters = (1..=5).map(voter).collect();
         let found = misplaced(&catalog).unwrap();
-        assert!(found.contains("3 of 5 control group voters"), "{found}");
+        assert!(found.contains("3 of 5 voters of the metadata"), "{found}");
     }
 }

@@ -68,7 +68,7 @@ pub(super) fn check_fence(history: &History, lineage: &Lineage, at_ns: u64) -> C
         let late = ended.filter(|ended| *ended < operation.attempt_ns);
         if let Some(ended) = late.filter(|_| is_linearizable(operation)) {
             let message = format!(
-                "op {number} was sent at {} ms and served by keyspace {}, whose home zone had stopped at {} ms after a \
+                "op {number}, sent at {} ms, was served by old keyspace {}, which should have stopped serving at {} ms because a \
                  mirror was promoted",
                 operation.attempt_ns / MS,
                 operation.keyspace.0,
@@ -102,8 +102,8 @@ pub(super) fn check_listed(key: &KeyHistory<'_>, state: &FinalState) -> Checked 
             write.origin >= serving || came(state, write, serving) == Came::Surely
         }) {
             let message = format!(
-                "write {} to key {:?} is listed as recovered from the old home zone ({}), but keyspace {} already had it or \
-                 it never existed",
+                "write {} to key {:?} is wrongly listed as recovered after a failover ({}): either the promoted keyspace {} \
+                 already had it, or it never existed",
                 row.dot,
                 key.name,
                 name(row.became),
@@ -124,7 +124,8 @@ pub(super) fn check_listed(key: &KeyHistory<'_>, state: &FinalState) -> Checked 
             || rows.iter().any(|row| row.dot == write.dot);
         if is_lacked && !may_be_missing {
             let message = format!(
-                "write {} to key {:?} was recovered from keyspace {} after the promotion, but is not in the list of recovered writes",
+                "write {} to key {:?} existed only in old keyspace {} when a mirror was promoted, but is missing from the \
+                 list of writes recovered from that keyspace",
                 key.show(place),
                 key.name,
                 promoted.before.0

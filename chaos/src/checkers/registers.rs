@@ -115,7 +115,8 @@ fn take_read(
             [only] => (*only).clone(),
             _ => {
                 let message = format!(
-                    "op {number} read {} conflicting values of key {key:?}, which only one zone writes",
+                    "op {number} read {} conflicting values of key {key:?}, but conflicts are impossible because only one \
+                     zone writes that key",
                     values.len()
                 );
                 return Err(Violation::new("registers", return_ns, message));
@@ -187,7 +188,7 @@ fn check_spans(key: &Bytes, spans: &[Span<'_>]) -> Checked {
                     "registers",
                     other.from,
                     format!(
-                        "register {key:?} is not linearizable: ops {:?} cannot be ordered with ops {:?}",
+                        "register {key:?} is not linearizable: ops {:?} can be ordered neither before nor after ops {:?}",
                         span.cluster.operations, other.cluster.operations
                     ),
                 ));

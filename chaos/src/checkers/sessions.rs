@@ -281,7 +281,7 @@ fn missing(history: &History, visit: &Visit<'_>, (number, dot): (usize, Dot)) ->
     let at_ns = visit.operation.return_ns.unwrap_or_default();
     let place = visit.number;
     let message = format!(
-        "read {place} of key {key} ({level} level) missed write {dot} of operation {number}"
+        "operation {place}, a {level} read of key {key}, missed write {dot} of operation {number}"
     );
     let concerned = [number, place].into_iter();
     let details = concerned.filter_map(|number| {

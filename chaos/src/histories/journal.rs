@@ -144,7 +144,7 @@ pub fn read(text: &str) -> Result<Vec<Entry>, BadHistory> {
                 .ok_or_else(|| bad("the event has no :f field"))?;
             if open.insert(process, entries.len()).is_some() {
                 return Err(bad(
-                    "the process invokes an operation before its previous one completed",
+                    "this event's :process invokes an operation before its previous one has completed",
                 ));
             }
             entries.push(Entry {
@@ -155,8 +155,9 @@ pub fn read(text: &str) -> Result<Vec<Entry>, BadHistory> {
         }
         let place = open.remove(&process);
         let entry = place.and_then(|place| entries.get_mut(place));
-        let entry = entry
-            .ok_or_else(|| bad("the process completes an operation that it did not invoke"))?;
+        let entry = entry.ok_or_else(|| {
+            bad("this event completes an operation that its :process did not invoke")
+        })?;
         entry.status = status(kind)
             .ok_or_else(|| bad("unknown :type, expected :invoke, :ok, :fail or :info"))?;
         entry.complete_ns = Some(time);

@@ -83,13 +83,13 @@ fn say_untried(run: &Run) {
     if !missing.is_empty() {
         let missing = missing.join(", ");
         eprintln!(
-            "{}: the run did not exercise these required guarantees: {missing}; change the load, or list the required \
+            "{}: the run did not exercise these required guarantees: {missing}; change the load, or list only the other \
              guarantees in `hold`",
             run.label
         );
     } else if run.verdict() == Held::NotTried {
         eprintln!(
-            "{}: the experiment requires no guarantees; list some in `hold`, or remove `hold` to use the defaults",
+            "{}: the experiment has no guarantees to check; list some in its `hold` setting, or remove `hold` to use the defaults",
             run.label
         );
     }

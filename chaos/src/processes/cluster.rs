@@ -52,7 +52,7 @@ impl Cluster {
     /// Writes the cluster file; nothing is started yet.
     pub fn create(setting: &Setting) -> Result<Self, String> {
         let plan = Plan::free(setting.shape, setting.first_subnet)
-            .ok_or("no free subnet in 127.78.0.0/16")?;
+            .ok_or("cannot start the test cluster: no loopback subnet in 127.78.0.0/16 is free")?;
         let cluster = Self {
             plan,
             program: find_program(setting.program.as_deref())?,
@@ -151,7 +151,7 @@ impl Cluster {
         let process = self
             .processes
             .get_mut(&node.name)
-            .ok_or("the node was not started")?;
+            .ok_or("internal error: waiting for a node that was never started")?;
         let ready = process.ready(&places, READY_TIME_MAX).await;
         ready.map_err(|why| format!("node {} failed to start: {why}", node.name))
     }

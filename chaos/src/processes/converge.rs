@@ -27,7 +27,9 @@ pub(crate) async fn converged(admin: &Admin, keyspace: &str) -> Result<u64, Stri
                 return Ok(digests.first().map_or(0, |(_, keys)| *keys));
             }
             (entries, digests) => {
-                format!("{entries:?} log entries are not replicated, digests {digests:?}")
+                format!(
+                    "log entries not yet replicated: {entries:?}; data digests of the zones: {digests:?}"
+                )
             }
         };
         if Instant::now() >= until {

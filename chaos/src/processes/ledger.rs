@@ -164,7 +164,7 @@ impl KeyRecord {
             match &attempt.told {
                 Told::Refused => Some(format!("value {value} is readable, but its write was rejected")),
                 Told::Acknowledged(other) if other != dot => Some(format!(
-                    "value {value} has write id (dot) {dot}, but was acknowledged as {other}"
+                    "value {value} has write id {dot}, but its write was acknowledged with id {other}"
                 )),
                 Told::Acknowledged(_) | Told::Unknown => {
                     replaced.contains(value.as_str()).then(|| {
@@ -287,6 +287,6 @@ mod tests {
     #[test]
     fn a_write_is_held_under_the_dot_it_was_acknowledged_as() {
         let other = Told::Acknowledged("dot-other".to_owned());
-        assert!(check(&[("1", &[], other)], &["1"]).contains("was acknowledged as dot-other"));
+        assert!(check(&[("1", &[], other)], &["1"]).contains("acknowledged with id dot-other"));
     }
 }

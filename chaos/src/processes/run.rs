@@ -130,7 +130,7 @@ async fn experiment_in(args: &LocalArgs, folder: &Path) -> Result<Vec<String>, S
     );
     if args.lossy {
         println!(
-            "discarded at the kills because they were not fsynced: {} file writes, {} directory changes",
+            "changes discarded because they were not fsynced when a node was killed: {} file writes, {} directory changes",
             world.lost.writes, world.lost.entries
         );
     }

@@ -46,7 +46,7 @@ pub(super) fn text(error: impl ToString) -> String {
 pub(super) fn three(delays_ms: &[u64]) -> Result<[u64; 3], String> {
     <[u64; 3]>::try_from(delays_ms).map_err(|_other| {
         format!(
-            "--delays-ms needs three values such as 30,50,70, but got {}",
+            "--delays-ms needs three values such as 30,50,70, but got {} value(s)",
             delays_ms.len()
         )
     })

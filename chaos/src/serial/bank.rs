@@ -70,7 +70,7 @@ fn check_total(opening: &Opening, total: i64, read: &BankRead) -> Option<Finding
         return None;
     }
     let message = format!(
-        "a read returned {} of {} accounts with a total balance of {sum}, expected {total}",
+        "a read returned {} of {} accounts with a total balance of {sum}; expected all accounts and a total of {total}",
         read.balances.len(),
         opening.len()
     );

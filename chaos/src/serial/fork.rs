@@ -72,7 +72,7 @@ fn check_time(sorted: &[&GroupRead]) -> Option<Finding> {
 fn finding(one: &GroupRead, other: &GroupRead, what: &str) -> Finding {
     let show = |read: &GroupRead| {
         format!(
-            "read of group {} from {} to {} ns saw {:?}",
+            "a read of key group {} (started at {} ns, finished at {} ns) saw {:?}",
             read.group, read.invoke_ns, read.complete_ns, read.written
         )
     };

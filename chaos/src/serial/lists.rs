@@ -215,7 +215,7 @@ impl<'a> List<'a> {
                 .filter(|source| !source.is_last && source.txn != number)
             {
                 let message = format!(
-                    "T{number} read key {key} up to {value}, an intermediate state of T{}",
+                    "T{number} read a list from key {key} that ends in {value}, but T{} appended more values in the same transaction",
                     source.txn
                 );
                 return Some(known.finding(Anomaly::G1b, &[source.txn, number], message));
@@ -235,7 +235,7 @@ impl<'a> List<'a> {
         for (number, base) in prefixes.filter(|(number, _)| appended.contains(number)) {
             if let Some(other) = updates.insert(base.len(), *number) {
                 let message = format!(
-                    "T{other} and T{number} both read {} values from key {key} and then appended to it",
+                    "T{other} and T{number} both read the same list of {} values from key {key} and then appended to it (lost update)",
                     base.len()
                 );
                 return Some(known.finding(Anomaly::LostUpdate, &[other, *number], message));

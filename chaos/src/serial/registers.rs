@@ -83,7 +83,7 @@ impl Registers {
                     }
                     if expected != *value {
                         let message = format!(
-                            "T{number} read {} from key {key}, but its own earlier steps require {}",
+                            "T{number} read {} from key {key}, but should have read {} given its own earlier reads and writes",
                             show(*value),
                             show(expected)
                         );

@@ -29,7 +29,7 @@ pub fn findings(reads: &[PairRead]) -> Vec<Finding> {
              x,
              y,
          }| {
-            let message = format!("write skew: pair {pair} was read as {x} and {y}, but its sum must never be negative");
+            let message = format!("write skew: the two keys of pair {pair} were read as {x} and {y}, but their sum must never be negative");
             Finding::new(Anomaly::WriteSkew, *complete_ns, message)
         },
     );

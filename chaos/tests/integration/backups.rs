@@ -89,6 +89,6 @@ fn a_node_that_forgets_whose_rights_were_taken_away_is_found() {
         .and_then(|found| found.violation)
         .map(|found| found.message);
     let message = message.unwrap_or_default();
-    let says_so = message.contains("has users of revision") || message.contains(" has user-");
+    let says_so = message.contains("of the user list") || message.contains("change to user user-");
     assert!(says_so, "{message:?}");
 }

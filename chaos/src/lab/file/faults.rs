@@ -238,7 +238,9 @@ impl RawFault {
         match idle {
             Some((field, at)) => Err(Mistake {
                 at,
-                what: format!("{field}: this key does not apply to this kind of fault; remove it"),
+                what: format!(
+                    "{field}: this setting does not apply to this kind of fault; remove it"
+                ),
             }),
             None => Ok(()),
         }

@@ -129,7 +129,7 @@ fn only<T>(
     match given {
         Some(given) if !modes.contains(&mode) => {
             let what = format!(
-                "{field}: this key does not apply to mode {}; remove it",
+                "{field}: this setting does not apply to mode {}; remove it",
                 mode.name()
             );
             Err(Mistake::at(given, what))

@@ -111,7 +111,8 @@ fn experiment(
             let ms = duration_ms("length", length)?;
             if ms < last_ms || ms > LENGTH_MS_MAX {
                 let what = format!(
-                    "length: {} must be between the end of the last fault ({last_ms} ms) and one hour",
+                    "length: {} is out of range; the experiment must last until its last fault ends (at {last_ms} ms), and \
+                     at most one hour",
                     length.get_ref()
                 );
                 return Err(Mistake::at(length, what));

@@ -75,7 +75,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "for = \"15s\"",
         "for = \"15s\"\nby = \"5s\"",
-        "line 11: by: this key does not apply to this kind of fault",
+        "line 11: by: this setting does not apply to this kind of fault",
     ),
     (
         "for = \"15s\"",
@@ -90,7 +90,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "mode = \"sync\"",
         "mode = \"async\"\nack = \"all\"",
-        "line 7: ack: this key does not apply to mode async",
+        "line 7: ack: this setting does not apply to mode async",
     ),
     (
         "mode = \"sync\"",
@@ -110,7 +110,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "zones = [",
         "length = \"2s\"\nzones = [",
-        "line 2: length: 2s must be between",
+        "line 2: length: 2s is out of range",
     ),
     (
         "\"oslo\"]",

@@ -89,7 +89,7 @@ async fn measure(args: &CacheArgs, folder: &Path) -> Result<Report, String> {
     );
     if time <= max_age {
         return Err(
-            "each phase must last longer than --max-age-ms to test the bound; increase --seconds"
+            "--seconds is too short: each phase must last longer than --max-age-ms so that cached values can expire"
                 .to_owned(),
         );
     }

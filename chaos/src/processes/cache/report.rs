@@ -55,7 +55,7 @@ impl Report {
         for phase in phases.iter().filter(|phase| phase.oldest > max_age) {
             let (oldest, bound) = (table::ms(phase.oldest), table::ms(max_age));
             wrong.broken.push(format!(
-                "{}: a cached value was {oldest} out of date, which exceeds the bound of {bound}",
+                "{}: a cached value was out of date by {oldest}, more than the cache's maximum age of {bound}",
                 phase.name
             ));
         }

@@ -107,7 +107,7 @@ impl Report {
         }
         let (median, most) = (self.median_timeouts, self.most_timeouts);
         wrong.expect(median <= WANTED, || {
-            format!("the median shard accepted writes again after {median:.2} election timeouts, but the target is {WANTED}")
+            format!("shards took a median of {median:.2} election timeouts to accept writes again, but the target is at most {WANTED}")
         });
         wrong.expect(most <= AT_MOST, || {
             format!("the slowest shard accepted writes again after {most:.2} election timeouts, but the limit is {AT_MOST}")
@@ -115,7 +115,7 @@ impl Report {
         for (reason, refusals) in &self.refused {
             wrong.expect(refusals.most_ms <= ms(REFUSED_WITHIN), || {
                 format!(
-                    "the minority side was slow to return {reason}: {:.0} ms",
+                    "the minority side of the partition took too long to return the error {reason}: {:.0} ms",
                     refusals.most_ms
                 )
             });
@@ -129,26 +129,29 @@ fn judge_cut(number: usize, cut: &Cut, wrong: &mut Wrong) {
     let not = cut.went_on.iter().filter(|shard| shard.is_none()).count();
     if not > 0 {
         broken(format!(
-            "{not} shards accepted no writes on the majority side"
+            "{not} shards accepted no writes on the majority side of the partition"
         ));
     }
     for done in &cut.asked.done {
-        broken(format!("a {done} succeeded on the minority side"));
+        broken(format!(
+            "a {done} succeeded on the minority side of the partition"
+        ));
     }
     let reasons = cut.asked.refused.iter().map(|(_, reason)| reason);
     for reason in reasons.filter(|reason| !REASONS.contains(&reason.as_str())) {
         broken(format!(
-            "the minority side returned the unexpected error {reason}"
+            "the minority side of the partition returned the unexpected error {reason}"
         ));
     }
     for why in &cut.asked.unanswered {
         broken(format!(
-            "an eventual get failed on the minority side: {why}"
+            "an eventually consistent get failed on the minority side of the partition: {why}"
         ));
     }
     if cut.asked.eventual.is_empty() || cut.asked.refused.is_empty() {
         broken(
-            "no rejected request or no eventual get was recorded on the minority side".to_owned(),
+            "the minority side of the partition must both reject requests and serve eventual gets, but one of the two was \
+             never observed".to_owned(),
         );
     }
     for lost in &cut.lost {

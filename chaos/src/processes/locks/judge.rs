@@ -89,7 +89,7 @@ impl Judge {
         let before = self.announced_before.get(&holder).copied().unwrap_or(0);
         if token <= before {
             self.verdict.find(format!(
-                "contender {holder} received fencing token {token} after token {before} had been issued"
+                "contender {holder} received fencing token {token}, which is not greater than the earlier token {before}"
             ));
         }
         self.announced = self.announced.max(token);

@@ -67,7 +67,7 @@ impl Contents {
             };
             if wrong {
                 found.push(format!(
-                    "the keys of {name} have values that never existed at the same time: {:?}",
+                    "inconsistent snapshot: the keys of {name} have values that never existed at the same time: {:?}",
                     run_lengths(numbers)
                 ));
             }

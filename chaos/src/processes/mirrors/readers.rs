@@ -37,10 +37,13 @@ impl Seen {
         let mut found = contents.mixed(keys, shards);
         if let Some((last, shown)) = &self.last {
             if generation < *last {
-                found.push(format!("the mirror went back to generation {generation} after serving generation {last}"));
+                found.push(format!("the mirror went back to an older snapshot: it served generation {generation} after generation {last}"));
             }
             if generation == *last && contents != *shown {
-                found.push("two reads of the same generation returned different data".to_owned());
+                found.push(
+                    "two reads of the same mirror snapshot (generation) returned different data"
+                        .to_owned(),
+                );
             }
         }
         self.generations += u64::from(
@@ -170,11 +173,15 @@ async fn shown(client: &Client) -> Result<Option<(u64, Contents)>, Unread> {
         for entry in page.entries {
             let generation = entry.mirror.as_ref().map(|stamp| stamp.generation);
             let generation = generation.ok_or_else(|| {
-                Unread::Strange("a response from a mirror has no generation number".to_owned())
+                Unread::Strange(
+                    "a response from a mirror has no snapshot version (generation number)"
+                        .to_owned(),
+                )
             })?;
             if *of.get_or_insert(generation) != generation {
                 return Err(Unread::Strange(
-                    "the pages of one scan came from two different generations".to_owned(),
+                    "the pages of one scan came from two different mirror snapshots (generations)"
+                        .to_owned(),
                 ));
             }
             let value = entry.value().cloned().unwrap_or_default();

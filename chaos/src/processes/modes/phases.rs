@@ -194,7 +194,7 @@ impl Bench {
             ));
         }
         if !goes_on && put.1.is_ok() {
-            broken("a put was acknowledged on the minority side".to_owned());
+            broken("a put was acknowledged on the minority side of the partition".to_owned());
         }
         for (what, time) in [("put", put.0), ("linearizable get", get.0)] {
             if time > REFUSED_WITHIN {

@@ -19,13 +19,13 @@ pub(super) fn check(operations: &[Operation], values: &BTreeMap<String, i64>) ->
         };
         if !is_allowed {
             violations.push(format!(
-                "{kind:?} {id} took effect {times} times, and its reply was {reply:?}"
+                "operation {id} ({kind:?}) took effect {times} times, which contradicts its reply {reply:?}"
             ));
         }
         let taken = operation.source().map_or(times, |source| -value(&source));
         if taken != times {
             violations.push(format!(
-                "{kind:?} {id} subtracted {taken} from one key, but added {times} to the other"
+                "operation {id} ({kind:?}) was not atomic: it subtracted {taken} from one key, but added {times} to the other"
             ));
         }
         shared += if *kind == Kind::SharedScript {
@@ -37,7 +37,7 @@ pub(super) fn check(operations: &[Operation], values: &BTreeMap<String, i64>) ->
     let counted = value(SHARED_KEY);
     if counted != shared {
         violations.push(format!(
-            "{shared} scripts incremented the shared key, but its value is {counted}"
+            "{shared} scripts each added 1 to the same key, but the key's value is {counted}"
         ));
     }
     violations

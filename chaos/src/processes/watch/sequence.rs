@@ -63,7 +63,7 @@ impl Sequence {
         missing
             .map(|(key, of)| {
                 format!(
-                    "{key}: the watch delivered values only up to {}, but {} were acknowledged",
+                    "{key}: the watch delivered values only up to {}, but values up to {} were acknowledged",
                     of.seen, of.acknowledged
                 )
             })
@@ -77,7 +77,7 @@ impl Sequence {
         invented
             .map(|(key, of)| {
                 format!(
-                    "{key}: the watch delivered values up to {}, but at most {} were written",
+                    "{key}: the watch delivered values up to {}, but no value above {} was written",
                     of.seen,
                     most(of)
                 )

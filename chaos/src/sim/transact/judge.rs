@@ -253,7 +253,7 @@ fn claims(records: &[&Record]) -> Checked {
                 .map(|found| String::from_utf8_lossy(&found.key).into_owned())
                 .collect();
             let message = format!(
-                "phantom read: key group {group} in zone {} must contain at most one key, but contains {}",
+                "phantom read: transactions keep at most one key in key group {group}, but a read in zone {} found these keys: {}",
                 record.zone + 1,
                 names.join(", ")
             );

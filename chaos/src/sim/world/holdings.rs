@@ -91,7 +91,7 @@ impl World {
             return Ok(());
         }
         let what = format!(
-            "n{}: {shard:?} has {found} keys, but its key count is {counted:?}",
+            "n{}: {shard:?} has {found} keys, but a count query returned {counted:?}",
             node + 1
         );
         Err(Violation::new("read", self.queue.now(), what))

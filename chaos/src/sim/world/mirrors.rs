@@ -48,7 +48,7 @@ impl World {
             if !has {
                 let message = format!(
                     "the mirror of keyspace {keyspace} in zone {zone} has moved, but node {node} has no data for shard {} of \
-                     the current generation {shown}",
+                     the mirror's current snapshot (generation {shown})",
                     shard.0
                 );
                 return Err(Violation::new("mirrors", self.queue.now(), message));

@@ -167,7 +167,7 @@ impl World {
             return Ok(());
         };
         let message = format!(
-            "n{} served a read from an outdated copy of its disk, although its peer n{} knew of a newer one",
+            "n{} was restarted from an old copy of its disk and served a read, although its peer n{} knew that the disk was outdated",
             node + 1,
             witness + 1
         );

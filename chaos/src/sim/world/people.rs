@@ -109,7 +109,7 @@ impl World {
             let known = self.nodes.get(node)?.users()?.revision;
             (known < wanted).then(|| {
                 format!(
-                    "n{} has users of revision {known}, but revision {wanted} was acknowledged",
+                    "n{} still has version {known} of the user list, but version {wanted} was acknowledged",
                     node + 1
                 )
             })
@@ -128,7 +128,7 @@ impl World {
             })?;
             let found = users.users.get(user);
             Some(format!(
-                "n{} has {user} as {found:?}, which misses an acknowledged change",
+                "n{} is missing an acknowledged change to user {user}; its record is {found:?}",
                 node + 1
             ))
         };

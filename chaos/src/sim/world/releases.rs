@@ -125,7 +125,10 @@ impl World {
             let catalog = machine.catalog()?;
             if catalog.level < Level::NEWEST {
                 let level = catalog.level;
-                return Some(format!("n{} is still at feature level {level}", node + 1));
+                return Some(format!(
+                    "n{} is not upgraded yet: its feature level (cluster version) is {level}",
+                    node + 1
+                ));
             }
             let groups = catalog
                 .open_keyspaces()
@@ -136,7 +139,7 @@ impl World {
                 if let Some(meta) = meta.filter(|meta| meta.level < Level::NEWEST) {
                     let (id, level) = (group.id, meta.level);
                     return Some(format!(
-                        "n{}: group {id} is still at feature level {level}",
+                        "n{}: Raft group {id} is not upgraded yet: its feature level (cluster version) is {level}",
                         node + 1
                     ));
                 }

@@ -142,7 +142,7 @@ impl World {
         let states = &self.newest.zone_states.retiring;
         if !self.is_retired(retires.zone) {
             return Some(format!(
-                "zone {} is not retired yet: {states:?}",
+                "the permanent removal (retirement) of zone {} has not finished: {states:?}",
                 retires.zone + 1
             ));
         }

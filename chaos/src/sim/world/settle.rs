@@ -228,7 +228,7 @@ impl World {
                 }
                 (Question::Write { operation, .. }, Some(Ok(Response::Written(receipt)))) => {
                     written.push((*operation, receipt.clone()));
-                    Some("a final test write was only just acknowledged".to_string())
+                    Some("a final test write may not have replicated yet".to_string())
                 }
                 (Question::Read { zone, shard }, Some(Ok(Response::Read(answer)))) => {
                     self.unlike_home(*zone, *shard, answer)
@@ -269,7 +269,7 @@ impl World {
         };
         let mut there = (0..self.nodes.len()).filter(|node| self.is_there(*node));
         let node = there.find(|node| !knows(node))?;
-        let told = "does not know the id of the current keyspace";
+        let told = "has not yet learned the keyspace's current id";
         Some(format!("n{} {told}, which is {}", node + 1, serving.0))
     }
 
@@ -369,7 +369,7 @@ impl World {
             .count();
         if held != expected {
             return Some(format!(
-                "n{} core {core} holds {held} of {expected} groups",
+                "n{} core {core} runs {held} Raft groups, expected {expected}",
                 node + 1
             ));
         }
@@ -384,7 +384,7 @@ impl World {
             }
             if self.settle.phase == Phase::Forgetting && status.op_ids > 0 {
                 return Some(format!(
-                    "n{} has not discarded its expired op ids: {status:?}",
+                    "n{} has not discarded its expired op ids (idempotency keys): {status:?}",
                     node + 1
                 ));
             }

@@ -145,7 +145,10 @@ pub(super) async fn has_keyspace(admin: &Admin) -> Result<bool, String> {
     }
     match known.len() {
         1 => Ok(known.iter().any(Option::is_some)),
-        _ => Err("the nodes disagree on the keyspace's current state".to_owned()),
+        _ => Err(
+            "the nodes do not agree yet on whether the experiment's keyspace exists, or on its id"
+                .to_owned(),
+        ),
     }
 }
 
