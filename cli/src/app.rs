@@ -148,7 +148,8 @@ impl Session {
         std::fs::write(file, format!("{token}\n")).map_err(|error| {
             let file = file.display();
             Failure::other(format!(
-                "cannot update session file {file}: {error}. The command took effect, but the session token does not include it"
+                "cannot update session file {file}: {error}. The command took effect, but later session reads that use this file \
+                 may not see its result"
             ))
         })
     }

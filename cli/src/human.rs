@@ -298,7 +298,7 @@ pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
         (0, false) => "mirror state unknown".to_owned(),
         (0, true) => "no snapshot received yet".to_owned(),
         (generation, _) => format!(
-            "generation {generation}, {} ms old, {} keys and {} bytes transferred",
+            "snapshot generation {generation}, {} ms old, {} keys and {} bytes transferred",
             zone.age_ms, zone.keys, zone.bytes
         ),
     };
@@ -328,14 +328,20 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Stri
         0 => String::new(),
         keys => {
             format!(
-                " At least {keys} changed keys were missing at promotion, because a later snapshot arrived only in part."
+                " The promoted mirror was missing changes to at least {keys} keys, because it had received only part of the next snapshot."
             )
         }
     };
     let returned = match divergence.returned.as_str() {
-        "whole" => "All writes that it accepted after the snapshot have been recovered.",
-        "given_up" => "Recovery of the writes that it accepted after the snapshot was abandoned.",
-        _ => "Writes that it accepted after the snapshot will be recovered when it reconnects.",
+        "whole" => {
+            "All writes that the old home zone accepted after the snapshot have been recovered."
+        }
+        "given_up" => {
+            "Recovery of the writes that the old home zone accepted after the snapshot was abandoned."
+        }
+        _ => {
+            "Writes that the old home zone accepted after the snapshot will be recovered when it reconnects."
+        }
     };
     format!(
         "Keyspace {keyspace} was promoted from snapshot generation {}, taken at {}.{lacking}\nThe old home zone {} {heard}. {returned}",

@@ -117,11 +117,11 @@ pub(crate) fn whereabouts() -> String {
             "profiles are unavailable, because neither XDG_CONFIG_HOME nor HOME is set".to_owned()
         }
         Some(path) if path.exists() => format!(
-            "select one from {} with: kv profile use NAME",
+            "select a profile from {} with: kv profile use NAME",
             path.display()
         ),
         Some(path) => format!(
-            "{} does not exist yet, create it with: kv profile set NAME --endpoints HOST:PORT",
+            "the profile file {} does not exist yet; create a profile with: kv profile set NAME --endpoints HOST:PORT",
             path.display()
         ),
     }

@@ -74,7 +74,8 @@ pub(crate) fn not_serving(survey: &Survey<'_>) -> Option<Finding> {
 
 fn retiring(zone: &pb::Zone) -> Option<Finding> {
     let name = zone.retiring.as_ref().map(|_| &zone.name)?;
-    let advice = "The retirement continues automatically. To follow its progress:";
+    let advice =
+        "The removal of the zone from the cluster continues automatically. To follow its progress:";
     Some(
         Finding::warn(format!("Zone {name} is being retired"), advice)
             .by(format!("kv zone retire {name}")),
@@ -162,7 +163,7 @@ fn keyspace(status: &pb::KeyspaceStatus, zone: &str, now_ms: u64) -> Option<Find
         return Some(
             Finding::bad(
                 what,
-                "Make a zone that mirrors the keyspace its new home zone:",
+                "To accept writes again, promote a zone that has a mirror (read-only copy) of the keyspace:",
             )
             .by(format!("kv promote {name} --zone ZONE --force"))
             .at(lost),
@@ -193,7 +194,8 @@ fn keyspace(status: &pb::KeyspaceStatus, zone: &str, now_ms: u64) -> Option<Find
     } else {
         format!(" --zone {zone}")
     };
-    let advice = "A client may still hold a lock that was granted before the zone lost its disks. If you are sure that no client does:";
+    let advice = "A client may still hold a lock that was granted before the zone lost its disks. If you are sure that no client \
+        holds such a lock, allow locking again with:";
     Some(
         Finding::warn(
             format!("Keyspace {name} grants no locks until {until}"),

@@ -45,7 +45,7 @@ fn isolated(survey: &Survey<'_>, zone: &str, ms: u64) -> Finding {
         );
     }
     let advice = "If the zone will come back, wait: its unreplicated writes are safe on its disks. If it is permanently lost, see \
-        docs/operations/disaster-recovery.md before you retire it with:";
+        docs/operations/disaster-recovery.md before you remove it from the cluster with:";
     Finding::bad(
         format!("Zone {zone} has been down or partitioned {since}"),
         advice,

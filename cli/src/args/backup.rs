@@ -20,8 +20,8 @@ pub(crate) enum BackupCommand {
     Verify(BackupShowArgs),
     /// Delete old backups, and the files that no remaining backup needs
     Prune(BackupPruneArgs),
-    /// Test a restore: restore into a temporary keyspace, compare it with the backup and delete it. Reports the age of the data and the
-    /// restore time
+    /// Test a restore: restore into a temporary keyspace, compare it with the backup and delete it. Reports how old the backed-up data is
+    /// and how long the restore took
     Rehearse(BackupRehearseArgs),
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct BackupShowArgs {
 pub(crate) struct BackupPruneArgs {
     #[command(flatten)]
     pub(crate) dest: DestArgs,
-    /// Keep the newest N backups of each keyspace, and the newest N complete backups
+    /// Keep the newest N backups of each keyspace, and the newest N backups that contain all keyspaces
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) keep: u32,
 }
@@ -81,7 +81,8 @@ pub(crate) struct BackupCreateArgs {
     /// Read the backup back and compare it with the data on the nodes
     #[arg(long)]
     pub(crate) check: bool,
-    /// Start over in a destination whose earlier backups are missing. By default kv assumes that its volume is not mounted, and fails
+    /// Start a new series of backups although the earlier backups are missing from the destination. Without this option, the command
+    /// fails in that case, because the backup disk may not be mounted
     #[arg(long)]
     pub(crate) anew: bool,
 }
@@ -116,7 +117,7 @@ pub(crate) struct RestoreArgs {
     /// Restore every keyspace under its original name. Existing keyspaces with these names must be empty
     #[arg(long, conflicts_with = "keyspace")]
     pub(crate) all: bool,
-    /// Keyspace to restore with --as. Required if the backup contains several
+    /// Keyspace in the backup to restore under the name given with --as. Required if the backup contains several
     #[arg(
         id = "keyspace",
         long = "keyspace",

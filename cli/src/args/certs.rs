@@ -36,8 +36,8 @@ pub(crate) enum CertsCommand {
         /// Create an operator certificate, which also allows administering the cluster
         #[arg(long)]
         admin: bool,
-        /// Certificate generation number, as shown by `kv user list`. Required after `kv user revoke`, or after a deleted user is
-        /// created again
+        /// Number that distinguishes the new certificate from the user's revoked ones; `kv user list` shows the number to use. Required
+        /// after `kv user revoke`, or after a deleted user is created again
         #[arg(long, value_name = "NUMBER")]
         life: Option<u32>,
         #[command(flatten)]

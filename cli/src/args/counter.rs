@@ -20,11 +20,13 @@ pub(crate) enum CounterCommand {
         /// Expire the counter after this time, such as 60s. Applies only if this command creates the counter
         #[arg(long, value_parser = parse::timeout)]
         ttl: Option<Duration>,
-        /// Zones that must store the write before it is acknowledged: zone (the minimum for the keyspace's mode), zones:N or all
+        /// How many zones must store the write before it is acknowledged: `zone` (only as many as the keyspace's replication mode
+        /// requires), `zones:N` (at least N) or `all`
         /// [default: zone]
         #[arg(long, value_name = "LEVEL", value_parser = parse::write_level)]
         write_level: Option<WriteLevel>,
-        /// Retry an earlier increment by its op id (idempotency key). Use the same zone: another zone would count it again
+        /// Op id (idempotency key) of an earlier increment to retry. Send the retry to the same zone as the original, because another
+        /// zone would count the increment again
         #[arg(long, value_name = "ID")]
         op_id: Option<OpId>,
     },

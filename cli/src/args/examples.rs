@@ -25,7 +25,7 @@ pub(super) const GET: &str = "\
 Examples:
   value=$(kv get greeting)                # text is printed with one trailing newline, binary data unchanged
   kv get logo --raw >logo.png             # the exact bytes
-  kv get greeting --json | jq .siblings   # every version, with the zone and time of its write
+  kv get greeting --json | jq .siblings   # all concurrent values, each with the zone and time of its write
 
 Exit codes: 0 success, 3 key not found, 4 the key has conflicting values, 5 the cluster is unavailable.
 If standard output is not a terminal, it receives only the value. Messages go to standard error.";
@@ -48,10 +48,11 @@ and all of its values.";
 
 pub(super) const RESOLVE: &str = "\
 Examples:
-  kv resolve greeting --choose DOT        # keep one value; `kv get greeting` lists the dots
+  kv resolve greeting --choose DOT        # keep one value; DOT is its write id, as shown by `kv get greeting`
   kv resolve --all --with 'jq -r \"[.siblings[].value | strings] | max\"'
 
-Only the versions that kv has read are replaced. A write that arrives in the meantime is preserved.";
+kv resolve reads the conflicting values and replaces only those. A write that arrives after that read
+is preserved.";
 
 pub(super) const WATCH: &str = "\
 Examples:
@@ -59,7 +60,8 @@ Examples:
   kv watch --prefix order/ --json | while read -r change; do echo \"$change\"; done
   kv watch --prefix order/ --from REVISION
 
-When the watch exits, including on a signal, it prints the revision to resume from on standard error.";
+When the watch exits, including on a signal, it prints its position (REVISION) on standard error.
+Pass that position to --from to resume the watch.";
 
 pub(super) const LOCK: &str = "\
 Examples:
@@ -80,8 +82,8 @@ Examples:
   kv keyspace alter carts --mode sync
   kv keyspace alter carts --zones us-east,eu-west,ap-south
 
-Settings that you omit keep their current values. The exception is --mode, which resets the options
-of the previous mode to their defaults.";
+Settings that you omit keep their current values. However, if you pass --mode, the options of the
+previous mode are reset to their defaults.";
 
 pub(super) const FAILOVER: &str = "\
 Examples:
@@ -94,7 +96,7 @@ Examples:
   kv promote prices --zone eu-west --force
 
 Writes that the old home zone accepted after the mirror's last snapshot are missing until that zone
-returns. `kv divergence` reports them. If the home zone is still reachable, use `kv failover` instead,
+returns. `kv divergence` lists them. If the home zone is still reachable, use `kv failover` instead,
 which loses no writes.";
 
 pub(super) const BACKUP: &str = "\

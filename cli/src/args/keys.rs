@@ -23,7 +23,8 @@ pub(crate) struct KeyArgs {
 /// What a write replaces, and how safe it must be.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct WriteArgs {
-    /// Replace only the versions returned by an earlier read. TOKEN is the `context` field of `kv get --json`
+    /// Replace only the values that an earlier read returned, and keep any written since. TOKEN is the `context` field in the output of
+    /// `kv get --json`
     #[arg(long, value_name = "TOKEN", group = "intent")]
     pub(crate) context: Option<Context>,
     /// Replace all versions of the key in this zone, including conflicting ones
@@ -32,17 +33,19 @@ pub(crate) struct WriteArgs {
     /// Apply the change only if the key does not exist
     #[arg(long, group = "intent")]
     pub(crate) if_absent: bool,
-    /// Apply the change only if the key has not changed since the read that returned this context
+    /// Apply the change only if the key has not changed since an earlier read. TOKEN is the `context` field in the output of `kv get
+    /// --json`
     #[arg(long, value_name = "TOKEN", group = "intent")]
     pub(crate) if_context: Option<Context>,
     /// Apply the change only if the key has this value and no conflicting versions
     #[arg(long, value_name = "VALUE", group = "intent")]
     pub(crate) if_value: Option<OsString>,
-    /// Zones that must store the write before it is acknowledged: zone (the minimum for the keyspace's mode), zones:N or all
+    /// How many zones must store the write before it is acknowledged: `zone` (only as many as the keyspace's replication mode requires),
+    /// `zones:N` (at least N) or `all`
     /// [default: zone]
     #[arg(long, value_name = "LEVEL", value_parser = parse::write_level)]
     pub(crate) write_level: Option<WriteLevel>,
-    /// Retry an earlier write by its op id (idempotency key), so that it is applied only once in the zone
+    /// Op id (idempotency key) of an earlier write to retry. The write is applied only once, provided that the retry goes to the same zone
     #[arg(long, value_name = "ID")]
     pub(crate) op_id: Option<OpId>,
 }
@@ -81,7 +84,8 @@ pub(crate) struct GetArgs {
     /// [default: the keyspace's read level]
     #[arg(long, value_parser = parse::read_level)]
     pub(crate) level: Option<ReadLevel>,
-    /// Action if the replica is behind the session of a `--level session` read: wait, redirect (to a more current node) or fail
+    /// What a `--level session` read does if the replica does not yet have all writes that the session has made or seen: wait, redirect
+    /// (to a more current node) or fail
     /// [default: wait]
     #[arg(long, value_parser = parse::on_behind)]
     pub(crate) on_behind: Option<OnBehind>,
@@ -193,7 +197,7 @@ pub(crate) struct ResolveArgs {
     /// removed
     #[arg(long, value_name = "COMMAND", value_parser = parse::name)]
     pub(crate) with: Option<String>,
-    /// Keep only the version with this dot (the version ID that `kv get` and `kv explain` print)
+    /// Keep only the value with this write id (dot), and discard the other conflicting values. `kv get` and `kv explain` print the ids
     #[arg(long, value_name = "DOT", value_parser = parse::name)]
     pub(crate) choose: Option<String>,
     /// Number of merge commands to run concurrently with --all

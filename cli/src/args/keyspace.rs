@@ -16,7 +16,8 @@ pub(crate) enum KeyspaceCommand {
         name: String,
         #[command(flatten)]
         policy: PolicyArgs,
-        /// Number of shards, up to 256. Cannot be changed later [default: 2 per core thread of the node, at least 4]
+        /// Number of shards, up to 256. Cannot be changed later [default: twice the number of the node's core (worker) threads, at least
+        /// 4]
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         shards: u32,
     },
@@ -30,13 +31,13 @@ pub(crate) enum KeyspaceCommand {
     },
     /// List all keyspaces with their settings
     List,
-    /// Allow locks again after a zone has lost its disks, without waiting for the lost leases to expire. Use this only if no client
-    /// still holds a lock from before the loss
+    /// Let a keyspace grant locks again immediately after a zone has lost its disks. Normally it waits until all locks granted before the
+    /// loss have expired. Use this only if no client still holds such a lock
     Unlock {
         /// Keyspace name
         #[arg(value_parser = parse::name)]
         name: String,
-        /// Zone to allow locks in. Required if several zones are waiting for lost leases to expire
+        /// Zone in which to grant locks again. Required if locking is suspended in several zones after a disk loss
         #[arg(long, value_name = "ZONE", value_parser = parse::name)]
         zone: Option<String>,
         #[command(flatten)]

@@ -25,7 +25,7 @@ pub(crate) enum MapCommand {
         /// Write only if none of these fields exists
         #[arg(long)]
         if_absent: bool,
-        /// Replace the entire key in this zone, including its other fields or a plain value
+        /// Replace everything that this zone stores under the key: all other fields of the map, or a value that is not a map
         #[arg(long)]
         overwrite: bool,
         #[command(flatten)]
@@ -37,7 +37,7 @@ pub(crate) enum MapCommand {
         key: KeyArgs,
         /// Field to print [default: all fields]
         field: Option<OsString>,
-        /// Print the field values that were superseded by a newer, concurrent write from another zone
+        /// Print the field values that lost under last-writer-wins to a concurrent write from another zone
         #[arg(long, conflicts_with = "field")]
         lost: bool,
         /// Read consistency: linearizable, session, bounded:AGE (such as bounded:500ms), eventual or zones:N
@@ -75,11 +75,12 @@ pub(crate) struct FieldsArgs {
     /// Expire the entire map after this time, such as 1h [default: keep the current expiry time]
     #[arg(long, value_parser = parse::timeout)]
     pub(crate) ttl: Option<Duration>,
-    /// Zones that must store the write before it is acknowledged: zone (the minimum for the keyspace's mode), zones:N or all
+    /// How many zones must store the write before it is acknowledged: `zone` (only as many as the keyspace's replication mode requires),
+    /// `zones:N` (at least N) or `all`
     /// [default: zone]
     #[arg(long, value_name = "LEVEL", value_parser = parse::write_level)]
     pub(crate) write_level: Option<WriteLevel>,
-    /// Retry an earlier write by its op id (idempotency key). Send the retry to the same zone as the original
+    /// Op id (idempotency key) of an earlier write to retry. Send the retry to the same zone as the original
     #[arg(long, value_name = "ID")]
     pub(crate) op_id: Option<OpId>,
 }

@@ -8,7 +8,7 @@ use crate::parse;
 /// What to do with the mirrors of a keyspace.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum MirrorCommand {
-    /// Show which snapshot each mirror zone serves, and its age
+    /// Show which snapshot each mirror (read-only copy in another zone) serves, and how old that snapshot is
     Status {
         /// Name of a snapshot keyspace
         #[arg(value_parser = parse::name)]

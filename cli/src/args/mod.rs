@@ -117,7 +117,8 @@ pub(crate) struct Global {
     /// Print results and errors as JSON, one object per line
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// Session token for `--level session` reads, or a file in which kv keeps the token up to date
+    /// Session for read-your-writes consistency (`--level session`): either a session token, or a file in which kv stores the token and
+    /// updates it
     #[arg(
         long,
         global = true,
@@ -205,7 +206,7 @@ pub(crate) enum ClusterCommand {
     Backup(Box<BackupCommand>),
     /// Restore keyspaces from a backup. Restore one keyspace under a new name, or all of them into a new cluster
     Restore(Box<RestoreArgs>),
-    /// Show each version of a key, its origin, and which zones have it
+    /// Show each stored version of a key, where it was written, and which zones have received it
     Explain(KeyArgs),
     /// List keys with conflicting values from concurrent writes
     Conflicts(ConflictsArgs),
@@ -217,8 +218,8 @@ pub(crate) enum ClusterCommand {
     /// Manage the read-only mirrors of a snapshot keyspace
     #[command(subcommand)]
     Mirror(MirrorCommand),
-    /// Move a keyspace's home to another zone without data loss. The home zone accepts the writes of a snapshot keyspace, or hosts the
-    /// Raft leaders of a sync keyspace
+    /// Change the home (primary) zone of a keyspace without data loss. In snapshot mode, the home zone is the only zone that accepts
+    /// writes. In sync mode, it hosts the Raft leaders
     #[command(after_help = examples::FAILOVER)]
     Failover {
         /// Keyspace to move
@@ -231,11 +232,12 @@ pub(crate) enum ClusterCommand {
         #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::duration)]
         wait: Duration,
     },
-    /// Make a mirror writable after its keyspace's home zone is lost. The keyspace continues from the last snapshot that the mirror
+    /// Make a mirror (read-only copy) of a keyspace writable after the home zone, which accepted the writes, is lost. The keyspace
+    /// continues from the last snapshot that the mirror
     /// received
     Promote(PromoteArgs),
-    /// List the writes that a mirror was missing when it was promoted. Also shows which of them have since been recovered from the old
-    /// home zone
+    /// After `kv promote`, list the writes that the old home (primary) zone had accepted but the promoted mirror had not received. Also
+    /// shows which of these writes have since been recovered
     Divergence(DivergenceArgs),
     /// Show the state of zones, nodes and keyspaces, and any problems
     Status,

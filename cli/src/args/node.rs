@@ -92,7 +92,8 @@ pub(crate) enum ZoneCommand {
         #[arg(long)]
         witness: bool,
     },
-    /// Remove a permanently lost zone from the cluster, and wait until the remaining zones have reconciled its writes. This cannot be
+    /// Remove a permanently lost zone from the cluster, and wait until the remaining zones agree on the writes that they received from
+    /// it. This cannot be
     /// undone
     Retire(RetireArgs),
     /// Remove a zone that has no nodes and is not used by any keyspace
@@ -111,13 +112,13 @@ pub(crate) struct RetireArgs {
     /// Zone to retire
     #[arg(value_parser = parse::name)]
     pub(crate) name: String,
-    /// Retire the zone even if one of its nodes is reachable. Writes that it has not replicated are lost
+    /// Retire (permanently remove) the zone even if one of its nodes is reachable. Writes that the zone has not replicated are lost
     #[arg(long)]
     pub(crate) force: bool,
-    /// Maximum time to wait. After a timeout, the retirement continues in the background
+    /// Maximum time to wait for the zone to be removed. After a timeout, the removal continues in the background
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = parse::duration)]
     pub(crate) wait: Duration,
-    /// Start the retirement and return immediately. `kv status` shows its progress
+    /// Start removing the zone and return immediately. `kv status` shows its progress
     #[arg(long)]
     pub(crate) no_wait: bool,
     #[command(flatten)]

@@ -32,9 +32,9 @@ pub(crate) enum Ack {
 /// What becomes of writes that wait for all zones while one is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnZoneLoss {
-    /// Reject writes until the zone is reachable again
+    /// Reject writes until every zone of the keyspace is reachable again
     Refuse,
-    /// Acknowledge writes with a majority only, and mark their receipts as degraded
+    /// Acknowledge writes with a majority only, and mark each such acknowledgment as degraded
     Degrade,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct PolicyArgs {
     /// Replication mode [default for a new keyspace: async]
     #[arg(long, value_enum)]
     pub(crate) mode: Option<Mode>,
-    /// Zones that store the keyspace [default for a new keyspace: all zones except witnesses]
+    /// Zones that store the keyspace [default for a new keyspace: all zones except witness (vote-only) zones]
     #[arg(long, value_name = "ZONE,...", value_delimiter = ',', value_parser = parse::name)]
     pub(crate) zones: Vec<String>,
     /// In sync mode, the replicas that must have a write before it is acknowledged [default: majority]
@@ -77,7 +77,8 @@ pub(crate) struct PolicyArgs {
     /// In snapshot mode, the time between snapshots, from 100ms to 24h [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) interval: Option<Duration>,
-    /// In async mode, the replication lag above which --on-breach applies, at least 100ms [default: no limit]
+    /// In async mode, the maximum replication lag between zones (at least 100ms). Above it, writes are throttled or rejected, as set by
+    /// --on-breach [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) max_lag: Option<Duration>,
     /// How to handle writes while the replication lag exceeds --max-lag [default: throttle]
@@ -86,10 +87,11 @@ pub(crate) struct PolicyArgs {
     /// Consistency of reads that do not set --level: linearizable, session, bounded:AGE, eventual or zones:N [default: linearizable]
     #[arg(long, value_name = "LEVEL", value_parser = parse::read_level)]
     pub(crate) read_level: Option<ReadLevel>,
-    /// How reads present concurrent writes to the same key [default: siblings]
+    /// What a read returns after concurrent writes to the same key: all conflicting values, or only the newest [default: siblings]
     #[arg(long, value_enum)]
     pub(crate) conflicts: Option<Conflicts>,
-    /// With --conflicts newest, how long superseded values stay available to `kv conflicts` and `kv resolve` [default: 7d]
+    /// With --conflicts newest, how long the values that lost under last-writer-wins stay available to `kv conflicts` and `kv resolve`
+    /// [default: 7d]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) keep_losers: Option<Duration>,
 }

@@ -42,7 +42,8 @@ pub(crate) struct DivergenceArgs {
     /// List at most this many keys per shard. The totals still include all keys
     #[arg(long, value_name = "KEYS")]
     pub(crate) limit: Option<u64>,
-    /// Stop waiting for the old home zone to return. Its writes that have not been recovered are lost permanently
+    /// Stop waiting for the zone that was the home (primary) zone before the promotion. Writes that have not been recovered from that
+    /// zone are lost permanently
     #[arg(long, conflicts_with = "limit")]
     pub(crate) give_up: bool,
     #[command(flatten)]

@@ -29,7 +29,8 @@ pub(crate) struct ImportArgs {
     /// Import from the beginning instead of resuming an interrupted import
     #[arg(long)]
     pub(crate) restart: bool,
-    /// Stop after this many failed records. Setting this option also reports and skips unparsable rows instead of rejecting the file
+    /// Stop after this many failed records. If you set this option, rows that cannot be parsed are reported and skipped. Otherwise such a
+    /// row causes the whole file to be rejected
     /// [default: 1000]
     #[arg(long, value_name = "N")]
     pub(crate) max_failures: Option<u64>,
@@ -67,7 +68,7 @@ pub(crate) struct ReadingArgs {
     /// Column (name or number) or JSON field that contains the values. `2-` means column 2 and all later columns
     #[arg(long, value_name = "FIELD")]
     pub(crate) value: Option<String>,
-    /// Ignore these fields. Ignoring `deleted` also skips the records that are marked as deleted
+    /// Input fields to ignore. If you list the field `deleted`, records that it marks as deleted are also skipped
     #[arg(long, value_name = "FIELD,...", value_delimiter = ',')]
     pub(crate) ignore: Vec<String>,
     /// Skip records in which one of these fields is set, such as `deleted_at`
@@ -118,7 +119,7 @@ pub(crate) struct ReadingArgs {
     /// How to import a value that is JSON `null`, or `\N` in a database dump
     #[arg(long, value_enum)]
     pub(crate) nulls: Option<Nulls>,
-    /// Whether to import spreadsheet text formulas such as `="007"` as their text (007)
+    /// Whether to unwrap values that a spreadsheet saved as text formulas, so that `="007"` is imported as 007
     #[arg(long, value_name = "yes|no", value_parser = parse::yes_or_no)]
     pub(crate) formulas: Option<bool>,
     /// Import values that are JSON objects, arrays or null as JSON text
@@ -159,7 +160,7 @@ pub(crate) enum Form {
 /// What turns a file's bytes into text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SavedIn {
-    /// Nothing: keys and values may hold any bytes.
+    /// No decoding: keys and values may contain any bytes.
     Bytes,
     Encoding(&'static Encoding),
 }

@@ -32,12 +32,16 @@ A script has one operation per line, with shell-style quoting and # comments:
   scan [PREFIX]    delete KEY             abort
 
   Reads see one point in time, plus the transaction's own writes. `commit` applies all writes
-  atomically, provided that none of the data read has changed. After a conflict, a script from a file
-  or a pipe is retried automatically, and the reads of the last attempt are printed. At a terminal or
-  with --interactive, each line runs immediately, and a conflict aborts the transaction (exit code 4).
+  atomically, provided that none of the data read has changed. Otherwise the transaction conflicts.
+
+  A script from a file or a pipe is retried automatically after a conflict, and the reads of the last
+  attempt are printed. At a terminal or with --interactive, each line runs immediately, and a conflict
+  aborts the transaction (exit code 4).
+
   With --read-only, all reads use one snapshot, conflicts cannot occur, and `commit` is optional.
 
-Exit code 6 means that the transaction may or may not have committed. The error includes its op id."#;
+Exit code 6 means that the transaction may or may not have committed. The error includes the
+transaction's op id (idempotency key)."#;
 
 #[derive(Clone, Debug, Default, Args)]
 #[command(after_long_help = FORMS)]
@@ -56,7 +60,7 @@ pub(crate) struct TxnArgs {
     /// Maximum time from the start of the transaction to its commit [default: 10s; 10m when interactive]
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout)]
     pub(crate) max_duration: Option<Duration>,
-    /// Retry an earlier JSON transaction by its op id (idempotency key), so that it is applied only once
+    /// Op id (idempotency key) of an earlier JSON transaction to retry, so that the transaction is applied only once
     #[arg(long, value_name = "ID", conflicts_with = "read_only")]
     pub(crate) op_id: Option<OpId>,
 }

@@ -19,7 +19,7 @@ pub(crate) enum RoleCommand {
     },
     /// Grant permissions to a role, for example `kv role grant shop read,write -k orders --prefix eu/`
     Grant(RightsArgs),
-    /// Revoke permissions from a role on a keyspace, a prefix or everything, including narrower grants within that scope
+    /// Revoke a role's permissions on a keyspace, a key prefix or the whole cluster. Narrower grants within that scope are revoked too
     Revoke(RightsArgs),
     /// List the roles and their permissions
     List,
@@ -64,7 +64,7 @@ pub(crate) struct OnArgs {
 /// What to do with users.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum UserCommand {
-    /// Create a user. From then on, the user's roles determine their permissions, regardless of the type of their certificate
+    /// Create a user. The user's permissions then come only from the assigned roles, even if the user has an operator certificate
     Create {
         /// User name, which must match the name in the user's certificate
         #[arg(value_parser = parse::name)]

@@ -70,7 +70,7 @@ pub(crate) struct WatchArgs {
     /// Watch all keys with this prefix. An empty prefix watches the entire keyspace
     #[arg(long)]
     pub(crate) prefix: Option<OsString>,
-    /// Resume after this revision, which an earlier watch in the same zone printed [default: start now]
+    /// Resume from this revision (position in the change stream), which an earlier watch in the same zone printed [default: start now]
     #[arg(long, value_name = "REVISION")]
     pub(crate) from: Option<Revision>,
     /// Exit after this many changes [default: no limit]

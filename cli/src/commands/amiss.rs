@@ -66,7 +66,8 @@ pub(super) fn refusals(node: &str, status: &wire::StatusResponse) -> Vec<String>
     let mut lines = Vec::new();
     match status.disk.as_str() {
         "low" => lines.push(format!(
-            "\n{node}: the disk is nearly full, so the node rejects puts to the shards that it leads. Delete keys or add disk space"
+            "\n{node}: the disk is nearly full, so the node rejects puts to the shards for which it is the Raft leader. Delete \
+             keys or add disk space"
         )),
         "full" => lines.push(format!(
             "\n{node}: the disk is full, so the node serves only reads. Add disk space"
@@ -178,11 +179,12 @@ pub(super) fn warnings((node, zone): (&str, &str), status: &wire::KeyspaceStatus
         let zones = status.disk_lost_zones.join(", ");
         let way = if keyspace.mode == "snapshot" {
             format!(
-                "Make a zone that mirrors the keyspace its new home zone: kv promote {name} --zone ZONE --force"
+                "To accept writes again, promote a zone that has a mirror (read-only copy) of the keyspace: kv promote {name} \
+                 --zone ZONE --force"
             )
         } else {
-            "The data is copied back once all other zones are reachable. If one of them is permanently lost: kv zone \
-             retire ZONE".to_owned()
+            "The zone copies its data back from the other zones once all of them are reachable. If one of them is permanently \
+             lost, remove it with: kv zone retire ZONE".to_owned()
         };
         warnings.push(format!(
             "\n{node}: zone {zones} lost its disks and with them its replicas of keyspace {name}. {way}"
@@ -199,7 +201,7 @@ pub(super) fn warnings((node, zone): (&str, &str), status: &wire::KeyspaceStatus
         };
         warnings.push(format!(
             "\n{node}: keyspace {name} grants no locks until {until}, because a client may still hold a lock from before the disks \
-             were lost. If you are sure that no client does: kv keyspace unlock {name}{of_zone}"
+             were lost. If you are sure that no client does, run: kv keyspace unlock {name}{of_zone}"
         ));
     }
     warnings

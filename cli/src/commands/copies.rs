@@ -123,8 +123,8 @@ impl Copies {
         let count = self.fragile;
         (count > 0).then(|| {
             format!(
-                "shards that would be permanently unavailable after one more disk loss: {count}. Do not replace a disk before you \
-                 have run kv upgrade finish"
+                "shards that would be permanently unavailable after one more disk loss: {count}. Complete the upgrade with `kv \
+                 upgrade finish` before you replace any disk"
             )
         })
     }
@@ -167,9 +167,8 @@ impl Copies {
     /// What is missing though its node answers.
     pub(super) fn lacking(&self) -> Vec<String> {
         let late = self.late.iter();
-        let late = late.map(|node| {
-            format!("node {node} has not received the latest cluster metadata (the catalog)")
-        });
+        let late =
+            late.map(|node| format!("node {node} has not received the latest cluster metadata"));
         let nodes: BTreeMap<&str, u32> = self
             .missing
             .keys()
@@ -255,7 +254,7 @@ mod tests {
         let late = judge(&[well(), well(), Some(status(6, 0, &[]))]);
         assert_eq!(
             late.reasons(),
-            ["node n3 has not received the latest cluster metadata (the catalog)"]
+            ["node n3 has not received the latest cluster metadata"]
         );
     }
 

@@ -197,8 +197,8 @@ fn waiting(nodes: &[Seen<'_>], are_cut: impl Fn(&str, &str) -> bool) -> Vec<Stri
         let untold: u32 = waits.iter().map(|waiting| waiting.untold_shards).sum();
         if untold > 0 {
             lines.push(format!(
-                "\nthe replication backlog from {from} to {to} is unknown for {untold} of the shards: {to} has not reported its \
-                 position to their leaders yet"
+                "\nthe replication backlog from {from} to {to} is unknown for {untold} of the shards: {to} has not yet reported to \
+                 the leaders of these shards which writes it has received"
             ));
         }
         if entries > 0 && (are_cut(from, to) || lag_ms > LONG_MS) {
@@ -332,7 +332,8 @@ mod tests {
         let said = told(&all);
         assert_eq!(
             said,
-            "\nthe replication backlog from a to b is unknown for 4 of the shards: b has not reported its position to their leaders yet"
+            "\nthe replication backlog from a to b is unknown for 4 of the shards: b has not yet reported to the leaders of these \
+             shards which writes it has received"
         );
     }
 

@@ -83,8 +83,8 @@ fn fewer_copies(topology: &wire::TopologyResponse, name: &str) -> Option<String>
     let zone = &node.zone;
     goes.then(|| {
         format!(
-            "zone {zone} has only {} nodes without {name}, so it will keep one replica of each shard instead of three. To keep three, \
-             add a node first. To cancel the drain: kv node resume {name}",
+            "after node {name} is drained, zone {zone} has only {} nodes left, so it will keep one replica of each shard instead \
+             of three. To keep three, add a node first. To cancel the drain: kv node resume {name}",
             before - 1
         )
     })
@@ -187,7 +187,7 @@ async fn wait_for(
 
 fn unfinished((left, reasons): &Look, wait: Duration) -> Failure {
     Failure::Other(format!(
-        "timed out after {wait:?} with {left} replicas or nodes still pending: {}",
+        "timed out after {wait:?} while waiting for {left} shard replicas or nodes to become ready: {}",
         waits_for(reasons)
     ))
 }

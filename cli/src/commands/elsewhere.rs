@@ -154,8 +154,8 @@ fn note(all: &[Alone]) -> Option<String> {
     zones.dedup();
     (!zones.is_empty()).then(|| {
         format!(
-            "each shard has only one replica in {}: new writes there are lost with the disk until they reach another zone. Before you \
-             replace a disk there, send its clients to another zone and run kv node settle again",
+            "each shard has only one replica in {}: if a disk fails there, the writes that have not yet reached another zone are \
+             lost. Before you replace a disk there, send its clients to another zone and run kv node settle again",
             zones.join(", ")
         )
     })

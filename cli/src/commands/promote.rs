@@ -46,8 +46,8 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
         if ask::is_due(app, args.ask) {
             let name = &args.keyspace;
             let what = format!(
-                "This stops waiting for the old home zone of keyspace {name}. Its writes that have not been recovered yet are \
-                 permanently lost"
+                "This stops waiting for the old home zone of keyspace {name} to return. Writes that have not been recovered from \
+                 that zone are permanently lost"
             );
             ask::agree(app, &what).await?;
         }
@@ -62,8 +62,9 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
     let survey = Survey::take(&admin).await;
     let keyspace = alter::keyspace_by(&survey, &admin, &args.keyspace).await?;
     let Some(divergence) = keyspace.divergence else {
-        app.out
-            .hint("there is no divergence to report: no mirror of this keyspace has been promoted");
+        app.out.hint(
+            "there are no missing writes to report: no mirror of this keyspace has been promoted",
+        );
         return Ok(Done::AsAsked);
     };
     if app.out.json {

@@ -175,7 +175,7 @@ fn choose(siblings: Iter<'_, Sibling>, dot: &str) -> Result<usize, Failure> {
     chosen.ok_or_else(|| {
         let dots: Vec<_> = siblings.map(|sibling| sibling.dot.as_str()).collect();
         Failure::usage(format!(
-            "the key has no sibling with the id (dot) {dot:?}. Pass one of these to --choose: {}",
+            "none of the key's values has the write id {dot:?}. Pass one of these ids to --choose: {}",
             dots.join(", ")
         ))
     })

@@ -70,7 +70,7 @@ async fn await_removal(
         }
         if Instant::now() >= until {
             return Err(polls.timed_out(format!(
-                "timed out while {last}. The retirement continues in the background. To wait again: kv zone retire {name}"
+                "timed out while {last}. The removal of the zone continues in the background. To wait again: kv zone retire {name}"
             )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -86,7 +86,7 @@ fn found(topology: &wire::TopologyResponse, name: &str) -> Option<wire::Zone> {
 pub(super) fn progress(zone: &wire::Zone) -> Option<String> {
     let retiring = zone.retiring.as_ref()?;
     let does = match retiring.stage.as_str() {
-        "fencing" => "the remaining zones are blocking late writes from it",
+        "fencing" => "the remaining zones are blocking any further writes from the retired zone",
         "comparing" => "the remaining zones are running anti-entropy to compare their data",
         _ => "the remaining zones are removing it from the cluster",
     };

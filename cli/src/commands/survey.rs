@@ -166,8 +166,9 @@ impl Survey {
             format!(", and no response from {}", silent.join(", "))
         };
         Some(format!(
-            "the control group has no quorum: no leader is reachable from {}{silent}. This Raft group stores the cluster metadata, so \
-             keyspaces, nodes, zones and users cannot be changed until a majority of its voters is connected again",
+            "the control group has no quorum: no leader is reachable from {}{silent}. The control group is the Raft group that \
+             stores the cluster metadata. Keyspaces, nodes, zones and users cannot be changed until a majority of its voters is \
+             connected again",
             responded.join(", ")
         ))
     }

@@ -13,7 +13,8 @@ pub(crate) async fn run(app: &mut App<'_>, command: UpgradeCommand) -> Outcome {
     match command {
         UpgradeCommand::Finish(ask) => {
             if ask::is_due(app, ask) {
-                let what = "This raises the cluster's feature level. Afterwards no node can be downgraded to the previous release";
+                let what = "This enables the new release's features by raising the cluster's feature level (cluster version). \
+                    Afterwards no node can be downgraded to the previous release";
                 ask::agree(app, what).await?;
             }
             finish(app).await
@@ -34,7 +35,8 @@ async fn finish(app: &mut App<'_>) -> Outcome {
     } else {
         let level = finished.level;
         app.out
-            .line(&format!("the cluster is at feature level {level}"))?;
+            .line(&format!("the cluster is at feature level {level} (the cluster-wide version that determines which features are \
+                enabled)"))?;
     }
     Ok(Done::AsAsked)
 }
@@ -64,7 +66,7 @@ pub(super) fn progress<'a>(
             .to_owned()
     };
     Some(format!(
-        "upgrade from feature level {level} to {known}: {next}"
+        "upgrade from feature level {level} to {known} (the cluster-wide version) is in progress: {next}"
     ))
 }
 

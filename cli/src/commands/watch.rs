@@ -53,7 +53,9 @@ fn tell(out: &mut Out, revision: &Revision) {
     if out.json {
         out.note(&json!({"revision": revision.to_string()}).to_string());
     } else if revision.is_empty() {
-        out.hint("the watch had not started yet, so there is no revision to resume from");
+        out.hint(
+            "the watch had not started yet, so there is no position (revision) to resume from",
+        );
     } else {
         out.hint(&format!("to resume this watch, add --from {revision}"));
     }

@@ -42,8 +42,9 @@ const HANDOVER_LEVEL: u32 = 11;
 pub(super) fn without_handover(level: Option<u32>) -> Option<String> {
     let level = level.filter(|level| *level < HANDOVER_LEVEL)?;
     Some(format!(
-        "the cluster is at feature level {level}: a lock that is held during this mode change can be granted a second time, and a \
-         transaction that is retried across it can commit twice. To prevent that, upgrade all nodes and run `kv upgrade finish` first"
+        "the cluster is at feature level {level} (the cluster-wide version), which is too old to carry locks and transaction ids \
+         over a mode change. A lock that is held during the change can be granted a second time, and a transaction that is retried \
+         after the change can commit twice. To prevent that, upgrade all nodes and run `kv upgrade finish` first"
     ))
 }
 

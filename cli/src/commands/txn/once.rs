@@ -120,7 +120,11 @@ impl ActionForm {
         let value = either("value", self.value, self.value_base64)?;
         match (get, put, delete, value) {
             (Some(key), None, None, None) if intent == Intent::Blind => Ok(Action::Get(key)),
-            (Some(_), None, None, None) => Err("`get` cannot have a write condition".to_owned()),
+            (Some(_), None, None, None) => Err(
+                "a `get` operation cannot have `overwrite`, `if_absent`, `if_value`, `context` or \
+                `if_context`: these apply only to `put` and `delete`"
+                    .to_owned(),
+            ),
             (None, Some(key), None, Some(value)) => Ok(Action::Put { key, value, intent }),
             (None, Some(_), None, None) => {
                 Err("`put` requires the field `value` or `value_base64`".to_owned())

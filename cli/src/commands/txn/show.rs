@@ -82,8 +82,8 @@ pub(super) fn outcome(out: &mut Out, outcome: &TransactionOutcome) -> io::Result
     let list = if outcome.succeeded { "then" } else { "else" };
     out.line(&format!("{list}: {}", ok(outcome)))?;
     if outcome.repeated {
-        out.note("an earlier attempt with this op id already committed the transaction. The results of its reads are no longer \
-            available");
+        out.note("an earlier attempt with this op id (idempotency key) already committed the transaction. The results of its reads \
+                  are no longer available");
     }
     outcome.results.iter().try_for_each(|one| told(out, one))
 }

@@ -154,7 +154,8 @@ fn tell_life(app: &mut App<'_>, name: &str, answer: &wire::AccessResponse) {
     if answer.life > 0 {
         let life = answer.life;
         app.out.hint(&format!(
-            "to issue a valid certificate, run `kv certs user {name} --life {life}`. Add --admin for an operator certificate"
+            "earlier certificates with this user name are no longer valid. To issue a valid certificate, run `kv certs user {name} \
+             --life {life}`. Add --admin for an operator certificate"
         ));
     }
 }
