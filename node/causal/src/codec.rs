@@ -115,7 +115,9 @@ impl<'a> Reader<'a> {
                 return if shortest {
                     Ok(value)
                 } else {
-                    Err(DecodeError::Malformed("integer not in its shortest form"))
+                    Err(DecodeError::Malformed(
+                        "a variable-length integer is encoded with more bytes than necessary",
+                    ))
                 };
             }
         }
@@ -215,11 +217,15 @@ mod tests {
         assert_eq!(varint(&[0x00]), Ok(0));
         assert_eq!(
             varint(&[0x85, 0x00]),
-            Err(DecodeError::Malformed("integer not in its shortest form"))
+            Err(DecodeError::Malformed(
+                "a variable-length integer is encoded with more bytes than necessary"
+            ))
         );
         assert_eq!(
             varint(&[0x80, 0x00]),
-            Err(DecodeError::Malformed("integer not in its shortest form"))
+            Err(DecodeError::Malformed(
+                "a variable-length integer is encoded with more bytes than necessary"
+            ))
         );
     }
 

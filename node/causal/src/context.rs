@@ -200,7 +200,9 @@ impl CausalContext {
         let mut end = reader.varint()?;
         let dots = reader.count(1)?;
         if end == 0 && dots == 0 {
-            return Err(DecodeError::Malformed("context entry covers no writes"));
+            return Err(DecodeError::Malformed(
+                "an entry of the causal context is empty (it lists no writes)",
+            ));
         }
         self.vector.advance(incarnation, end);
         self.dots.reserve(dots);

@@ -28,7 +28,9 @@ pub enum OpIdError {
     #[error("op id is empty")]
     Empty,
     /// More than [`OP_ID_TEXT_BYTES_MAX`] bytes.
-    #[error("op id is {bytes} bytes long, which exceeds the limit of {OP_ID_TEXT_BYTES_MAX} bytes")]
+    #[error(
+        "op id (idempotency key) is {bytes} bytes long, which exceeds the limit of {OP_ID_TEXT_BYTES_MAX} bytes"
+    )]
     TooLong {
         /// How many were given.
         bytes: usize,

@@ -27,7 +27,8 @@ pub enum NotCounted {
     Absent,
     /// A map is there and a number is wanted, or a value and fields are.
     #[error(
-        "wrong type for this operation: field operations require a map, and a map cannot be used as a value or counter"
+        "wrong type for this operation: either a map operation was used on a key that is not a map, or a value or counter operation \
+         was used on a map"
     )]
     OtherKind,
 }

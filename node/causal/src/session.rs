@@ -121,7 +121,9 @@ impl SessionVector {
             let len = reader.count(1)?;
             let seen = VersionVector::decode(reader.take(len)?)?;
             if previous.replace(shard) >= Some(shard) || seen.is_empty() {
-                return Err(DecodeError::Malformed("shards out of order or empty"));
+                return Err(DecodeError::Malformed(
+                    "the session token has a shard entry that is empty or out of order",
+                ));
             }
             shards.insert(shard, seen);
         }

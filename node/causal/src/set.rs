@@ -260,7 +260,7 @@ impl SiblingSet {
     fn check(&self) {
         assert!(
             self.is_valid(),
-            "sibling set violates its invariants: {self:?}"
+            "internal error: the set of versions of a key is inconsistent: {self:?}"
         );
     }
 }

@@ -55,7 +55,7 @@ fn read_set(mut reader: Reader<'_>) -> Result<SiblingSet, DecodeError> {
     }
     reader.finish()?;
     SiblingSet::from_parts(context, siblings).ok_or(DecodeError::Malformed(
-        "siblings out of order or not covered",
+        "the versions of a key are out of order or missing from the key's version vector",
     ))
 }
 
@@ -109,10 +109,14 @@ fn read_sibling(reader: &mut Reader<'_>, context: &CausalContext) -> Result<Sibl
     let incarnation = context
         .incarnations()
         .nth(place)
-        .ok_or(DecodeError::Malformed("incarnation not in the context"))?;
+        .ok_or(DecodeError::Malformed(
+            "a version of a key refers to a writer that is not in the key's version vector",
+        ))?;
     let counter = reader.varint()?;
     if counter == 0 {
-        return Err(DecodeError::Malformed("sibling has counter 0"));
+        return Err(DecodeError::Malformed(
+            "a version of a key has the invalid sequence number 0",
+        ));
     }
     let flags = reader.byte()?;
     if flags & !FLAGS != 0 {
@@ -153,7 +157,7 @@ fn read_content(reader: &mut Reader<'_>, flags: u8) -> Result<Content, DecodeErr
         (None, Some(seen)) if seen.is_memory() => Content::TombstoneOver(seen),
         (_, _) => {
             return Err(DecodeError::Malformed(
-                "invalid counter state for this sibling type",
+                "a version of a key has counter data that is invalid for its type",
             ));
         }
     })

@@ -81,7 +81,7 @@ pub enum TokenError {
     #[error("invalid token: it was modified, or was issued for another key, keyspace or cluster")]
     NotAuthentic,
     /// Authentic, and yet no context: the issuer is at fault.
-    #[error("cannot decode the causal context in the token: {0}")]
+    #[error("cannot decode the context token from the read: {0}")]
     Malformed(#[from] DecodeError),
 }
 

@@ -126,7 +126,7 @@ impl VersionVector {
             }
             if counter == 0 {
                 return Err(DecodeError::Malformed(
-                    "version vector entry covers no writes",
+                    "an entry of the version vector has counter 0",
                 ));
             }
             vector.advance(incarnation, counter);

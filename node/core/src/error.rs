@@ -86,7 +86,9 @@ pub enum Error {
         message: String,
     },
     /// The op id was used for another key before.
-    #[error("op id {op_id} was already used for another key; use a new op id for each operation")]
+    #[error(
+        "op id (idempotency key) {op_id} was already used for another key; use a new op id for each operation"
+    )]
     OpIdReused {
         /// The op id.
         op_id: OpId,
@@ -111,8 +113,8 @@ pub enum Error {
     NotAdmitted,
     /// The shard's store is an old copy: it takes no writes until it has a new incarnation (protocol rule 5).
     #[error(
-        "the shard was started from an outdated copy of its data and rejects writes until it has been assigned a new identity \
-        (incarnation); retry later"
+        "the shard was started from an outdated copy of its data and rejects writes until the cluster has assigned it a new id for \
+         numbering its writes; retry later"
     )]
     Quarantined,
     /// The zone has lost its disks, and does not have back what the keyspace had acknowledged. Another zone may serve; of a
@@ -159,7 +161,9 @@ pub enum Error {
         node: Option<NodeId>,
     },
     /// The session has seen writes that are lost.
-    #[error("the session depends on writes that the cluster has lost; start a new session")]
+    #[error(
+        "this session made or read writes that the cluster has since lost; start a new session"
+    )]
     SessionLost,
     /// Fewer zones are there than were asked for, or than have to have a write. No effect: nothing was proposed.
     #[error("not enough zones are reachable: {} of the {need} required", zones.len())]

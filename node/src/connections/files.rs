@@ -34,7 +34,7 @@ pub(crate) fn share(nodes: usize) -> Shares {
         tracing::info!(
             limit,
             clients,
-            "set the client connection limit from the open file limit"
+            "derived the maximum number of client connections from the open file limit"
         );
     }
     shares

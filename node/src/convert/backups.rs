@@ -131,7 +131,7 @@ pub(crate) fn restored_from_wire(
     };
     if !request.versions.is_empty() && request.first == 0 {
         return Err(invalid(
-            "restored versions must be numbered from 1".to_owned(),
+            "invalid restore request: `first` is 0, but versions are numbered from 1".to_owned(),
         ));
     }
     let versions = request.versions.into_iter();
@@ -158,7 +158,7 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, Failure> {
     let order = u16::try_from(version.written_at_order).unwrap_or(u16::MAX);
     if version.deleted && !version.value.is_empty() {
         return Err(invalid(
-            "a deleted version must not have a value".to_owned(),
+            "invalid restore request: a version is marked as deleted but has a value".to_owned(),
         ));
     }
     let content = if version.deleted {
@@ -168,7 +168,7 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, Failure> {
     };
     if !version.fields.is_empty() {
         return Err(invalid(
-            "a map must be restored one field at a time".to_owned(),
+            "invalid restore request: a version contains map fields; a map must be restored one field at a time".to_owned(),
         ));
     }
     Ok(Effect {

@@ -86,7 +86,9 @@ impl Failure {
     pub(crate) fn missing(what: &str) -> Self {
         Self::invalid(
             "INVALID_ARGUMENT",
-            format!("the request has no {what}, or one of a type that this node does not support"),
+            format!(
+                "the request has no {what}, or its {what} is of a type that this node does not support"
+            ),
         )
     }
 
@@ -154,7 +156,7 @@ impl Failure {
         Self::refused(
             "INTENT_UNSUPPORTED",
             Code::FailedPrecondition,
-            format!("this node does not support write intent {intent}; the client may be newer than the node"),
+            format!("this node does not support the value {intent} in the write's `intent` field; the client may be newer than the node"),
         )
         .with("intent", intent)
     }
@@ -211,7 +213,8 @@ impl Failure {
 
     /// Changes after a watcher's revision are not kept any more.
     pub(crate) fn compacted() -> Self {
-        let message = "the changes after this revision have been compacted; read the keys again and start a new watch";
+        let message = "cannot resume the watch: the changes after the requested revision (resume token) have been compacted; read \
+            the keys again and start a new watch";
         Self::refused("COMPACTED", Code::OutOfRange, message)
     }
 
@@ -219,7 +222,8 @@ impl Failure {
     pub(crate) fn watch_too_slow(timeout: Duration) -> Self {
         let seconds = timeout.as_secs();
         let message = format!(
-            "the watch was closed because the client read no pending events for {seconds} s; resume from the last revision received"
+            "the watch was closed because the client read no pending events for {seconds} s; resume from the last revision (resume \
+             token) received"
         );
         Self::refused("WATCH_TOO_SLOW", Code::ResourceExhausted, message).retryable()
     }
@@ -288,7 +292,7 @@ impl Failure {
     /// The point in time at which parts are read cannot be had any more.
     pub(crate) fn moment_lost(why: &str) -> Self {
         let message = format!(
-            "the snapshot used by this parallel read is no longer available: {why}. Request the parts again"
+            "the snapshot used by this parallel read is no longer available: {why}. Start the parallel read again"
         );
         Self::refused(Error::ViewLost.reason(), code(&Error::ViewLost), message)
     }
@@ -316,7 +320,7 @@ impl Failure {
     /// Nobody is known to hold a lease, and somebody may.
     pub(crate) fn holder_forgotten(keyspace: &str) -> Self {
         let message = format!(
-            "the lease has no known holder, but this zone lost its disks and an earlier holder may still be active; kv status shows \
+            "this zone lost its lease records along with its disks, so a client may still hold the lease; kv status shows \
              when keyspace {keyspace} will grant locks again"
         );
         Self::refused("LEASE_HELD", Code::Aborted, message)
@@ -482,7 +486,7 @@ fn forgotten(keyspace: &str, until_ms: u64) -> String {
     let until = humantime::format_rfc3339_seconds(until);
     format!(
         "keyspace {keyspace} grants no locks until {until}: disks were lost or rolled back to an old copy, and a client may still \
-         hold an earlier lock. If you know that no client does: kv keyspace unlock {keyspace}"
+         hold an earlier lock. If you are sure that no client holds one, run: kv keyspace unlock {keyspace}"
     )
 }
 

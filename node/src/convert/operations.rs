@@ -255,7 +255,8 @@ impl Scope<'_> {
         let ahead = op_id.stamp_ms.saturating_sub(self.times.stamp_ms);
         if ahead > OP_ID_AHEAD_MS_MAX {
             let message = format!(
-                "the op id's timestamp is {ahead} ms in the future, and the limit is {OP_ID_AHEAD_MS_MAX} ms; check the client's clock"
+                "the timestamp in the op id (idempotency key) is {ahead} ms in the future, and the limit is {OP_ID_AHEAD_MS_MAX} \
+                 ms; check the client's clock"
             );
             return Err(Failure::invalid("BAD_OP_ID", message));
         }
@@ -275,13 +276,15 @@ impl Scope<'_> {
         if !needs_context && !context.is_empty() {
             return Err(Failure::invalid(
                 "INVALID_ARGUMENT",
-                "the write has a causal context, but its intent is neither INTENT_CONTEXT nor INTENT_IF_CONTEXT",
+                "the write includes a context token from a read, but its `intent` field is neither INTENT_CONTEXT nor \
+                 INTENT_IF_CONTEXT; set one of them or omit the token",
             ));
         }
         if intent != kv::Intent::IfValue && !expected.is_empty() {
             return Err(Failure::invalid(
                 "INVALID_ARGUMENT",
-                "the write has an expected value, but its intent is not INTENT_IF_VALUE",
+                "the write has an expected value, but its `intent` field is not INTENT_IF_VALUE; set that intent or omit the \
+                 expected value",
             ));
         }
         Ok(match intent {
@@ -338,7 +341,7 @@ fn op_id_from_wire(op_id: &kv::OpId) -> Result<OpId, Failure> {
         Failure::invalid(
             "BAD_OP_ID",
             format!(
-                "the id in an op id must be 16 bytes long, not {}",
+                "the `id` field of an op id (idempotency key) must be 16 bytes long, not {}",
                 op_id.id.len()
             ),
         )
@@ -397,7 +400,8 @@ pub(crate) fn check_stamped(stamped: bool, level: ReadLevel) -> Result<(), Failu
         | ReadLevel::Zones { .. }
         | ReadLevel::Mirror { .. } => Err(Failure::invalid(
             "INVALID_ARGUMENT",
-            "stamped reads, which transactions use to detect conflicts, require the linearizable read level",
+            "a read with `stamped` set (which returns a version stamp for a later transaction to compare) requires the linearizable \
+             read level",
         )),
     }
 }

@@ -135,7 +135,8 @@ pub(crate) fn ask_from_wire(
     ];
     if asked.into_iter().filter(|asked| *asked).count() > 1 || (request.force && !promote) {
         return Err(invalid(
-            "specify only one of a policy change, cancel, promote and give_up_return; force is valid only with promote"
+            "a request to alter a keyspace can contain only one of: new settings, `cancel`, `promote`, `give_up_return`; `force` is \
+             valid only with `promote`"
                 .to_owned(),
         ));
     }
@@ -178,7 +179,8 @@ fn default_level(policy: &pb::Policy) -> Result<Option<DefaultLevel>, Failure> {
     let bounded = matches!(level, Some(DefaultLevel::Bounded { .. }));
     let of_zones = matches!(level, Some(DefaultLevel::Zones { .. }));
     if (max_age_ms > 0 && !bounded) || (zones > 0 && !of_zones) {
-        let message = "a maximum age applies only to the read level bounded, and a number of zones only to the read level zones";
+        let message = "an option does not match the read level: a maximum age requires the level `bounded`, and a number of zones \
+            requires the level `zones`";
         return Err(invalid(message.to_owned()));
     }
     Ok(level)

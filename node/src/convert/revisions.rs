@@ -57,12 +57,12 @@ pub(crate) fn open(
     let revision = authentic(scope, token)?;
     if revision.zone != zone.0 {
         return Err(bad_token(
-            "the watch revision was issued in another zone and is valid only there",
+            "the watch revision (resume token) was issued in another zone and is valid only there",
         ));
     }
     if KeyspaceId(revision.lineage) != scope.keyspace.lineage {
         return Err(bad_token(
-            "the watch revision was issued for another keyspace",
+            "the watch revision (resume token) was issued for another keyspace",
         ));
     }
     if KeyspaceId(revision.keyspace) != scope.keyspace.id {
@@ -83,13 +83,13 @@ pub(crate) fn open(
     let found: Option<Positions> = shards.into_iter().map(of).collect();
     found.ok_or_else(|| {
         bad_token(
-            "the watch revision was issued for a watch on fewer keys and does not cover this one",
+            "the watch revision (resume token) was issued for a watch on fewer keys and cannot be used to resume this watch",
         )
     })
 }
 
 fn authentic(scope: &Scope<'_>, token: &[u8]) -> Result<Revision, Failure> {
-    let foreign = || bad_token("the watch revision was not issued by this cluster");
+    let foreign = || bad_token("the watch revision (resume token) was not issued by this cluster");
     let (version, rest) = token.split_first().ok_or_else(foreign)?;
     let (claimed, body) = rest.split_first_chunk::<MAC_BYTES>().ok_or_else(foreign)?;
     // blake3::Hash compares in constant time.

@@ -31,7 +31,12 @@ fn tokens_of(bundle: &[u8]) -> Result<Vec<&[u8]>, Failure> {
     let Some((&BUNDLE, mut rest)) = bundle.split_first() else {
         return Ok(vec![bundle]);
     };
-    let cut = || Failure::invalid("BAD_TOKEN", "the bundle of session tokens is truncated");
+    let cut = || {
+        Failure::invalid(
+            "BAD_TOKEN",
+            "the session token is truncated; pass it exactly as it was returned",
+        )
+    };
     let mut tokens = Vec::new();
     while !rest.is_empty() {
         let (length, after) = rest.split_first_chunk::<4>().ok_or_else(cut)?;

@@ -76,7 +76,7 @@ fn code(catalog: &Catalog, body: &[u8]) -> [u8; MAC_BYTES] {
 fn bad_token() -> Failure {
     Failure::invalid(
         "BAD_TOKEN",
-        "the view token was not issued for this keyspace",
+        "the token of the read view (a read-only snapshot) was not issued for this keyspace",
     )
 }
 

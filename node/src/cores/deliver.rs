@@ -247,7 +247,7 @@ impl CoreThread {
                 tracing::warn!(
                     core,
                     difference,
-                    "the cluster file differs from the cluster's catalog, which takes precedence"
+                    "the cluster file differs from the stored cluster metadata; using the stored metadata"
                 );
                 self.shared.learn_difference(difference);
             }

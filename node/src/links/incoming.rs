@@ -235,12 +235,13 @@ impl Peer for Incoming {
         request: Request<ScriptsRequest>,
     ) -> Result<Response<ScriptsResponse>, Status> {
         let action = request.into_inner().action;
-        let action = action
-            .ok_or_else(|| Status::invalid_argument("the script file request has no action"))?;
+        let action = action.ok_or_else(|| {
+            Status::invalid_argument("a peer's request for stored Lua scripts specifies no action")
+        })?;
         match self.shared.script_files.execute(action).await {
             Ok(text) => Ok(Response::new(ScriptsResponse { text })),
             Err(error) => {
-                tracing::warn!(%error, "cannot access the script files for a peer");
+                tracing::warn!(%error, "cannot access the stored Lua scripts to serve a request from another node");
                 Err(Status::internal(error.to_string()))
             }
         }

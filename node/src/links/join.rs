@@ -96,8 +96,8 @@ impl Incoming {
         });
         if catalog.level < Level::MEMBERS {
             return Err(Status::unavailable(
-                "the cluster's feature level is still too low for nodes to join. Wait for it to be raised automatically, or run: kv \
-                 upgrade finish",
+                "the cluster's feature level (the cluster-wide format version) is still too low for nodes to join. Wait for it to \
+                 be raised automatically, or run: kv upgrade finish",
             ));
         }
         let calls = Calls {

@@ -34,7 +34,7 @@ impl Retries {
         if error.effect() == kv::Effect::None && self.attempts.effect() != kv::Effect::None {
             error.retryable &= error.reason != DRAINING;
             error.message = format!(
-                "an attempt may have taken effect; the last one failed with {}: {}",
+                "the command was retried, and an earlier attempt may have taken effect; the last attempt failed with {}: {}",
                 error.reason, error.message
             );
             "OUTCOME_UNKNOWN".clone_into(&mut error.reason);

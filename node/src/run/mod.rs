@@ -101,8 +101,8 @@ pub enum RunError {
 const fn advice(error: &StorageError) -> &'static str {
     match error {
         StorageError::Torn { .. } => {
-            ". If the zone accepts writes while this node is down, its other nodes have every acknowledged write. In that case, \
-             start this node once with --accept-torn-log, which discards the incomplete end of the WAL"
+            ". Check whether the zone still accepts writes while this node is down. If it does, its other nodes have every \
+             acknowledged write, and you can start this node once with --accept-torn-log, which discards the incomplete end of the WAL"
         }
         StorageError::MissingValueFiles { .. } => {
             ". No record was changed. Restore the files to store/values in the data directory. If they are lost, move the data \

@@ -17,7 +17,7 @@ pub(super) fn followed(mut config: NodeConfig, engine: &dyn Engine) -> NodeConfi
         tracing::warn!(
             record,
             file,
-            "the catalog and the cluster file place this node in different zones; using the zone from the catalog"
+            "the stored cluster metadata and the cluster file place this node in different zones; using the zone from the metadata"
         );
     }
     let own = config.node.id;

@@ -259,7 +259,8 @@ impl Plan {
         let mut pinned = stamp;
         if !first {
             let (generation, from) = self.from.split_first_chunk::<8>().ok_or_else(|| {
-                let message = "the page token was not issued for a scan of a mirror";
+                let message = "this scan reads from a mirror, but its page token came from a different kind of scan; restart the \
+                    scan without a page token";
                 Failure::invalid("BAD_PAGE_TOKEN", message)
             })?;
             pinned.generation = u64::from_be_bytes(*generation);

@@ -320,7 +320,7 @@ impl Node {
             | Request::Copies
             | Request::ViewOpen { .. }
             | Request::ViewClose { .. } => {
-                let message = "a request must be forwarded at most once".to_owned();
+                let message = "internal error: received a forwarded request that would have to be forwarded again".to_owned();
                 Err(Error::InvalidArgument { message })
             }
         }

@@ -84,7 +84,7 @@ impl Conflicts {
             Self::Newest { keep_ms } if keep_ms > KEEP_LOSERS_MS_MAX => {
                 Err(Error::InvalidArgument {
                     message: format!(
-                        "cannot keep the losing versions of last-writer-wins conflicts for {keep_ms} ms: the maximum is \
+                        "values that lose a conflict under last-writer-wins cannot be kept for {keep_ms} ms: the maximum is \
                          {KEEP_LOSERS_MS_MAX} ms"
                     ),
                 })

@@ -206,7 +206,10 @@ impl Keyspace {
         let groups = self.groups.iter().skip(usize::from(shard.0));
         let groups = groups.step_by(usize::from(self.shards).max(1));
         groups.inspect(move |group| {
-            assert!(group.id.shard == shard, "groups must be ordered by shard");
+            assert!(
+                group.id.shard == shard,
+                "internal error: the Raft groups of a keyspace are not ordered by shard"
+            );
         })
     }
 

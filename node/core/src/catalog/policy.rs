@@ -148,7 +148,7 @@ impl Policy {
         if let Some(witness) = self.zones.iter().find(|zone| witnesses.contains(zone)) {
             let name = catalog.zones.get(witness).map_or("", String::as_str);
             return Err(refused(format!(
-                "zone {name} is a witness (it only votes) and cannot store keys; remove it from --zones"
+                "zone {name} is a witness (a tiebreaker zone that only votes) and cannot store keys; remove it from --zones"
             )));
         }
         let peopled: Vec<ZoneId> = catalog.peopled_zones().collect();

@@ -115,7 +115,7 @@ impl Group {
         }
         assert!(
             self.machine.applied() == index,
-            "log entries must be applied once and in order"
+            "internal error: a Raft log entry was applied twice or out of order"
         );
         Ok(())
     }

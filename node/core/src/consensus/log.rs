@@ -243,11 +243,11 @@ impl GroupLog {
         self.stored = None;
         assert!(
             first > self.truncated.index,
-            "an applied and compacted log entry must not be replaced"
+            "internal error: attempted to overwrite a Raft log entry that was already applied and compacted"
         );
         assert!(
             first <= self.last().saturating_add(1),
-            "the Raft log must have no gaps"
+            "internal error: appending these entries would leave a gap in the Raft log"
         );
         let old_last = self.last();
         while self.last() >= first {
@@ -275,7 +275,7 @@ impl GroupLog {
         };
         assert!(
             first == self.last().saturating_add(1) && self.unlogged.is_none(),
-            "unlogged entries must directly follow the end of the log"
+            "internal error: Raft entries that are held only in memory do not directly follow the end of the log"
         );
         if !self.entries.is_empty() {
             let begin = self.truncated.index.saturating_add(1);

@@ -101,7 +101,7 @@ impl Group {
         for (id, progress) in self.raft.raft.prs().iter() {
             assert!(
                 progress.commit_group_id == known.get(id).copied().unwrap_or(0),
-                "a replica's commit group is its zone"
+                "internal error: Raft counts a replica's acknowledgments toward the wrong zone"
             );
         }
     }

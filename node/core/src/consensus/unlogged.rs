@@ -80,7 +80,7 @@ impl Group {
         if !self.applies_at_once(&entries) {
             assert!(
                 self.unwritten.is_empty(),
-                "an unencoded entry must be applied in the turn that proposes it"
+                "internal error: a Raft entry that was never serialized cannot be applied immediately"
             );
             self.raft.mut_store().append(entries, work);
             return;
@@ -95,7 +95,7 @@ impl Group {
         if self.log().is_unlogged(last) {
             assert!(
                 self.raft.raft.raft_log.applied == last,
-                "an unlogged entry must be applied in the turn that proposes it"
+                "internal error: a Raft entry that is held only in memory was not applied immediately"
             );
             self.raft.mut_store().forget_unlogged();
         }

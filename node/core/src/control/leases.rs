@@ -34,7 +34,8 @@ pub(super) fn free(
     let mut waiting = catalog.zones_without_leases(keyspace);
     if zone.is_some() && waiting.contains(&ZoneId::GLOBAL) {
         return Err(refused(
-            "locks in this keyspace apply to all zones together; run the command without --zone",
+            "this keyspace cannot be unlocked in a single zone, because all its zones share the same locks; run the command without \
+             --zone",
         ));
     }
     if zone.is_none() && waiting.len() > 1 {

@@ -149,11 +149,14 @@ impl ControlCommand {
 
     pub(crate) fn decode(data: &[u8]) -> Result<Self, Error> {
         let damaged = |detail| Error::Corruption { detail };
-        let (format, command): (u8, Self) = postcard::from_bytes(data)
-            .map_err(|error| damaged(format!("cannot decode a catalog command: {error}")))?;
+        let (format, command): (u8, Self) = postcard::from_bytes(data).map_err(|error| {
+            damaged(format!(
+                "cannot decode a change to the cluster metadata: {error}"
+            ))
+        })?;
         if format != FORMAT {
             return Err(damaged(format!(
-                "catalog command has unsupported format {format}"
+                "a change to the cluster metadata has unsupported format {format}"
             )));
         }
         Ok(command)

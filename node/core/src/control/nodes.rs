@@ -60,7 +60,9 @@ pub(super) fn change(catalog: &mut Catalog, ask: NodeAsk) -> Result<Response, Er
         NodeAsk::ZoneRetire { name, .. } => retire::begin(catalog, &name),
         NodeAsk::ZoneRemove { name } => zones::remove(catalog, &name),
         // It needs chance, and is an operation of its own.
-        NodeAsk::Admit { .. } => Err(refused("only the node itself can register its store")),
+        NodeAsk::Admit { .. } => Err(refused(
+            "a client cannot register a node's data directory with the cluster; the node does this itself when it starts",
+        )),
     }
 }
 
@@ -207,14 +209,15 @@ fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
     let votes = catalog.control_voters.iter().any(|id| id.node() == node);
     if votes || is_leaving(GroupId::CONTROL) {
         return Err(refused(format!(
-            "node {name} is still a voter in the control group (the Raft group that stores the catalog); retry after another node \
-             has replaced it"
+            "node {name} is still a voter in the control group (the Raft group that stores the cluster metadata); retry after \
+             another node has replaced it"
         )));
     }
     let mirrored = mirrored(catalog, node);
     if mirrored > 0 {
         return Err(refused(format!(
-            "node {name} still stores mirrors of {mirrored} keyspaces; retry after they have moved to other nodes"
+            "node {name} still stores mirrors (read-only copies) of {mirrored} keyspaces; retry after the mirrors have moved to \
+             other nodes"
         )));
     }
     let held: Vec<&GroupRecord> = holds(catalog, node).collect();

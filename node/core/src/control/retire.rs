@@ -90,7 +90,8 @@ fn obstacle(
     let only = policy.zones == [zone];
     match policy.mode {
         Mode::Async | Mode::Snapshot if only => Some(format!(
-            "keyspace {name} is stored only in {lost} and is lost with it. Delete it: kv keyspace delete {name}"
+            "keyspace {name} is stored only in {lost}, so retiring that zone loses all its data. Delete the keyspace first: kv \
+             keyspace delete {name}"
         )),
         Mode::Sync => Some(sync_obstacle(catalog, keyspace, (zone, lost))),
         Mode::Snapshot if policy.home == Some(zone) => Some(format!(
@@ -121,8 +122,8 @@ fn sync_obstacle(catalog: &Catalog, keyspace: &Keyspace, (zone, lost): (ZoneId, 
         )
     };
     format!(
-        "keyspace {name} is in sync mode and needs three zones. Instead of retiring {lost}, restart its nodes with empty disks, on \
-         any machines,\n    \
+        "keyspace {name} is in sync mode and needs three zones. Instead of retiring {lost}, restart that zone's nodes with empty \
+         disks (on the same or other machines),\n    \
          {alter}\n    \
          (do not use --mode async if the keyspace has locks or conditional writes: each zone would decide them independently)"
     )

@@ -263,7 +263,7 @@ fn user_of<'a>(users: &'a mut Users, name: &str) -> Result<&'a mut User, Error> 
             "user {name:?} was deleted, and certificates with that name are rejected"
         ))),
         None => Err(refused(format!(
-            "user {name:?} does not exist; to block certificates that were issued with this name: kv user delete {name}"
+            "user {name:?} does not exist. If certificates were issued with this name, you can still block them: kv user delete {name}"
         ))),
     }
 }

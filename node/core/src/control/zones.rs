@@ -22,7 +22,8 @@ pub(super) fn add(
             return Ok(Response::ZoneAdded(zone));
         }
         return Err(refused(format!(
-            "zone {name} already exists and cannot be converted to or from a witness; choose another name"
+            "zone {name} already exists and cannot be converted to or from a witness (a zone that votes but stores no keys); choose \
+             another name"
         )));
     }
     check_name("zone", &name)?;

@@ -310,25 +310,25 @@ fn seed_differences(config: &CoreConfig, catalog: &Catalog) -> Vec<String> {
     for node in &config.seed.nodes {
         match catalog.nodes.get(&node.id) {
             None => differences.push(format!(
-                "node {} ({}) is in the cluster file but not in the catalog",
+                "node {} ({}) is in the cluster file but not in the stored cluster metadata",
                 node.name, node.id
             )),
             Some(record) => {
                 if record.name != node.name {
                     differences.push(format!(
-                        "node {} is named {:?} in the catalog but {:?} in the cluster file",
+                        "node {} is named {:?} in the stored cluster metadata but {:?} in the cluster file",
                         node.id, record.name, node.name
                     ));
                 }
                 if record.zone != node.zone {
                     differences.push(format!(
-                        "node {} has different zones in the catalog and the cluster file",
+                        "node {} has one zone in the stored cluster metadata and another in the cluster file",
                         node.name
                     ));
                 }
                 if record.addr != node.addr || record.peer_addr != node.peer_addr {
                     differences.push(format!(
-                        "node {} has different addresses in the catalog and the cluster file",
+                        "node {} has addresses in the cluster file that differ from the stored cluster metadata",
                         node.name
                     ));
                 }
@@ -346,7 +346,7 @@ fn seed_differences(config: &CoreConfig, catalog: &Catalog) -> Vec<String> {
     for zone in &config.seed.zones {
         if catalog.zones.get(&zone.id) != Some(&zone.name) {
             differences.push(format!(
-                "zone {:?} of the cluster file is missing from the catalog or has a different id there",
+                "zone {:?} of the cluster file is missing from the stored cluster metadata or has a different id there",
                 zone.name
             ));
         }

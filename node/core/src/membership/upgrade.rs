@@ -156,7 +156,8 @@ impl Node {
             return Ok(());
         }
         let detail = format!(
-            "the cluster is at feature level {}, but this node supports levels up to {known}; run a newer release",
+            "the cluster is at feature level {} (the cluster-wide format version), but this node supports levels up to {known}; run \
+             a newer release",
             catalog.level
         );
         Err(Error::Corruption { detail })

@@ -51,8 +51,8 @@ impl Group {
             return true;
         }
         let detail = format!(
-            "group {} was started from an outdated copy of its store: zone {} has writes from it beyond number {given}, the last one \
-             that this store can have sent",
+            "group {} was started from an outdated copy of its store: according to this copy, the group sent writes only up to \
+             number {given}, but zone {} has received later ones",
             self.id, arrived.from.zone
         );
         context.out.notices.push(Notice::Damaged { detail });

@@ -92,8 +92,13 @@ impl DamagedValues {
         let mut damaged = Vec::new();
         for (old, value) in values(&set).filter_map(|(dot, value)| Some((self.of(dot)?, value))) {
             let range = place_in(&bytes, value).filter(|range| range.len() == old.range().len());
-            let range = range
-                .ok_or_else(|| keys::corrupt(stored, "a damaged value changed unexpectedly"))?;
+            let range = range.ok_or_else(|| {
+                keys::corrupt(
+                    stored,
+                    "a value that is marked as damaged has an unexpected size or position in its \
+                    rewritten record",
+                )
+            })?;
             damaged.push(old.moved_to(range.start));
         }
         Ok(PartialRecord { bytes, damaged })

@@ -88,7 +88,7 @@ impl Locks {
             let holders = self.keys.entry((*key).clone()).or_default();
             assert!(
                 holders.writer.is_none_or(|writer| writer == id),
-                "a key must be write-locked by at most one transaction"
+                "internal error: two transactions hold the write lock on the same key"
             );
             holders.writer = Some(id);
         }

@@ -126,7 +126,7 @@ impl Step<'_, '_, '_> {
         let beside_hash = changed.map_or(0, |changed| changed.unsigned_abs().saturating_add(1));
         assert!(
             beside_hash <= CHANGED_MAX,
-            "the number of changed fields exceeds the limit"
+            "internal error: a write changed more map fields than can be recorded"
         );
         let operation = OpIdRecord {
             dot,
@@ -264,7 +264,7 @@ fn order_of(read: &dyn Read, place: Place, index: u64) -> Result<(Vec<u8>, Bytes
     let missing = || {
         keys::corrupt(
             &stored,
-            "an op id record that should still be retained is missing",
+            "the record of a recent op id (idempotency key) is missing from the store",
         )
     };
     let record = read.get(&stored)?.ok_or_else(missing)?;

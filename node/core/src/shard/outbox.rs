@@ -56,7 +56,7 @@ impl Step<'_, '_, '_> {
         let kept = bytes.and_then(|bytes| self.meta.outbox_bytes.checked_sub(bytes));
         assert!(
             kept.is_some() && last > floor,
-            "the outbox dropped an entry that it does not contain"
+            "internal error: attempted to remove a write that is not in the replication backlog"
         );
         self.meta.outbox_bytes = kept.unwrap_or(0);
         totals.dropped = bytes_through;
@@ -76,7 +76,7 @@ fn bytes_of(read: &dyn Read, stored: &[u8]) -> Result<Bytes, Error> {
     let missing = || {
         keys::corrupt(
             stored,
-            "an outbox entry that should still be retained is missing",
+            "a write in the replication backlog is missing from the store",
         )
     };
     TolerantRead(read).get(stored)?.ok_or_else(missing)

@@ -147,7 +147,7 @@ impl Step<'_, '_, '_> {
                     ..op.op_id
                 })?
                 .is_some();
-        Ok(late.then(|| conflict("the prepare request arrived after the transaction had ended")))
+        Ok(late.then(|| conflict("the prepare request of the two-phase commit arrived after the transaction had ended")))
     }
 
     fn vote(&self, intent: &Intent) -> Result<Vote, Error> {

@@ -298,7 +298,7 @@ pub(super) fn count(counter: &mut u64, before: usize, after: usize) {
     let counted = counter.saturating_add(after).checked_sub(before);
     assert!(
         counted.is_some(),
-        "cannot remove a version that was never counted"
+        "internal error: a shard's count of stored versions would become negative"
     );
     *counter = counted.unwrap_or(0);
 }

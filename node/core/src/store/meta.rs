@@ -219,7 +219,7 @@ impl ShardMeta {
         }
         assert!(
             self.received.includes(&self.dropped),
-            "cannot drop writes that were never received"
+            "internal error: a shard marked writes as discarded that it never received"
         );
     }
 }

@@ -88,7 +88,7 @@ impl RecordCache {
         }
         assert!(
             self.bytes <= self.bytes_max,
-            "the record cache exceeds its size limit"
+            "internal error: the record cache exceeds its size limit"
         );
     }
 

@@ -74,7 +74,8 @@ fn bad_stamp(what: &str) -> Failure {
     Failure::invalid(
         "BAD_TOKEN",
         format!(
-            "invalid {what} stamp in a comparison; pass the stamp exactly as a stamped read returned it"
+            "invalid {what} stamp in a comparison of the transaction; pass the version stamp exactly as a read with `stamped` set \
+             returned it"
         ),
     )
 }

@@ -97,7 +97,7 @@ impl Redis {
                     tracing::debug!(
                         ?error,
                         database.keyspace,
-                        "cannot move scripts from keys to script files yet; will retry"
+                        "cannot yet migrate the Lua scripts that an earlier release stored as keys to files; will retry"
                     );
                     is_complete = false;
                 }

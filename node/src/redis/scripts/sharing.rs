@@ -36,7 +36,7 @@ impl Redis {
             } else if let Ok(Err(error)) = timeout(STORE_WAIT, self.put_script_key(text)).await {
                 tracing::debug!(
                     ?error,
-                    "cannot store a script for nodes of earlier releases"
+                    "cannot store a Lua script as a key, so nodes that run an earlier release may not find it"
                 );
             }
         };

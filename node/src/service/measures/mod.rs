@@ -136,6 +136,6 @@ const fn may_pass(error: &Error) -> bool {
 /// A core has answered something else than it was asked.
 fn odd() -> Error {
     Error::Corruption {
-        detail: "the response type does not match the request".to_owned(),
+        detail: "internal error: the response type does not match the request".to_owned(),
     }
 }

@@ -148,7 +148,7 @@ pub(super) fn level_of(
         moment.lineage == keyspace.lineage.0 && moment.shards == u32::from(keyspace.shards);
     if !is_alike || shard.0 >= keyspace.shards {
         let message = format!(
-            "this part of a parallel read no longer matches keyspace {}; request the parts again",
+            "the token for this part of a parallel read no longer matches keyspace {}; start the parallel read again",
             keyspace.name
         );
         return Err(Failure::invalid("BAD_TOKEN", message));

@@ -77,7 +77,10 @@ impl Files for MemoryFiles {
 
     fn create(&self, number: u32) -> Result<(), StorageError> {
         let before = self.files().insert(number, File::default());
-        assert!(before.is_none(), "value file numbers must be unique");
+        assert!(
+            before.is_none(),
+            "internal error: a value file with this number already exists"
+        );
         Ok(())
     }
 
@@ -86,7 +89,7 @@ impl Files for MemoryFiles {
             let at = usize::try_from(at).unwrap_or(usize::MAX);
             assert!(
                 at == file.bytes.len(),
-                "a value file must be appended to at its end"
+                "internal error: the append offset is not the end of the value file"
             );
             file.bytes.extend_from_slice(bytes);
         })

@@ -208,7 +208,11 @@ impl DotReader {
             let id = u128::from_be_bytes(reader.array()?);
             return Ok(OpId { stamp_ms, id });
         };
-        let unknown = || RecordError::body("reference to a client that is not listed in the page");
+        let unknown = || {
+            RecordError::body(
+                "a batch of mirror data refers to a client that is missing from its client list",
+            )
+        };
         let known = self.before.clients.get_mut(place).ok_or_else(unknown)?;
         let (client, before_ms, number) = *known;
         let stamp_ms = reader.step(before_ms)?;
@@ -220,8 +224,11 @@ impl DotReader {
 
     fn read_transaction(&mut self, reader: &mut Reader<'_>) -> Result<TransactionTag, RecordError> {
         let tag = if reader.byte()? == 0 {
-            let none =
-                || RecordError::body("reference to a previous transaction that is not in the page");
+            let none = || {
+                RecordError::body(
+                    "a record in a batch of mirror data refers to the previous transaction, but there is none",
+                )
+            };
             self.before.transaction.ok_or_else(none)?
         } else {
             let id = u128::from_be_bytes(reader.array()?);

@@ -205,7 +205,9 @@ impl KeyReader {
 fn read_dot(reader: &mut Reader<'_>, (of, least): (Incarnation, u64)) -> Result<Dot, RecordError> {
     let counter = least.wrapping_add(reader.varint()?);
     if counter == 0 {
-        return Err(RecordError::body("write id (dot) has counter 0"));
+        return Err(RecordError::body(
+            "a write id has the invalid sequence number 0",
+        ));
     }
     Ok(Dot::new(of, counter))
 }
@@ -221,7 +223,9 @@ fn read_others(
         let (incarnation, _) = incarnations.at(place)?;
         let counter = reader.varint()?;
         if counter == 0 || incarnation == own {
-            return Err(RecordError::body("empty or duplicate context entry"));
+            return Err(RecordError::body(
+                "a key's version vector has an empty or duplicate entry",
+            ));
         }
         others.push((incarnation, counter));
     }

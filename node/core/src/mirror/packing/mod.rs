@@ -96,8 +96,11 @@ impl Incarnations {
     }
 
     fn at(&self, place: usize) -> Result<(Incarnation, u64), RecordError> {
-        let unknown =
-            || RecordError::body("reference to an incarnation that is not listed in the page");
+        let unknown = || {
+            RecordError::body(
+                "a batch of mirror data refers to a writer that is missing from its writer list",
+            )
+        };
         self.0.get(place).copied().ok_or_else(unknown)
     }
 }
@@ -167,7 +170,7 @@ pub(super) fn unpack(bytes: &[u8]) -> Result<Records, RecordError> {
     let count = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
     if count > MIRROR_PAGE_VISITS {
         return Err(RecordError::body(format!(
-            "too many records in one page: {count}"
+            "too many records in one batch of mirror data: {count}"
         )));
     }
     let incarnations = Incarnations::read(&mut reader)?;
@@ -176,7 +179,9 @@ pub(super) fn unpack(bytes: &[u8]) -> Result<Records, RecordError> {
     let (mut records, mut size) = (Vec::new(), 0_usize);
     for _ in 0..count {
         if size >= MIRROR_PAGE_BYTES {
-            return Err(RecordError::body("the page exceeds the size limit"));
+            return Err(RecordError::body(
+                "a batch of mirror data exceeds the size limit",
+            ));
         }
         let (key, packed) = keys.read(&mut reader, &incarnations)?;
         size = size

@@ -115,7 +115,9 @@ impl Mirrors {
 impl Part {
     fn take_page(&mut self, node: &Node, page: MirrorPage) {
         let arrived = Arrived::open(page).map_err(|error| Error::Corruption {
-            detail: format!("a mirror page from the home zone cannot be decoded: {error}"),
+            detail: format!(
+                "cannot decode a batch of mirror data received from the home zone: {error}"
+            ),
         });
         match node.reported(arrived) {
             Some(arrived) => {

@@ -265,7 +265,7 @@ impl Group {
         if !anti_entropy::states_are_valid(&states) {
             self.replication.receiver.comparing = None;
             let detail = format!(
-                "cannot decode the key states that group {} received during anti-entropy",
+                "cannot decode the keys and versions that Raft group {} received from another zone during anti-entropy repair",
                 self.id
             );
             context.out.notices.push(Notice::Damaged { detail });

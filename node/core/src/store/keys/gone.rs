@@ -22,9 +22,12 @@ impl GoneKey {
 
     /// The key a client knows.
     pub fn user_key(stored: &[u8]) -> Result<&[u8], Error> {
-        rest(stored)?
-            .get(8..)
-            .ok_or_else(|| corrupt(stored, "the key has no log index"))
+        rest(stored)?.get(8..).ok_or_else(|| {
+            corrupt(
+                stored,
+                "the record's storage key is too short to contain a Raft log index",
+            )
+        })
     }
 
     /// What follows kind, keyspace and shard: where a page begins.

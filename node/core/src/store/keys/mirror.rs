@@ -64,7 +64,12 @@ impl MirrorVersionKey {
 
     /// The key and the generation.
     pub fn decode(stored: &[u8]) -> Result<(Vec<u8>, u64), Error> {
-        let damaged = || corrupt(stored, "the key does not end in a generation");
+        let damaged = || {
+            corrupt(
+                stored,
+                "the record's storage key does not end in a mirror snapshot number",
+            )
+        };
         let (escaped, generation) = rest(stored)?.split_last_chunk::<8>().ok_or_else(damaged)?;
         let mut user_key = Vec::with_capacity(escaped.len());
         let mut bytes = escaped.iter();
@@ -106,9 +111,12 @@ impl MirrorChangeKey {
 
     /// The generation and the key.
     pub fn decode(stored: &[u8]) -> Result<(u64, &[u8]), Error> {
-        let (generation, user_key) = rest(stored)?
-            .split_first_chunk::<8>()
-            .ok_or_else(|| corrupt(stored, "the key has no generation"))?;
+        let (generation, user_key) = rest(stored)?.split_first_chunk::<8>().ok_or_else(|| {
+            corrupt(
+                stored,
+                "the record's storage key is too short to contain a mirror snapshot number",
+            )
+        })?;
         Ok((u64::from_be_bytes(*generation), user_key))
     }
 

@@ -50,9 +50,12 @@ impl OpOrderKey {
 
     /// The log index.
     pub fn index(stored: &[u8]) -> Result<u64, Error> {
-        let bytes = rest(stored)?
-            .try_into()
-            .map_err(|_length| corrupt(stored, "the key is not a log index"))?;
+        let bytes = rest(stored)?.try_into().map_err(|_length| {
+            corrupt(
+                stored,
+                "the record's storage key is not a valid Raft log index",
+            )
+        })?;
         Ok(u64::from_be_bytes(bytes))
     }
 

@@ -97,7 +97,7 @@ impl OutboxKey {
         let bytes_through = bytes_before.saturating_add(bytes);
         assert!(
             bytes_through < u64::MAX,
-            "the outbox byte counter overflowed"
+            "the byte counter of the replication backlog overflowed"
         );
         if let Some(through) = record.get_mut(place..place + NUMBER_BYTES) {
             through.copy_from_slice(&bytes_through.to_be_bytes());

@@ -20,9 +20,9 @@ impl PeerStoreKey {
 
     /// The node.
     pub fn node(stored: &[u8]) -> Result<NodeId, Error> {
-        let bytes = rest(stored)?
-            .try_into()
-            .map_err(|_length| corrupt(stored, "the key is not a node id"))?;
+        let bytes = rest(stored)?.try_into().map_err(|_length| {
+            corrupt(stored, "the record's storage key is not a valid node id")
+        })?;
         Ok(NodeId(u64::from_be_bytes(bytes)))
     }
 

@@ -33,9 +33,12 @@ impl RaftEntryKey {
         let index = rest(stored)?
             .get(GROUP_BYTES..)
             .and_then(|index| index.try_into().ok());
-        index
-            .map(u64::from_be_bytes)
-            .ok_or_else(|| corrupt(stored, "the key is not a log index"))
+        index.map(u64::from_be_bytes).ok_or_else(|| {
+            corrupt(
+                stored,
+                "the record's storage key is not a valid Raft log index",
+            )
+        })
     }
 
     /// Entries with indexes in `[first, end)`.
@@ -81,6 +84,6 @@ impl RaftStateKey {
                 epoch: u32::from_be_bytes(epoch.try_into().ok()?),
             })
         };
-        parts().ok_or_else(|| corrupt(stored, "the key contains no group id"))
+        parts().ok_or_else(|| corrupt(stored, "the record's storage key contains no Raft group id"))
     }
 }
