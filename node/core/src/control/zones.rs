@@ -84,7 +84,14 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Erro
     let there = keyspaces.filter(|keyspace| keyspace.policy.zones.contains(&zone));
     let names: BTreeSet<&str> = there.map(|keyspace| keyspace.name.as_str()).collect();
     if !names.is_empty() {
-        let names: Vec<&str> = names.into_iter().collect();
+        // An alter leaves the keyspace's previous groups in the catalog without a name.
+        let names: Vec<&str> = names.into_iter().filter(|name| !name.is_empty()).collect();
+        if names.is_empty() {
+            return Err(refused(format!(
+                "zone {name} is still recorded as a previous location of a keyspace that was altered; to remove the zone: kv zone \
+                 retire {name}"
+            )));
+        }
         return Err(refused(format!(
             "zone {name} is still used by these keyspaces: {}. Remove it from each of them first: kv keyspace alter KEYSPACE --zones \
              ZONES",
@@ -156,5 +163,17 @@ mod tests {
         assert!(refusal(&mut catalog, "a").contains("has nodes: n1"));
         assert!(refusal(&mut catalog, "b").contains("keyspaces: orders"));
         assert_eq!(catalog.zones.len(), 2);
+    }
+
+    #[test]
+    fn removing_the_previous_zone_of_an_altered_keyspace_suggests_retirement() {
+        let mut catalog = catalog();
+        let policy = Policy {
+            zones: vec![ZoneId(2)],
+            ..Policy::default()
+        };
+        let previous = Keyspace::new(KeyspaceId(1), "", 1, policy);
+        catalog.keyspaces.insert(previous.id, previous);
+        assert!(refusal(&mut catalog, "b").ends_with("kv zone retire b"));
     }
 }
