@@ -101,8 +101,8 @@ impl Tls {
     pub(crate) fn failed(&self, port: &str, remote: SocketAddr, trouble: Trouble) {
         let why = trouble.word();
         self.refused.handshakes.get_or_create(&Why { why }).inc();
-        if let Some(held_back) = self.troubles.allow() {
-            tracing::warn!(port, %remote, held_back, "TLS handshake failed: {trouble}");
+        if let Some(suppressed) = self.troubles.allow() {
+            tracing::warn!(port, %remote, suppressed, "TLS handshake failed: {trouble}");
         }
     }
 

@@ -168,9 +168,9 @@ impl Port {
     }
 
     fn note(&self, trouble: &str) {
-        if let Some(held_back) = self.troubles.allow() {
+        if let Some(suppressed) = self.troubles.allow() {
             let port = self.what;
-            tracing::warn!(port, trouble, held_back, "rejected a connection");
+            tracing::warn!(port, trouble, suppressed, "rejected a connection");
         }
     }
 }

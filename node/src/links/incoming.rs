@@ -69,10 +69,15 @@ impl Incoming {
 
     fn refuse(&self, status: Status, remote: Option<&Remote>) -> Status {
         self.shared.metrics.refused_link();
-        if let Some(held_back) = self.refusals.allow() {
+        if let Some(suppressed) = self.refusals.allow() {
             let remote = remote.map(|remote| remote.address.to_string());
             let message = status.message();
-            tracing::warn!(remote, message, held_back, "rejected a peer connection");
+            tracing::warn!(
+                remote,
+                error = message,
+                suppressed,
+                "rejected a peer connection"
+            );
         }
         status
     }

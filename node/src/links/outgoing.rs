@@ -145,15 +145,15 @@ impl Outgoing {
             let Err(status) = self.once(&place, &mut rng).await;
             self.connected.store(false, Ordering::Relaxed);
             self.note_refusal(&status);
-            if let Some(held_back) = self.troubles.allow() {
+            if let Some(suppressed) = self.troubles.allow() {
                 let (node, addr) = (&place.name, &place.peer_addr);
                 let (code, message) = (status.code(), status.message());
                 tracing::warn!(
                     node,
                     addr,
                     ?code,
-                    message,
-                    held_back,
+                    error = message,
+                    suppressed,
                     "no connection to peer"
                 );
             }
@@ -301,12 +301,12 @@ impl Outgoing {
         let (batches, left_out) = fit::batches(batch, frames.limit);
         if left_out > 0 {
             self.shared.metrics.dropped_outgoing(left_out);
-            if let Some(held_back) = self.troubles.allow() {
+            if let Some(suppressed) = self.troubles.allow() {
                 let (node, limit) = (self.place().name, frames.limit);
                 tracing::warn!(
                     node,
                     limit,
-                    held_back,
+                    suppressed,
                     "dropped a message that exceeds the peer's size limit"
                 );
             }

@@ -146,8 +146,8 @@ impl Redis {
 
     /// Somebody should hear of it: the page that did this may try other doors.
     fn met_a_browser(&self, address: SocketAddr) {
-        if let Some(held_back) = self.browsers.allow() {
-            tracing::warn!(%address, held_back, "closed a connection that sent HTTP to the Redis port");
+        if let Some(suppressed) = self.browsers.allow() {
+            tracing::warn!(%address, suppressed, "closed a connection that sent HTTP to the Redis port");
         }
     }
 

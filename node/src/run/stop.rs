@@ -24,7 +24,7 @@ const THREADS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Why a node ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Ended {
-    Told,
+    Signal,
     Poisoned(String),
 }
 
@@ -52,8 +52,8 @@ impl Ending {
 
     pub(super) async fn wait(mut self) -> Ended {
         tokio::select! {
-            _ = self.terminate.recv() => Ended::Told,
-            _ = self.interrupt.recv() => Ended::Told,
+            _ = self.terminate.recv() => Ended::Signal,
+            _ = self.interrupt.recv() => Ended::Signal,
             reason = self.poison.wait_for(Option::is_some) => {
                 let reason = reason.ok().and_then(|reason| reason.clone());
                 Ended::Poisoned(reason.unwrap_or_default())
@@ -79,7 +79,7 @@ pub(super) async fn stop(
     node.calls.tell_fitness();
     let began = Instant::now();
     let bound = match &ended {
-        Ended::Told => config.drain,
+        Ended::Signal => config.drain,
         Ended::Poisoned(_) => PARTING,
     };
     while shared.in_flight() > 0 && began.elapsed() < bound {
@@ -101,7 +101,7 @@ pub(super) async fn stop(
     end_threads(node).await;
     tracing::info!("stopped");
     match ended {
-        Ended::Told => Ok(()),
+        Ended::Signal => Ok(()),
         Ended::Poisoned(reason) => Err(RunError::Poisoned(reason)),
     }
 }
