@@ -149,7 +149,7 @@ mod tests {
             assert!(format!("{failure:?}").contains("AWS_SECRET_ACCESS_KEY"));
         }
         let failure = opened(&[("AWS_PROFILE", "backup")]).unwrap_err();
-        assert!(format!("{failure:?}").contains("AWS_PROFILE is not read"));
+        assert!(format!("{failure:?}").contains("AWS_PROFILE is set, but kv ignores it"));
     }
 
     #[test]
