@@ -6,8 +6,10 @@ const state = { me: null, cluster: null, tab: "Zones", keyspace: "default", wait
 async function ask(what, asked = {}, timeoutMs = 20_000) {
     const headers = { "content-type": "application/json", "x-console-token": sessionStorage.getItem(TOKEN) ?? "" };
     const sent = fetch(`/api/${what}`, { method: "POST", headers, body: JSON.stringify(asked), signal: AbortSignal.timeout(timeoutMs) });
-    const answer = await sent.catch(() => Promise.reject(new Error("The node did not respond. If you requested a change, it may or may not have been applied.")));
-    const told = await answer.json().catch(() => ({ message: answer.statusText }));
+    const noResponse = () => Promise.reject(new Error("The node did not respond. If you requested a change, it may or may not have been applied."));
+    const answer = await sent.catch(noResponse);
+    // The timeout also covers the body, so a response with status 200 can still be incomplete.
+    const told = await answer.json().catch(answer.ok ? noResponse : () => ({ message: answer.statusText }));
     if (answer.ok) return told;
     if (answer.status === 401 && state.me) leave(told.message);
     throw Object.assign(new Error(told.message), { isStranger: answer.status === 401 });
