@@ -46,7 +46,8 @@ impl Merge {
     pub fn feed(&mut self, layer: usize, entries: Option<Vec<BackupEntry>>) -> Result<(), Damage> {
         let Some(reading) = self.layers.get_mut(layer) else {
             return Err(Damage::Senseless(format!(
-                "the shard's chain of full and incremental backups has no entry number {layer}"
+                "internal error: received data for backup number {layer}, which is not among the full and incremental backups being \
+                 merged"
             )));
         };
         reading.is_at_end = entries.is_none();

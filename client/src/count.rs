@@ -140,8 +140,8 @@ fn check_plain(options: &WriteOptions) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::invalid(
-        "counter increments (`add`) and TTL changes (`expire`) do not support write conditions or leases: leave the write \
-         options `intent` and `lease` at their defaults",
+        "counter increments (`add`) and TTL changes (`expire`) cannot be conditional or attached to a lease: leave the write options \
+         `intent` (the write condition) and `lease` at their defaults",
     ))
 }
 

@@ -22,7 +22,10 @@ pub enum TokenError {
     ///
     /// The message omits the input, because a token may be read from a file, and that file could be a private key given by
     /// mistake.
-    #[error("invalid token of {} characters: expected URL-safe base64", .0.chars().count())]
+    #[error(
+        "invalid context token, session token or watch revision ({} characters): expected URL-safe base64",
+        .0.chars().count()
+    )]
     NotBase64(String),
     /// The string is not an op id of the form `STAMP-ID`.
     #[error(

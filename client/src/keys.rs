@@ -143,8 +143,8 @@ impl Client {
     ) -> Result<Written, Error> {
         if options.ttl.is_none() {
             return Err(Error::invalid(
-                "`put_until` was called without a TTL: set the write option `ttl` as a fallback for nodes that run an earlier \
-                 release, which ignore the absolute expiry time",
+                "`put_until` requires the write option `ttl` in addition to the expiry time, because nodes that run an older release \
+                 ignore the expiry time and use the TTL",
             ));
         }
         let borne = self.bear(&options.session);

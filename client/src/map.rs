@@ -137,8 +137,8 @@ impl Client {
             };
             let number = write.number.ok_or_else(|| {
                 Error::bad_answer(
-                    "the map update succeeded in an earlier attempt, but the response to the retry does not include the number \
-                     of changed fields",
+                    "the map update was applied, but the number of changed fields is unknown because the request was retried; do not \
+                     repeat the update",
                 )
             })?;
             let written = Written::from_wire(key, write);

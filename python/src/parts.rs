@@ -42,8 +42,8 @@ pub(crate) fn open_parts(
             "any" => Moment::Any,
             other => {
                 return Err(PyValueError::new_err(format!(
-                    "invalid value {other:?} for `moment`, which sets whether all parts are read from one consistent snapshot: \
-                     expected \"required\", \"preferred\" or \"any\""
+                    "invalid value {other:?} for `moment`: expected \"required\", \"preferred\" or \"any\". This argument sets \
+                     whether a parallel read uses one consistent snapshot"
                 )));
             }
         },

@@ -55,8 +55,8 @@ impl Pending {
         let work = locked(&self.0).take();
         let over = || {
             PyRuntimeError::new_err(
-                "cannot wait for the result of this call twice: the call has already finished, or another thread or task is \
-                 waiting for it",
+                "the result of a client operation can be awaited only once: this operation has already finished, or another thread \
+                 or task is waiting for it",
             )
         };
         work.ok_or_else(over)?.into_inner()

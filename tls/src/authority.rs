@@ -82,7 +82,8 @@ impl Authority {
         let found =
             found.ok_or_else(|| TlsError::damaged(&cert_path, "is not a CA certificate"))?;
         if found.cluster.is_empty() {
-            let what = "has no cluster name: the organization (O) in the CA's subject must be the name of the cluster";
+            let what = "has no cluster name in the organization (O) field of its subject: use a CA certificate that has one, or \
+                create a CA with `kv certs init CLUSTER`";
             return Err(TlsError::damaged(&cert_path, what));
         }
         if identity::public_key(&cert).as_deref() != Some(key.der_bytes()) {

@@ -51,8 +51,8 @@ pub enum TlsError {
     },
     /// A key or certificate itself was given.
     #[error(
-        "expected the path of a certificate file, but got the contents of a certificate or key: save the certificate as NAME.crt and its \
-         key as NAME.key in the same directory, and pass the path of NAME.crt"
+        "expected the path of a certificate file, but got the contents of a certificate or key: save the certificate and its key in \
+         one directory as NAME.crt and NAME.key, then pass the path of the .crt file"
     )]
     NoPath,
     /// TLS does not take what the files hold.

@@ -134,7 +134,7 @@ impl Flaw {
             Self::Frame => "is missing the PEM BEGIN and END lines",
             Self::Encrypted => "is encrypted, and password-protected keys are not supported",
             Self::Ssh => "is in OpenSSH format, but a PEM key (PKCS #8) is required",
-            Self::Form => "must be in PKCS #8 format to sign certificates",
+            Self::Form => "is not in PKCS #8 format, which is required for a CA's private key",
             Self::CutOff => "is truncated",
             Self::Damaged => "is damaged and cannot be parsed as PEM",
             Self::Holds(other) => {

@@ -45,8 +45,8 @@ pub(super) async fn run(
         }
     }
     Err(Failure::other(format!(
-        "cannot compare restored keyspace {name} with the backup: its read snapshot was lost {VIEWS_MAX} times in a row, which \
-         happens when nodes restart or fail; check `kv status`"
+        "cannot compare restored keyspace {name} with the backup: the comparison was interrupted {VIEWS_MAX} times in a row because \
+         the nodes lost the snapshot that it was reading; nodes may be restarting or failing, so check `kv status`"
     )))
 }
 

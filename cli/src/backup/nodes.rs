@@ -102,7 +102,7 @@ pub(super) async fn silent(admin: &Admin, zones: &[String]) -> Vec<String> {
 pub(super) fn silence(zone: &str) -> Error {
     error(
         (UNAVAILABLE, reason::UNREACHABLE),
-        format!("zone {zone} is required for this keyspace, but none of its nodes is reachable"),
+        format!("the keyspace is assigned to zone {zone}, but no node in that zone is reachable"),
     )
 }
 

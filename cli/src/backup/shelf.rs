@@ -86,7 +86,7 @@ fn passed_over(dest: &Dest, id: Id, failure: &Failure) -> Failure {
 /// What is said of a place without backups that are whole.
 pub(super) fn empty(dest: &Dest) -> Failure {
     Failure::other(format!(
-        "{0} has no matching backup; to list the backups, run `kv backup list {0}`",
+        "{0} has no completed backup, or none that matches the given options; to list the backups, run `kv backup list {0}`",
         dest.name()
     ))
 }
@@ -119,8 +119,8 @@ pub(super) async fn contents(dest: &Dest) -> Result<Contents, Failure> {
 /// What an unread manifest names is not known, and may be needed: it may be of a later release, or come back from a copy.
 fn unpruned(id: Id, failure: &Failure) -> Failure {
     Failure::other(format!(
-        "nothing was deleted because backup {id} cannot be read, so the files that it needs are unknown ({}); replace its \
-         manifest {} with an intact copy or delete that manifest, then run `kv backup prune` again",
+        "nothing was deleted because the manifest of backup {id} cannot be read ({}), and pruning could delete files that this \
+         backup needs; replace {} with an intact copy or delete it, then run `kv backup prune` again",
         human::reason(failure),
         paths::manifest(id)
     ))

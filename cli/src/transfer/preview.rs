@@ -21,8 +21,10 @@ pub(super) fn show(app: &mut App<'_>, source: &Source) -> Outcome {
         app.out.object(&Value::Object(summary(source)))?;
         return Ok(Done::AsAsked);
     }
-    app.out
-        .line(&format!("reading the file with {}", source.options()))?;
+    app.out.line(&format!(
+        "reading the file with these options: {}",
+        source.options()
+    ))?;
     for line in table(&findings.first) {
         app.out.line(&line)?;
     }
@@ -69,8 +71,10 @@ pub(super) fn glimpse(findings: &Findings) -> Vec<String> {
 pub(super) fn announce(app: &mut App<'_>, source: &Source) {
     let findings = &source.findings;
     if app.out.progress {
-        app.out
-            .hint(&format!("reading the file with {}", source.options()));
+        app.out.hint(&format!(
+            "reading the file with these options: {}",
+            source.options()
+        ));
         let first = findings.first.get(..SHOWN_FIRST);
         for line in table(first.unwrap_or(&findings.first)) {
             app.out.hint(&line);

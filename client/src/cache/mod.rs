@@ -180,8 +180,9 @@ fn check(keyspace: &Keyspace, options: &CacheOptions) -> Result<(), Error> {
         ReadLevel::Session | ReadLevel::Bounded(_) | ReadLevel::Zones(_)
     );
     if spans_zones || !keyspace.client().bear(&read.session).token.is_empty() {
-        let message = "cannot create the cache: the keyspace handle uses a session token or the read level `session`, `bounded` \
-            or `zones`, but a cache tracks changes in one zone only; use a handle with another read level and no session token";
+        let message = "cannot create the cache: a cache tracks changes in one zone only, so it does not support session tokens or the \
+            read levels `session`, `bounded` and `zones`; use the read level `linearizable` or `eventual` without a \
+            session token";
         return Err(Error::invalid(message));
     }
     if options.bytes == 0 || options.max_age < Duration::from_millis(1) {

@@ -398,7 +398,8 @@ impl Client {
 
 fn from_wire(held: wire::LeaseResponse, asked_at: Instant) -> Result<LeaseHeld, Error> {
     let lease = held.lease.ok_or_else(|| {
-        Error::bad_answer("invalid response from the node: the lease name and token are missing")
+        Error::bad_answer("invalid response from the node: the response to a lease request does not include the lease's name and \
+            fencing token")
     })?;
     Ok(LeaseHeld {
         lease: LeaseRef {

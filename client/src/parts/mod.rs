@@ -72,7 +72,8 @@ impl Keyspace {
         }?;
         let moment = opened.moment.ok_or_else(|| {
             Error::bad_answer(
-                "invalid response from the node: it does not identify the snapshot that was opened for the parallel read",
+                "invalid response from the node: the node opened a snapshot for the parallel read but did not return the snapshot's \
+                 identifier",
             )
         })?;
         let request = wire::PartReadRequest {

@@ -92,7 +92,7 @@ impl ActionOutcome {
                 receipt: receipt.into(),
             }),
             None => Err(Error::bad_answer(
-                "invalid response from the node: the result of a transaction action is empty",
+                "invalid response from the node: one of the transaction's reads or writes has an empty result",
             )),
         }
     }

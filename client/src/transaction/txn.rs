@@ -156,8 +156,8 @@ impl Txn {
         let stamp = std::mem::take(&mut get.stamp);
         if stamp.is_empty() {
             return Err(Error::bad_answer(
-                "invalid response from the node: the result of a read in a transaction lacks the version that is needed to \
-                 detect conflicts at commit",
+                "invalid response from the node: a read did not return the key's version, which the transaction needs to detect \
+                 conflicts",
             ));
         }
         get.served_by.get_or_insert_with(|| via.as_ref().clone());

@@ -163,7 +163,8 @@ async fn claim(dest: &Dest, mut id: Id, said: &Bytes) -> Result<Id, Failure> {
         id = id.next();
     }
     Err(Failure::other(format!(
-        "{}: cannot allocate a backup id because the ids for the next {IDS_MAX} seconds are in use by other backups; try again later",
+        "{}: cannot choose a backup id: ids are timestamps, and other backups already use all {IDS_MAX} that were tried; try again \
+         later",
         dest.name()
     )))
 }

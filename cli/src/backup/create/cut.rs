@@ -79,8 +79,8 @@ impl Cutting<'_> {
             }
         }
         Err(Failure::other(format!(
-            "cannot back up keyspace {}: its read snapshot was lost {VIEWS_MAX} times in a row, which happens when nodes restart, \
-             fail or are low on disk space; check `kv status`",
+            "cannot back up keyspace {}: the backup was interrupted {VIEWS_MAX} times in a row because the nodes lost the snapshot \
+             that it was reading; check `kv status` for nodes that are restarting, down or low on disk space",
             self.keyspace.name
         )))
     }

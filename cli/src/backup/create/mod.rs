@@ -117,8 +117,8 @@ async fn finish(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(
 fn remember(app: &mut App<'_>, place: &str, manifest: &Manifest) {
     if let Err(error) = remembered::note(place, manifest.taken_ms()) {
         app.out.hint(&format!(
-            "note: could not record {place} as a known backup destination, so the next backup cannot warn you if the \
-             destination's disk is not mounted: {error}"
+            "note: could not add {place} to this machine's list of backup destinations ({error}); the next backup may not detect an \
+             unmounted destination disk"
         ));
     }
 }

@@ -47,7 +47,8 @@ fn advice(code: &str, answer: &str) -> Option<String> {
         "RequestTimeTooSkewed" | "RequestExpired" => {
             let there = tagged(answer, "ServerTime");
             let there = there.map_or_else(String::new, |time| format!(", and the server's time is {time}"));
-            format!("the S3 service rejected the request's timestamp: {}{there}; correct the clock", own_time())
+            format!("the S3 service rejected the request because its clock and this machine's clock differ too much: {}{there}; \
+                correct the clock that is wrong", own_time())
         }
         "ExpiredToken" | "TokenRefreshRequired" | "InvalidToken" => {
             "AWS_SESSION_TOKEN has expired or is invalid; obtain new credentials".to_owned()

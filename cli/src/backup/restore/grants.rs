@@ -65,9 +65,8 @@ impl Grants {
         if self.has_roles && self.of_roles.is_empty() {
             let keyspace = &self.keyspace;
             app.out.hint(&format!(
-                "note: no role has a grant that names the restored keyspace {keyspace}; to give a role access to the keyspace, \
-                 run `kv role grant ROLE \
-                 read,write -k {keyspace}`"
+                "note: no role has been granted access specifically to the restored keyspace {keyspace}; to grant access, run `kv \
+                 role grant ROLE read,write -k {keyspace}`"
             ));
         }
         lost.is_empty()
@@ -84,7 +83,8 @@ impl Grants {
         let keyspace = &self.keyspace;
         for command in lost {
             app.out.note(&format!(
-                "a role's grant on keyspace {keyspace} was lost when the restore replaced the keyspace; to add it again, run: {command}"
+                "the restore deleted the existing empty keyspace {keyspace} in order to replace it, which also removed a role's \
+                 grant on it; to add the grant again, run: {command}"
             ));
         }
     }

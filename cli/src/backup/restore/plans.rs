@@ -81,7 +81,8 @@ fn refuse_lacking(manifest: &Manifest, place: &str, args: &RestoreArgs) -> Resul
 
 fn one_by_one(place: &str) -> String {
     format!(
-        "to restore the available keyspaces one at a time, run `kv restore {place} --at ID -k NAME --as NAME`"
+        "to restore the keyspaces that a partial backup does contain, run `kv restore {place} --at BACKUP_ID -k KEYSPACE --as \
+         KEYSPACE` for each one"
     )
 }
 

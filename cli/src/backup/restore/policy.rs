@@ -28,8 +28,8 @@ pub(in crate::backup) fn settled(
         return Ok(policy);
     }
     Err(Failure::usage(format!(
-        "cannot restore keyspace {keyspace} to zones that this cluster does not have: {}; select the zones with `--zones {}`, and \
-         add --home or --mode if needed",
+        "cannot restore keyspace {keyspace} to zones that this cluster does not have: {}; select existing zones with `--zones {}` \
+         (to also change the keyspace's home zone or replication mode, add --home or --mode)",
         unknown.into_iter().collect::<Vec<_>>().join(", "),
         zones.join(",")
     )))
@@ -63,8 +63,8 @@ pub(super) fn refuse_unfit(
     if policy.mode == "sync" && !zones.is_empty() && zones.len() < SYNC_ZONES_MIN {
         return Err(Failure::usage(format!(
             "cannot restore keyspace {keyspace}: sync mode needs at least {SYNC_ZONES_MIN} zones, but only {} are selected; add \
-             zones with --zones, choose another --mode, or restore this keyspace separately, with its own options, using `-k \
-             {keyspace} --as {keyspace}`",
+             zones with --zones or choose another --mode. To apply such options to this keyspace only, restore it separately with \
+             `-k {keyspace} --as {keyspace}`",
             zones.len()
         )));
     }

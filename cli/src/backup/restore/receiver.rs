@@ -155,8 +155,8 @@ impl<'a> Receiver<'a> {
 
     fn stalled(&self) -> Failure {
         Failure::other(format!(
-            "the restore stalled: zone {} has accepted no data of shard {} for {}; check `kv status`, or use --zones to restore to \
-             the reachable zones only",
+            "the restore stalled: sending data to zone {} (shard {}) has made no progress for {}; check `kv status`, or use --zones \
+             to restore to the reachable zones only",
             self.nodes.zone(),
             self.shard,
             human::age(STALLED_MAX)

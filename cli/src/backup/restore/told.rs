@@ -70,8 +70,8 @@ pub(super) fn without(app: &mut App<'_>, plans: &[Plan<'_>]) -> bool {
             .concat()
             .join(",");
         app.out.note(&format!(
-            "keyspace {name} was restored without these unreachable zones: {zones}; when they are reachable again, run `kv keyspace \
-             alter {name} --zones {all}`"
+            "keyspace {name} was restored, but has no replicas in these unreachable zones: {zones}; to replicate it to them once \
+             they are reachable, run `kv keyspace alter {name} --zones {all}`"
         ));
         is_any = true;
     }
@@ -90,8 +90,8 @@ fn left_out(restored: &Restored<'_>) -> Vec<String> {
     }
     if changed.lost > 0 {
         hints.push(format!(
-            "keyspace {name}: skipped {} older conflicting values that lost under last-writer-wins; such values can be restored \
-             only after the cluster's upgrade is finished",
+            "keyspace {name}: skipped {} older conflicting values and restored only the newest value of each key; the cluster cannot \
+             store the older values until its upgrade to the new release is finished",
             changed.lost
         ));
     }
@@ -103,8 +103,8 @@ fn left_out(restored: &Restored<'_>) -> Vec<String> {
     }
     for (zone, versions) in &changed.strangers {
         hints.push(format!(
-            "keyspace {name}: {versions} values were written in zone {zone}, which this cluster does not have; they were \
-             restored, and their metadata now names the zone that received the restored data as their origin"
+            "keyspace {name}: {versions} restored values were originally written in zone {zone}, which this cluster does not have; \
+             they are now recorded as written in the zone that they were restored to"
         ));
     }
     hints

@@ -81,9 +81,8 @@ fn foreign(line: u64, facts: &Facts) -> Doubt {
     let likeliest = likeliest(&facts.foreign).name();
     if facts.has_wide {
         let why = format!(
-            "line {line} is not valid UTF-8, although other lines contain UTF-8 text; use --encoding bytes to import the bytes \
-             unchanged, \
-             or specify the file's encoding, for example --encoding {likeliest}"
+            "the file may mix encodings: line {line} is not valid UTF-8, but other lines are; use --encoding bytes to import the \
+             bytes unchanged, or specify the file's encoding, for example --encoding {likeliest}"
         );
         return Doubt::new(why).either("--encoding", &["bytes", likeliest]);
     }

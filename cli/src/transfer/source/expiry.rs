@@ -113,12 +113,13 @@ pub(super) fn left(name: &str, content: &Content<'_>, unit: Option<TtlUnit>) -> 
 fn no_unit(name: &str, number: u64, may_be_moment: bool) -> Doubt {
     let (say, units) = if may_be_moment {
         (
-            "which looks like a Unix timestamp instead of a duration; use `--ttl-unit moment` to read it as an absolute expiry time",
+            "which looks like a Unix timestamp instead of a duration; use `--ttl-unit moment` to read the field as the time at which \
+             the key expires",
             ["moment", "ms"],
         )
     } else {
         (
-            "and its unit is unknown; use --ttl-unit s or --ttl-unit ms",
+            "which could be seconds or milliseconds; use --ttl-unit s or --ttl-unit ms",
             ["s", "ms"],
         )
     };

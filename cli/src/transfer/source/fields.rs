@@ -92,7 +92,7 @@ impl<'a> Fields<'a> {
             }
             Role::Zero if content.is_no() => Ok(()),
             Role::Zero => Err(Doubt::new(format!(
-                "field {name} is not 0, so it holds metadata that Meridian cannot store; use --ignore {name} to import the \
+                "field {name} is not 0, and Meridian cannot import this etcd or Consul metadata; use --ignore {name} to import the \
                  records without this field"
             )).or(&["--ignore", name])),
             Role::Nothing => Ok(()),
@@ -202,7 +202,7 @@ impl<'a> Fields<'a> {
             Content::Bare(text) => text.as_bytes(),
             Content::Null if name == "value" => {
                 let why = "the value is null; use --nulls skip to skip such records, --nulls empty to store an empty value, or \
-                    --nulls text to store the null marker as text";
+                    --nulls text to store the null as literal text";
                 return Err(Doubt::new(why).either("--nulls", &["skip", "empty", "text"]));
             }
             Content::Null => return Err(not_text(name, "null")),
@@ -252,7 +252,7 @@ fn ignorable(name: &str, why: &str) -> Doubt {
 fn once<T>(place: &mut Option<T>, name: &str, content: T) -> Result<(), Doubt> {
     if place.is_some() {
         let why = format!(
-            "field {name} and an earlier field both set the same part of the record (its key, value or expiry time)"
+            "the record specifies its key, value or expiry time twice: in field {name} and in an earlier field"
         );
         return Err(ignorable(name, &why));
     }

@@ -14,7 +14,7 @@ pub(super) fn fields(json: &str, is_base64: bool) -> Result<BTreeMap<Bytes, Byte
     let members: Option<BTreeMap<String, &RawValue>> = serde_json::from_str(json).ok();
     let members = members.filter(|members| !members.is_empty());
     let members =
-        members.ok_or("the value of a map must be a JSON object with at least one field")?;
+        members.ok_or("the record is a map (like a Redis hash), so its value must be a JSON object with at least one field")?;
     let field = |(name, value): (String, &RawValue)| {
         let value = text(&name, value.get());
         let value = value.map_err(|why| Doubt::new(why).or(&["--json-values"]))?;

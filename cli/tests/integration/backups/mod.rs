@@ -146,7 +146,7 @@ async fn a_view_that_is_lost_is_a_base_for_the_next_and_no_part_of_it() {
     bench.node.kept.lock().unwrap().backups.views_lost = usize::MAX;
     let refused = bench.kv(1, "backup create b --full").await;
     assert!(
-        told(&refused).contains("read snapshot was lost"),
+        told(&refused).contains("the nodes lost the snapshot"),
         "{}",
         told(&refused)
     );

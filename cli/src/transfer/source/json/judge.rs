@@ -116,9 +116,8 @@ impl Outline {
             return Ok(Layout::Values);
         }
         if !opened.is_whole() {
-            let why = "cannot detect the JSON layout from the part of the input received so far; use --format map if the input \
-                is a single \
-                object whose field names are the keys";
+            let why = "cannot detect the JSON layout from the beginning of the input; if the input is one object of the form \
+                {\"KEY\": \"VALUE\", ...}, use --format map";
             return Err(Refusal::Unclear(Doubt::new(why).or(&["--format", "map"])));
         }
         match &self.nested {
@@ -130,9 +129,9 @@ impl Outline {
     fn nested(&self, name: &str) -> Doubt {
         let under = self.listed.as_deref().unwrap_or(name);
         let doubt = Doubt::new(format!(
-            "the JSON field {name:?} contains an object or array; use --json-values to import each top-level field as a key with a \
-             JSON value, --under {under} to import the records inside that field, or --key FIELD --value FIELD to select \
-             the fields of each record"
+            "cannot determine the keys and values because the JSON field {name:?} contains an object or array. To import each \
+             top-level field as a key with a JSON value, use --json-values. To import the records nested in {under}, use --under \
+             {under}. To select the key and value fields yourself, use --key FIELD --value FIELD"
         ));
         if self.listed.is_some() {
             return doubt.or(&["--under", under]).or(&["--json-values"]);

@@ -145,8 +145,8 @@ impl Json {
             Fields::new(&self.rules, Dialect::Etcd).add(role, name, content(element.value)?);
         added.map_err(|_not_zero| {
             let why = format!(
-                "the etcd output may be incomplete because its field {name} is set; use --ignore {name} to import only \
-                 the keys that it contains"
+                "the etcd output may be incomplete: its field {name} indicates that etcd did not return all matching keys; use \
+                 --ignore {name} to import only the keys in the file"
             );
             Doubt::new(why).or(&["--ignore", name])
         })

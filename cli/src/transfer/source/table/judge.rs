@@ -195,8 +195,9 @@ fn escapes(look: &Look, reading: &ReadingArgs) -> Result<bool, Doubt> {
         return Err(Doubt::new(why).either("--escapes", &["yes", "no"]));
     }
     if look.survey.backslashes == Backslashes::Either {
-        let why = "cannot determine whether backslashes are ordinary characters (as in CORP\\nora) or the escape sequences \\t, \
-            \\n, \\r and \\\\ (as in exports of older releases); use --escapes no to keep them, or --escapes yes to decode them";
+        let why = "cannot determine whether backslashes in the file start escape sequences; use --escapes no to keep them unchanged \
+            (for text such as CORP\\nora), or --escapes yes to decode \\t, \\n, \\r and \\\\ (for files from older releases of \
+            `kv export`)";
         return Err(Doubt::new(why).either("--escapes", &["no", "yes"]));
     }
     Ok(false)

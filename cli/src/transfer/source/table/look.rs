@@ -122,8 +122,9 @@ pub(super) fn choose(
     closest.ok_or_else(nothing)
 }
 
-const NOTHING: &str = "cannot detect the file format because no line has two columns separated by a comma, semicolon or tab; \
-    specify the delimiter and whether there is a header line, for example --delimiter = --header no";
+const NOTHING: &str = "cannot detect the file format because no line has two columns separated by a comma, semicolon or tab; specify \
+    the delimiter and whether there is a header line, for example `--delimiter '=' --header no` for KEY=VALUE \
+    lines";
 
 /// The row that names the columns, among the first.
 pub(super) fn named_at(survey: &Survey, reading: &ReadingArgs) -> Option<usize> {

@@ -158,8 +158,8 @@ impl Table {
             (Some(inner), Some(true)) => Ok(inner),
             // An export would have put it in quotes.
             (Some(_), None) if self.writing.quotes && !field.is_quoted => {
-                let why = "a field has the spreadsheet formula form =\"…\"; use --formulas yes to import the text inside the \
-                    quotes, or --formulas no to import the field unchanged";
+                let why = "a field is written as a spreadsheet formula, such as =\"007\"; use --formulas yes to import only the \
+                    quoted text (007), or --formulas no to import the field unchanged";
                 Err(Doubt::new(why).either("--formulas", &["yes", "no"]))
             }
             _ => Ok(text),
