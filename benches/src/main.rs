@@ -365,7 +365,7 @@ async fn start(args: &Args) -> Result<Target, String> {
     eprintln!("node process ids: {pids:?}");
     Ok(Target {
         name: format!(
-            "{} cluster (zones x nodes per zone) on loopback, {} core threads per node{}{}",
+            "{} cluster (zones x nodes per zone) on loopback, --core-threads {} on each node{}{}",
             args.cluster,
             args.core_threads,
             if args.tls { ", TLS" } else { "" },

@@ -92,7 +92,7 @@ impl Report {
         verdicts.push(Verdict {
             target: "replication backlog does not grow".to_owned(),
             measured: format!(
-                "backlog entries at the start, middle and end: {}",
+                "backlog entries at the start, middle and end of the put load: {}",
                 entries.join(", ")
             ),
             passed: !self.backlog.grows && self.backlog.drained_after_s.is_some(),

@@ -26,7 +26,7 @@ pub(super) fn check_cut(cuts: &Cuts, now: u64, whole: &Whole) -> Checked {
     for (shard, part) in &whole.parts {
         if let Some(wrong) = wrong_part(cuts, whole, (*shard, part)) {
             let message = format!(
-                "the backup taken from snapshot {} of keyspace {} is wrong in shard {}: {wrong}",
+                "a backup does not match its source (snapshot {} of keyspace {}, shard {}): {wrong}",
                 whole.view, whole.keyspace.0, shard.0
             );
             return Err(Violation::new("backups", now, message));
@@ -43,7 +43,7 @@ fn wrong_part(cuts: &Cuts, whole: &Whole, (shard, part): (ShardId, &Part)) -> Op
         } else {
             let taken = past.index;
             Some(format!(
-                "the backup records log index {told}, but its snapshot was taken at log index {taken}"
+                "the backup records log index {told}, but the source snapshot was taken at log index {taken}"
             ))
         }
     })

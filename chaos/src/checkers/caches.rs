@@ -71,7 +71,7 @@ impl Cached {
         let is_named = |key: &Bytes| self.named.contains(key) || self.named_before.contains(key);
         match changed.iter().find(|(key, _)| !is_named(key)) {
             Some((key, how)) => Err(format!(
-                "a client cache received no invalidation for key {key:?}, which changed from {how}"
+                "key {key:?} changed ({how}), but a client cache received no invalidation for it"
             )),
             None => Ok(u64::try_from(changed.len()).unwrap_or(u64::MAX)),
         }

@@ -105,7 +105,7 @@ impl Cuts {
         }
         Some(first.unwrap_or_else(|| {
             format!(
-                "the data claims to come from a snapshot that shard {} never took",
+                "shard {} never took a snapshot with the id that the backup or mirror reports",
                 shard.0
             )
         }))
@@ -135,7 +135,7 @@ impl At<'_> {
         let odd = keys.find(|key| self.live(key) != other.get(key).copied())?;
         let (here, there) = (self.live(odd).is_some(), other.contains_key(odd));
         Some(format!(
-            "the copy of key {odd:?} differs from the source shard at log index {} (exists in the copy: {there}, in the source: {here})",
+            "key {odd:?} differs between a shard at log index {} and its copy (key exists in the shard: {here}, in the copy: {there})",
             self.index
         ))
     }
@@ -145,7 +145,7 @@ impl At<'_> {
         (!same).then(|| {
             let shown = crate::sim::history::show_set(set);
             format!(
-                "the snapshot has key {key:?} as {shown}, but the key had another value at the snapshot's log index {}",
+                "key {key:?} is {shown} in the snapshot, but had a different value when the snapshot was taken (log index {})",
                 self.index
             )
         })

@@ -27,7 +27,7 @@ pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
                 "durability",
                 state.at_ns,
                 format!(
-                    "write {} to key {:?} (acknowledged: {}) is missing on n{}, although no write replaced it; the node has: {}",
+                    "write {} to key {:?} (acknowledged={}) is missing on n{}, although no write replaced it; the node stores {}",
                     key.show(place),
                     key.name,
                     acked.has(place),
@@ -44,7 +44,7 @@ pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
                 "durability",
                 state.at_ns,
                 format!(
-                    "write {} to key {:?} (acknowledged: {}) was never replicated to n{}; the node has: {}",
+                    "write {} to key {:?} (acknowledged={}) was never replicated to n{}; the node stores {}",
                     key.show(place),
                     key.name,
                     acked.has(place),

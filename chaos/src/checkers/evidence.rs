@@ -330,7 +330,10 @@ pub(super) fn describe_action(action: &Action) -> String {
         Action::Scan { level, .. } => format!("scan {level:?}"),
         Action::Visit {
             level, zone, after, ..
-        } => format!("visit zone {} {level:?} after {after:?}", zone + 1),
+        } => format!(
+            "get in zone {} at level {level:?}; the session has seen {after:?}",
+            zone + 1
+        ),
     }
 }
 

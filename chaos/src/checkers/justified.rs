@@ -57,7 +57,7 @@ fn check_blind(key: &KeyHistory<'_>, write: &WriteFact<'_>) -> Checked {
         "justified",
         write.seen_ns,
         format!(
-            "write {} (op {}) to key {:?} replaced the conflicting writes {}, although it carried no context token from a read of them",
+            "write {} (op {}) to key {:?} replaced the conflicting writes {}, but was not based on a read that returned them",
             write.dot,
             write.number,
             key.name,
@@ -78,8 +78,8 @@ fn check_reads(key: &KeyHistory<'_>) -> Checked {
                 "justified",
                 read.return_ns,
                 format!(
-                    "op {} read key {:?} and got a context token that marks write {} as seen, but the read did not return \
-                     that write and no other write had replaced it",
+                    "op {} read key {:?} and did not return write {}, which was still current; yet the response marks that \
+                     write as already read",
                     read.number,
                     key.name,
                     key.show(place)

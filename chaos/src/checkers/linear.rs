@@ -192,7 +192,7 @@ fn check_dots(key: &KeyHistory<'_>) -> Checked {
         acked = acked.filter(|(_, greater)| greater.incarnation == write.dot.incarnation);
         if let Some((at, greater)) = acked.filter(|(at, _)| write.call_ns > *at) {
             let message = format!(
-                "write {} to key {:?} has a lower sequence number than write {greater}, but was sent after {greater} was acknowledged",
+                "write {} to key {:?} got a lower sequence number than an earlier, already acknowledged write ({greater})",
                 write.dot, key.name
             );
             return Err(Violation::new("linear", at, message));

@@ -42,7 +42,7 @@ impl Losers {
             return Ok(());
         }
         let message = format!(
-            "a value of key {key:?} that lost under last-writer-wins was removed before its retention period ended: {:?}",
+            "key {key:?}: the losing value of a last-writer-wins conflict was removed before its retention period ended: {:?}",
             self.asked
         );
         Err(Violation::new("losers", now, message))

@@ -40,7 +40,7 @@ pub(super) fn check_promoted(cuts: &Cuts, now: u64, shards: u16, promoted: &Prom
         });
         if let Some(wrong) = wrong {
             let message = format!(
-                "keyspace {} was created by promoting a mirror, but differs from the mirror's snapshot {view} of keyspace {}: {wrong}",
+                "promoting a mirror changed its data: new keyspace {} differs from snapshot {view} of source keyspace {}: {wrong}",
                 promoted.keyspace.0, promoted.before.0
             );
             return Err(Violation::new("promotion", now, message));
@@ -64,7 +64,7 @@ impl Mirrors {
         let named = *self.views.entry(generation).or_insert(stamp.view);
         if named != stamp.view {
             let message = format!(
-                "the mirror in zone {} served two different snapshots, {named} and {}, under the same version number (generation {})",
+                "the mirror in zone {} gave two different snapshots ({named} and {}) the same version number, {}",
                 zone + 1,
                 stamp.view,
                 stamp.generation

@@ -40,7 +40,7 @@ pub(super) fn check_opened(
         return Ok(());
     }
     let message = format!(
-        "write {} to key {:?} was applied too early: a replication mode change had not yet switched clients to the new keyspace {}",
+        "write {} to key {:?} was applied to keyspace {}, the target of a mode change, before clients were switched to it",
         seen.dot, seen.key, keyspace.0
     );
     Err(Violation::new("moves", now, message))
@@ -71,7 +71,7 @@ pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
                 (None, None) => continue,
             };
             let message = format!(
-                "op {} read key {:?} in keyspace {} and {} {}; that write dates from before the replication mode was changed",
+                "stale read after a replication mode change: op {} read key {:?} in keyspace {} and {} {} from before the change",
                 read.number,
                 key.name,
                 keyspace.0,
@@ -103,8 +103,8 @@ pub(super) fn check_times(history: &History, lineage: &Lineage, at_ns: u64) -> C
         let overtaken = later.find(|(_, (at, _))| *at < operation.attempt_ns);
         if let Some((keyspace, (at, first))) = overtaken {
             let message = format!(
-                "op {number} was sent at {} ms and served by old keyspace {}, although keyspace {}, which replaced it in a \
-                 mode change, had already served op {first} at {} ms",
+                "a keyspace kept serving after a mode change replaced it: op {number} (sent at {} ms) was served by old \
+                 keyspace {}, but new keyspace {} had already served op {first} at {} ms",
                 operation.attempt_ns / MS,
                 operation.keyspace.0,
                 keyspace.0,

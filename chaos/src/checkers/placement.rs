@@ -55,7 +55,9 @@ pub fn misplaced(catalog: &Catalog) -> Option<String> {
     let uneven_in = |loads| zones().find_map(|zone| uneven(catalog, zone, loads));
     uneven_in(&loads).or_else(|| {
         let found = uneven_in(&mirrored)?;
-        Some(format!("wrong placement of mirrors: {found}"))
+        Some(format!(
+            "the replicas of mirrors are not spread evenly over the nodes: {found}"
+        ))
     })
 }
 

@@ -102,8 +102,8 @@ pub(super) fn check_listed(key: &KeyHistory<'_>, state: &FinalState) -> Checked 
             write.origin >= serving || came(state, write, serving) == Came::Surely
         }) {
             let message = format!(
-                "write {} to key {:?} is wrongly listed as recovered after a failover ({}): either the promoted keyspace {} \
-                 already had it, or it never existed",
+                "write {} to key {:?} is reported as recovered from the failed zone ({}), but the failover did not lose it: \
+                 either the new keyspace {} already had the write, or it never existed",
                 row.dot,
                 key.name,
                 name(row.became),
@@ -124,8 +124,8 @@ pub(super) fn check_listed(key: &KeyHistory<'_>, state: &FinalState) -> Checked 
             || rows.iter().any(|row| row.dot == write.dot);
         if is_lacked && !may_be_missing {
             let message = format!(
-                "write {} to key {:?} existed only in old keyspace {} when a mirror was promoted, but is missing from the \
-                 list of writes recovered from that keyspace",
+                "the report of writes recovered after a failover omits write {} to key {:?}, which existed only in the \
+                 failed keyspace {}",
                 key.show(place),
                 key.name,
                 promoted.before.0

@@ -280,9 +280,8 @@ fn missing(history: &History, visit: &Visit<'_>, (number, dot): (usize, Dot)) ->
     };
     let at_ns = visit.operation.return_ns.unwrap_or_default();
     let place = visit.number;
-    let message = format!(
-        "operation {place}, a {level} read of key {key}, missed write {dot} of operation {number}"
-    );
+    let message =
+        format!("a {level} read of key {key} (op {place}) missed write {dot} (op {number})");
     let concerned = [number, place].into_iter();
     let details = concerned.filter_map(|number| {
         let operation = history.operations.get(number)?;

@@ -230,7 +230,7 @@ mod tests {
         assert_eq!(found.findings[0].message, message);
         assert_eq!(
             found.findings[0].details,
-            ["possible value at that time: b"]
+            ["value the key could have had during that operation: b"]
         );
     }
 }

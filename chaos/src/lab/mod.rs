@@ -52,7 +52,7 @@ fn run_of(experiment: &Experiment, keyspace: &Keyspace) -> Run {
         mode: keyspace.policy.mode.name().to_owned(),
         settings: settings(experiment, keyspace),
         load: format!(
-            "per zone, {} clients run single-key operations and {} run {}",
+            "in each zone, {} clients run single-key operations and {} clients run {}",
             load.clients,
             load.transactors,
             if load.is_bank {

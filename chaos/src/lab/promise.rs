@@ -77,7 +77,7 @@ impl Promise {
         match (self, mode) {
             (Self::Durable, _) => "No acknowledged write is lost.",
             (Self::Siblings, _) => {
-                "Reads return all conflicting values, and no value that was replaced."
+                "Reads return all concurrently written values and never an overwritten one."
             }
             (Self::Linearizable, Mode::Sync) => {
                 "Reads return the latest write acknowledged in any zone."
@@ -95,7 +95,7 @@ impl Promise {
                 "Transactions are strictly serializable within each zone."
             }
             (Self::Sessions, _) => {
-                "In every zone, a session sees its own earlier reads and writes."
+                "In every zone, a session reads its own writes, and its reads never go back in time."
             }
             (Self::Staleness, _) => "Bounded-staleness reads are no older than their bound.",
             (Self::Mirrors, _) => {

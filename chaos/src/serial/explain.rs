@@ -35,9 +35,11 @@ fn reason(step: &Step, known: &Known<'_>) -> String {
     let inferred = match layer {
         Layer::Values | Layer::Process => "",
         Layer::Realtime => {
-            " (inferred: the first value was visible before the second write started)"
+            " (order inferred from timing: the older value was visible before the newer write started)"
         }
-        Layer::Reads => " (inferred: the first value was visible before the second was read)",
+        Layer::Reads => {
+            " (order inferred from timing: the older value was visible before the newer one was read)"
+        }
     };
     match first.kind {
         Kind::Ww => {

@@ -72,13 +72,13 @@ fn check_time(sorted: &[&GroupRead]) -> Option<Finding> {
 fn finding(one: &GroupRead, other: &GroupRead, what: &str) -> Finding {
     let show = |read: &GroupRead| {
         format!(
-            "a read of key group {} (started at {} ns, finished at {} ns) saw {:?}",
+            "a multi-key read of key set {} (started at {} ns, finished at {} ns) saw {:?}",
             read.group, read.invoke_ns, read.complete_ns, read.written
         )
     };
     let at_ns = one.complete_ns.max(other.complete_ns);
     let message = format!(
-        "two reads of key group {} are inconsistent: {what}",
+        "two reads of the same keys (set {}) are inconsistent: {what}",
         one.group
     );
     Finding::new(Anomaly::LongFork, at_ns, message).with(vec![show(one), show(other)])

@@ -63,7 +63,9 @@ impl<'a> Known<'a> {
     }
 
     fn reused(&self, first: usize, second: usize, (key, value): (u64, u64)) -> Finding {
-        let message = format!("value {value} was written to key {key} twice");
+        let message = format!(
+            "invalid history: written values must be unique, but {value} was written to key {key} twice"
+        );
         self.finding(Anomaly::ReusedValue, &[first, second], message)
     }
 

@@ -182,7 +182,7 @@ impl<'a> Search<'a> {
         );
         let states = self.configurations.iter().map(|found| {
             format!(
-                "possible value at that time: {}",
+                "value the key could have had during that operation: {}",
                 show_state(found.state, name)
             )
         });

@@ -215,7 +215,7 @@ impl<'a> List<'a> {
                 .filter(|source| !source.is_last && source.txn != number)
             {
                 let message = format!(
-                    "T{number} read a list from key {key} that ends in {value}, but T{} appended more values in the same transaction",
+                    "T{number} saw only some of T{}'s appends to key {key}: the list it read ends at {value} (intermediate read)",
                     source.txn
                 );
                 return Some(known.finding(Anomaly::G1b, &[source.txn, number], message));

@@ -89,7 +89,7 @@ fn fault(spanned: &Spanned<RawFault>, place: &Place) -> Result<Fault, Mistake> {
         (Lasts::Fixed(_), Some(lasts)) => {
             return Err(Mistake::at(
                 lasts,
-                "for: this kind of fault has no duration; remove the key",
+                "for: this kind of fault has no duration; remove the `for` setting",
             ));
         }
     };

@@ -154,7 +154,9 @@ fn promises(
             let names = Promise::ALL.map(Promise::name).join(", ");
             Mistake::at(
                 hold,
-                format!("hold: unknown guarantee {name:?}, expected one of {names}"),
+                format!(
+                    "hold: cannot check the unknown guarantee {name:?}, expected one of {names}"
+                ),
             )
         })
     });

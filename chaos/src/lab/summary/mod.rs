@@ -86,7 +86,7 @@ fn exposed(run: &Run) -> Vec<String> {
     let alone = run.one_zone_only_ms.filter(|ms| *ms >= ONE_ZONE_MS_MIN);
     let alone = alone.map(|ms| {
         format!(
-            "up to {} of writes were stored in only one zone",
+            "acknowledged writes were stored in only one zone for up to {}",
             seconds(ms)
         )
     });
@@ -117,7 +117,7 @@ fn untried(run: &Run) -> Vec<String> {
     let readers = run.zones.iter().filter(|zone| is_only_read(zone));
     let readers: Vec<&str> = readers.map(|zone| zone.zone.as_str()).collect();
     if !readers.is_empty() {
-        parts.push(format!("only reads were sent to {}", zone_list(&readers)));
+        parts.push(format!("writes were not tried in {}", zone_list(&readers)));
     }
     parts
 }
@@ -191,7 +191,7 @@ mod tests {
             ..run(vec![zone("a", &ALL, &[])], Held::Held)
         };
         let said = "no zone had an outage, no acknowledged write was lost; \
-                    up to 15 s of writes were stored in only one zone, 12 keys had conflicting values.";
+                    acknowledged writes were stored in only one zone for up to 15 s, 12 keys had conflicting values.";
         assert_eq!(of(&run), said);
     }
 
@@ -228,7 +228,7 @@ mod tests {
         let said = of(&run(vec![zone("a", &ALL, &[]), mirror], Held::Held));
         assert_eq!(
             said,
-            "no zone had an outage, no acknowledged write was lost; only reads were sent to zone b."
+            "no zone had an outage, no acknowledged write was lost; writes were not tried in zone b."
         );
     }
 }

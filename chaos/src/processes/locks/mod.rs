@@ -246,7 +246,7 @@ impl Contenders {
             if Instant::now() >= until {
                 let taken = register.taken();
                 return Err(format!(
-                    "timed out after {time:?}; the lease was acquired only {taken} times"
+                    "timed out after {time:?}, with only {taken} of the requested lease acquisitions completed"
                 ));
             }
             tokio::time::sleep(POLL).await;

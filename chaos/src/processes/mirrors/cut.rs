@@ -67,7 +67,7 @@ impl Contents {
             };
             if wrong {
                 found.push(format!(
-                    "inconsistent snapshot: the keys of {name} have values that never existed at the same time: {:?}",
+                    "a mirror returned an inconsistent snapshot: the values of the {name} keys never existed at the same time: {:?}",
                     run_lengths(numbers)
                 ));
             }

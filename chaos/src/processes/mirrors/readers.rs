@@ -37,12 +37,11 @@ impl Seen {
         let mut found = contents.mixed(keys, shards);
         if let Some((last, shown)) = &self.last {
             if generation < *last {
-                found.push(format!("the mirror went back to an older snapshot: it served generation {generation} after generation {last}"));
+                found.push(format!("the mirror went back to an older snapshot: it served version {generation} after version {last}"));
             }
             if generation == *last && contents != *shown {
                 found.push(
-                    "two reads of the same mirror snapshot (generation) returned different data"
-                        .to_owned(),
+                    "two reads of the same snapshot of a mirror returned different data".to_owned(),
                 );
             }
         }
@@ -174,13 +173,13 @@ async fn shown(client: &Client) -> Result<Option<(u64, Contents)>, Unread> {
             let generation = entry.mirror.as_ref().map(|stamp| stamp.generation);
             let generation = generation.ok_or_else(|| {
                 Unread::Strange(
-                    "a response from a mirror has no snapshot version (generation number)"
+                    "a response from a mirror does not include the version of its snapshot"
                         .to_owned(),
                 )
             })?;
             if *of.get_or_insert(generation) != generation {
                 return Err(Unread::Strange(
-                    "the pages of one scan came from two different mirror snapshots (generations)"
+                    "the pages of one scan came from two different snapshots of the mirror"
                         .to_owned(),
                 ));
             }

@@ -161,7 +161,7 @@ impl Bench {
             match &put.1 {
                 Ok(_) => {
                     return Ok(format!(
-                        "{}, {} after the first attempt",
+                        "{}; the put succeeded {} after the first attempt",
                         told(&put),
                         ms(begun.elapsed())
                     ));
@@ -238,8 +238,8 @@ impl Bench {
         }
         let head = [
             "keyspace",
-            "writes acknowledged in the zone",
-            "missing after losing the zone",
+            "writes acknowledged by the failed zone",
+            "writes lost with that zone",
             "missing writes",
         ];
         print(head, &rows);
@@ -268,7 +268,7 @@ impl Bench {
             }
         }
         let note = match first {
-            Some(first) => format!("the last {} of {count}", count - first),
+            Some(first) => format!("the last {} of {count} writes", count - first),
             None => "nothing".to_owned(),
         };
         Ok((missing, note + &errors))

@@ -25,7 +25,7 @@ pub(super) fn check(operations: &[Operation], values: &BTreeMap<String, i64>) ->
         let taken = operation.source().map_or(times, |source| -value(&source));
         if taken != times {
             violations.push(format!(
-                "operation {id} ({kind:?}) was not atomic: it subtracted {taken} from one key, but added {times} to the other"
+                "operation {id} ({kind:?}) was not atomic: the source key decreased by {taken}, but the target key increased by {times}"
             ));
         }
         shared += if *kind == Kind::SharedScript {

@@ -253,7 +253,7 @@ fn claims(records: &[&Record]) -> Checked {
                 .map(|found| String::from_utf8_lossy(&found.key).into_owned())
                 .collect();
             let message = format!(
-                "phantom read: transactions keep at most one key in key group {group}, but a read in zone {} found these keys: {}",
+                "phantom read: at most one key of key set {group} may exist at a time, but a read in zone {} found several: {}",
                 record.zone + 1,
                 names.join(", ")
             );

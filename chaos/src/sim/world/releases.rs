@@ -126,7 +126,7 @@ impl World {
             if catalog.level < Level::NEWEST {
                 let level = catalog.level;
                 return Some(format!(
-                    "n{} is not upgraded yet: its feature level (cluster version) is {level}",
+                    "n{} has not finished upgrading: it is still at cluster version {level}",
                     node + 1
                 ));
             }
@@ -139,7 +139,7 @@ impl World {
                 if let Some(meta) = meta.filter(|meta| meta.level < Level::NEWEST) {
                     let (id, level) = (group.id, meta.level);
                     return Some(format!(
-                        "n{}: Raft group {id} is not upgraded yet: its feature level (cluster version) is {level}",
+                        "n{}: Raft group {id} has not finished upgrading: it is still at cluster version {level}",
                         node + 1
                     ));
                 }

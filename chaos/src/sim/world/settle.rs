@@ -57,10 +57,14 @@ impl std::fmt::Display for Question {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Groups { node, core } => {
-                write!(f, "the group status request to n{} core {core}", node + 1)
+                write!(f, "the Raft status request to n{} core {core}", node + 1)
             }
             Self::Lag { zone, shard } => {
-                write!(f, "the lag request for zone {} shard {shard}", zone + 1)
+                write!(
+                    f,
+                    "the replication lag query for zone {} shard {shard}",
+                    zone + 1
+                )
             }
             Self::Read { zone, shard } => write!(f, "a read in zone {} shard {shard}", zone + 1),
             Self::Write { place, .. } => {
@@ -228,7 +232,7 @@ impl World {
                 }
                 (Question::Write { operation, .. }, Some(Ok(Response::Written(receipt)))) => {
                     written.push((*operation, receipt.clone()));
-                    Some("a final test write may not have replicated yet".to_string())
+                    Some("waiting for the final test writes to replicate".to_string())
                 }
                 (Question::Read { zone, shard }, Some(Ok(Response::Read(answer)))) => {
                     self.unlike_home(*zone, *shard, answer)
@@ -258,7 +262,7 @@ impl World {
             return Some(format!("a mode change is still in progress: {alter:?}"));
         }
         if let Some((deposed, alter)) = self.observer.lineage().deposed() {
-            let told = "was replaced by a promoted mirror but has not been removed";
+            let told = "still exists, although a failover to its mirror replaced it";
             return Some(format!("keyspace {} {told}: {alter:?}", deposed.0));
         }
         let serving = self.observer.lineage().serving();
@@ -269,8 +273,12 @@ impl World {
         };
         let mut there = (0..self.nodes.len()).filter(|node| self.is_there(*node));
         let node = there.find(|node| !knows(node))?;
-        let told = "has not yet learned the keyspace's current id";
-        Some(format!("n{} {told}, which is {}", node + 1, serving.0))
+        let told = "has outdated keyspace metadata";
+        Some(format!(
+            "n{} {told}; the current keyspace id is {}",
+            node + 1,
+            serving.0
+        ))
     }
 
     /// A zone of several nodes whose disks were all lost has lost the groups of the successor that stood in it; and a node that lost
@@ -346,7 +354,7 @@ impl World {
         let mut nodes = (1..).zip(&self.nodes);
         let (node, first) = nodes.find_map(|(node, machine)| Some((node, expires(machine)?)))?;
         Some(format!(
-            "n{node} still stores values that are due to expire: {first}"
+            "n{node} still stores values with a TTL, which should all have expired: {first}"
         ))
     }
 

@@ -91,8 +91,8 @@ async fn noted(cluster: &Cluster, needs_faults: bool) -> Result<Notes, String> {
     let admin = cluster.client(0, CALL_TIME_MAX).await?.admin();
     if retried(|| undo::has_keyspace(&admin)).await? {
         return Err(format!(
-            "experiments use the keyspace name {KEYSPACE:?}, but a keyspace with that name exists and kv-chaos did not \
-             create it; if its data is not needed, run `kv keyspace delete {KEYSPACE}`"
+            "cannot create keyspace {KEYSPACE:?} for the experiment: the name is taken by a keyspace that kv-chaos did not \
+             create; if you do not need its data, run `kv keyspace delete {KEYSPACE}`"
         ));
     }
     let listed =

@@ -63,7 +63,10 @@ async fn undo_once(cluster: &Cluster, notes: &Notes) -> Result<(), String> {
         let links = links(cluster, faults);
         for (node, told) in admin.each_node(|node| tell(node, &links)).await {
             told.map_err(|error| {
-                format!("cannot restore the links of node {}: {error}", node.node)
+                format!(
+                    "cannot undo the network faults on node {}: {error}",
+                    node.node
+                )
             })?;
         }
     }
