@@ -162,8 +162,8 @@ async fn completed(
 
 fn given_up(name: &str) -> Failure {
     Failure::Other(format!(
-        "keyspace {name} was not changed: either the change was canceled, or the zone that was to become its home (primary) zone \
-         has not received a snapshot of it yet. Check with: kv mirror status {name}"
+        "keyspace {name} was not changed. Either the change was canceled, or the new home (primary) zone has no snapshot of the \
+         keyspace yet. To see which zones have a snapshot, run: kv mirror status {name}"
     ))
 }
 

@@ -96,7 +96,9 @@ fn in_words(reason: &str) -> String {
             "too few replicas have free disk space; deletes are still accepted while some space remains"
         }
         "KEYSPACE_MOVING" => "kv keyspace alter is moving the keyspace to new replicas",
-        "DISK_LOST" => "the zone lost its disks and has not recovered its data yet",
+        "DISK_LOST" => {
+            "this node's zone lost its disks and has not yet recovered the data from another zone"
+        }
         "QUARANTINED" => {
             "the shard was restored from an outdated copy of its data directory and is waiting to rejoin replication"
         }
@@ -183,11 +185,11 @@ pub(super) fn warnings((node, zone): (&str, &str), status: &wire::KeyspaceStatus
                  --zone ZONE --force"
             )
         } else {
-            "The zone copies its data back from the other zones once all of them are reachable. If one of them is permanently \
-             lost, remove it with: kv zone retire ZONE".to_owned()
+            "The lost data is copied back automatically once all other zones are reachable. If another zone is permanently down, \
+             remove that zone with: kv zone retire ZONE".to_owned()
         };
         warnings.push(format!(
-            "\n{node}: zone {zones} lost its disks and with them its replicas of keyspace {name}. {way}"
+            "\n{node}: zone {zones} lost its disks, so its replicas of keyspace {name} are gone. {way}"
         ));
     }
     if status.locks_from_ms > 0 {
@@ -200,8 +202,8 @@ pub(super) fn warnings((node, zone): (&str, &str), status: &wire::KeyspaceStatus
             format!(" --zone {zone}")
         };
         warnings.push(format!(
-            "\n{node}: keyspace {name} grants no locks until {until}, because a client may still hold a lock from before the disks \
-             were lost. If you are sure that no client does, run: kv keyspace unlock {name}{of_zone}"
+            "\n{node}: keyspace {name} grants no locks until {until}. Its record of held locks was lost with a zone's disks, and a \
+             client may still hold one. If you are sure that no client holds a lock, run: kv keyspace unlock {name}{of_zone}"
         ));
     }
     warnings

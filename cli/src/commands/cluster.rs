@@ -246,7 +246,7 @@ fn row((node, answer): &Answered, seen: &[Seen<'_>]) -> [String; 7] {
             let heard_by = cut_off::heard_by(seen, &node.node);
             let state = heard_by.map_or_else(
                 || "unreachable (down or partitioned)".to_owned(),
-                |other| format!("unreachable from this client, but connected to {other}"),
+                |other| format!("unreachable from this client, but node {other} can reach it"),
             );
             [state, String::new(), String::new(), String::new()]
         }

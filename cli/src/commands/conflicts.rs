@@ -35,7 +35,10 @@ pub(crate) async fn run(app: &mut App<'_>, args: ConflictsArgs) -> Outcome {
     } else if !app.out.json {
         // Others have conflicts of their own.
         let keyspace = app.settings.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
-        let line = format!("{} in conflict in keyspace {keyspace}", human::keys(count));
+        let line = format!(
+            "{} with conflicting values in keyspace {keyspace}",
+            human::keys(count)
+        );
         app.out.hint(&line);
     }
     Ok(Done::AsAsked)

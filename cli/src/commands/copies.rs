@@ -123,8 +123,8 @@ impl Copies {
         let count = self.fragile;
         (count > 0).then(|| {
             format!(
-                "shards that would be permanently unavailable after one more disk loss: {count}. Complete the upgrade with `kv \
-                 upgrade finish` before you replace any disk"
+                "shards that would be permanently unavailable after one more disk loss: {count}. This risk lasts until the cluster \
+                 upgrade is complete, so run `kv upgrade finish` before you replace any disk"
             )
         })
     }
@@ -155,8 +155,8 @@ impl Copies {
     pub(super) fn reasons(&self) -> Vec<String> {
         let silent = self.silent.iter().map(|node| {
             format!(
-                "node {node} is unreachable. Start it, with an empty data directory if its disk is lost (kv-node --join PEER_ADDRESS \
-                 --node {node} --data DIRECTORY)"
+                "node {node} is unreachable: start it. If its disk is lost, start it with an empty data directory: kv-node --join \
+                 PEER_ADDRESS --node {node} --data DIRECTORY"
             )
         });
         let strangers = self.strangers.iter();
@@ -176,7 +176,7 @@ impl Copies {
             .collect();
         let missing = nodes.into_iter().map(|(node, copies)| {
             if self.unheard.contains(node) {
-                format!("shard replicas on node {node} that may be out of date because their leaders cannot reach it: {copies}")
+                format!("shard leaders cannot reach node {node}, so {copies} of its replicas may be out of date")
             } else {
                 lacks(node, copies)
             }
@@ -195,8 +195,8 @@ impl Copies {
         let nodes = self.untold.join(", ");
         (!nodes.is_empty()).then(|| {
             format!(
-                "{nodes}: cannot verify that the shard replicas are complete. The node runs an older release that does not report \
-                 this, or one of its core threads did not respond"
+                "{nodes}: cannot verify that the shard replicas are complete. Either the node's release is too old to report the \
+                 state of its replicas, or one of the threads that serve its shards did not respond"
             )
         })
     }
@@ -284,9 +284,7 @@ mod tests {
         assert_eq!(copies.missing_on("n2"), 4);
         assert_eq!(
             copies.reasons(),
-            [
-                "shard replicas on node n2 that may be out of date because their leaders cannot reach it: 4"
-            ]
+            ["shard leaders cannot reach node n2, so 4 of its replicas may be out of date"]
         );
     }
 

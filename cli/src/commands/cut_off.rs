@@ -98,8 +98,8 @@ fn lost_zones<'a>(nodes: &[Seen<'a>], cuts: &[Pair<'a>]) -> impl Iterator<Item =
 
 fn way_out(zone: &str) -> String {
     format!(
-        "\nzone {zone} may be lost. If it will come back, wait: its unreplicated writes are safe on its disks. If it is permanently \
-         lost, run: kv zone retire {zone}"
+        "\nzone {zone} is unreachable and may be lost. If the outage is temporary, wait: the zone's unreplicated writes are safe on \
+         its disks. If the zone is permanently lost, remove it from the cluster with: kv zone retire {zone}"
     )
 }
 
@@ -197,8 +197,8 @@ fn waiting(nodes: &[Seen<'_>], are_cut: impl Fn(&str, &str) -> bool) -> Vec<Stri
         let untold: u32 = waits.iter().map(|waiting| waiting.untold_shards).sum();
         if untold > 0 {
             lines.push(format!(
-                "\nthe replication backlog from {from} to {to} is unknown for {untold} of the shards: {to} has not yet reported to \
-                 the leaders of these shards which writes it has received"
+                "\nthe replication backlog from {from} to {to} is unknown for {untold} of the shards: zone {to} has not yet reported \
+                 its replication progress for them"
             ));
         }
         if entries > 0 && (are_cut(from, to) || lag_ms > LONG_MS) {
@@ -298,7 +298,9 @@ mod tests {
         let misses = |zone| Some(status(zone, &["n4"], &[]));
         let lost = told(&[misses("a"), misses("a"), misses("b"), None]);
         assert!(
-            lost.ends_with("If it is permanently lost, run: kv zone retire c"),
+            lost.ends_with(
+                "If the zone is permanently lost, remove it from the cluster with: kv zone retire c"
+            ),
             "{lost}"
         );
         // A zone that hears it will pass on what it has.
@@ -332,8 +334,8 @@ mod tests {
         let said = told(&all);
         assert_eq!(
             said,
-            "\nthe replication backlog from a to b is unknown for 4 of the shards: b has not yet reported to the leaders of these \
-             shards which writes it has received"
+            "\nthe replication backlog from a to b is unknown for 4 of the shards: zone b has not yet reported its replication \
+             progress for them"
         );
     }
 

@@ -113,7 +113,7 @@ impl<'a> Compared<'a> {
         }
         for (zone, keyspaces) in self.missing_by_zone() {
             lines.push(format!(
-                "zone {zone} returned no digest (hash of its data) and was not compared for these keyspaces: {}",
+                "zone {zone} was not compared for these keyspaces, because it returned no hash of their data: {}",
                 keyspaces.join(", ")
             ));
         }
@@ -219,14 +219,14 @@ mod tests {
         let told = [("a", "k", one), ("b", "k", one), ("c", "k", None)];
         let said = [
             "the zones that were compared hold the same data",
-            "zone c returned no digest (hash of its data) and was not compared for these keyspaces: k",
+            "zone c was not compared for these keyspaces, because it returned no hash of their data: k",
         ];
         assert_eq!(verdict(&told), said);
         let left = [("a", "k", one), ("b", "k", None), ("b", "l", None)];
         assert_eq!(
             verdict(&left),
             [
-                "zone b returned no digest (hash of its data) and was not compared for these keyspaces: k, l"
+                "zone b was not compared for these keyspaces, because it returned no hash of their data: k, l"
             ]
         );
     }

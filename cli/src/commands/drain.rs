@@ -187,7 +187,7 @@ async fn wait_for(
 
 fn unfinished((left, reasons): &Look, wait: Duration) -> Failure {
     Failure::Other(format!(
-        "timed out after {wait:?} while waiting for {left} shard replicas or nodes to become ready: {}",
+        "timed out after {wait:?}: some shard replicas or nodes are not ready yet ({left} in total): {}",
         waits_for(reasons)
     ))
 }

@@ -154,8 +154,9 @@ fn note(all: &[Alone]) -> Option<String> {
     zones.dedup();
     (!zones.is_empty()).then(|| {
         format!(
-            "each shard has only one replica in {}: if a disk fails there, the writes that have not yet reached another zone are \
-             lost. Before you replace a disk there, send its clients to another zone and run kv node settle again",
+            "each shard has only one replica in {}, so a disk failure loses the writes that have not yet reached another zone. Before \
+             you replace a disk in such a zone, move the zone's clients to another zone. Then run `kv node settle` again to wait \
+             until their last writes are replicated",
             zones.join(", ")
         )
     })
@@ -222,7 +223,7 @@ mod tests {
     #[test]
     fn what_this_does_not_cover_is_told_only_where_there_is_such_a_zone() {
         let few = alone(&topology(&[("a", 1), ("b", 1)], "async", ""));
-        assert!(note(&few).is_some_and(|note| note.contains("in a, b:")));
+        assert!(note(&few).is_some_and(|note| note.contains("in a, b, so")));
         assert_eq!(note(&[]), None);
     }
 }

@@ -132,7 +132,8 @@ fn report(app: &mut App<'_>, answers: &Answers) -> Outcome {
     if told == 0 {
         return Err(Failure::incomplete());
     }
-    app.out.hint(&format!("ok, applied on {told} nodes"));
+    app.out
+        .hint(&format!("ok, fault settings applied on {told} nodes"));
     Ok(Done::AsAsked)
 }
 

@@ -60,8 +60,8 @@ fn explain(out: &mut Out, entry: &Entry, raw: bool, keyspace: Option<&str>) -> i
         let key = key.as_deref().unwrap_or("KEY");
         let option = keyspace.map_or_else(String::new, |name| format!(" -k {name}"));
         out.hint(&format!(
-            "to keep one of the conflicting values, run `kv resolve {key}{option} --choose DOT`, where DOT is the write id in \
-             brackets next to that value. To merge the values, use --with COMMAND instead"
+            "to keep one of the conflicting values, run `kv resolve {key}{option} --choose DOT`. Replace DOT with the write id shown \
+             in brackets next to that value. To merge the values with a shell command, use --with COMMAND instead of --choose"
         ));
     }
     Ok(())

@@ -107,8 +107,8 @@ async fn unlock(
     } else {
         let zones = zones.join(", ");
         app.out.line(&format!(
-            "keyspace {name} grants locks again in {zones}. Locks that were granted there before the disks were lost are no longer \
-             honored"
+            "keyspace {name} grants locks again in {zones}. Any lock that was held when the zone's disks were lost can now be granted \
+             to another client"
         ))?;
     }
     Ok(Done::AsAsked)
@@ -139,7 +139,7 @@ async fn loss(app: &mut App<'_>, admin: &Admin, name: &str) -> Result<String, Fa
         zones => zones.join(", "),
     };
     Ok(format!(
-        "This permanently deletes keyspace {name} with {count} from {zones}"
+        "This permanently deletes keyspace {name} ({count}) from {zones}"
     ))
 }
 
@@ -218,8 +218,8 @@ fn details(keyspace: &wire::Keyspace) -> String {
     if let Some(altering) = &keyspace.altering {
         let to = altering.to.clone().unwrap_or_default().mode;
         said.push(format!(
-            "(changing to {to}: {} of {} new Raft groups have copied the data, {} of {} old groups have stopped writes, {} new groups \
-             are ready; waiting for {})",
+            "(changing to {to} by moving the data to new Raft groups. New groups with the initial copy: {} of {}. Old groups that \
+             have stopped writes: {} of {}. New groups with all data: {}. Still waiting for {})",
             altering.filled,
             altering.successor_groups,
             altering.sealed,

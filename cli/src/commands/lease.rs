@@ -33,7 +33,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: LeaseCommand) -> Outcome {
 
 fn show(app: &mut App<'_>, shown: Option<LeaseShown>) -> Outcome {
     let Some(shown) = shown else {
-        app.out.hint("the lease is not held");
+        app.out.hint("no client holds this lease");
         return Ok(Done::NotFound);
     };
     print(app, &shown.lease, shown.ttl, Some(shown.acquired_at_ms))

@@ -21,8 +21,8 @@ pub(super) fn lines(node: &str, status: &wire::StatusResponse) -> Vec<String> {
             setting => setting,
         };
         format!(
-            "\n{node}: other machines cannot reach {setting} = {address}, because it resolves to {found} on the node's machine. To \
-             listen on all interfaces, set {other} = \"0.0.0.0:{port}\""
+            "\n{node}: other machines cannot reach {setting} = {address}. On the node's machine, that host name resolves to the \
+             loopback address {found}. To listen on all interfaces, set {other} = \"0.0.0.0:{port}\" in node.toml"
         )
     });
     lines.collect()

@@ -46,8 +46,8 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
         if ask::is_due(app, args.ask) {
             let name = &args.keyspace;
             let what = format!(
-                "This stops waiting for the old home zone of keyspace {name} to return. Writes that have not been recovered from \
-                 that zone are permanently lost"
+                "This abandons the recovery of missing writes from the former home (primary) zone of keyspace {name}. Writes that \
+                 exist only in that zone are permanently lost"
             );
             ask::agree(app, &what).await?;
         }
@@ -63,7 +63,7 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
     let keyspace = alter::keyspace_by(&survey, &admin, &args.keyspace).await?;
     let Some(divergence) = keyspace.divergence else {
         app.out.hint(
-            "there are no missing writes to report: no mirror of this keyspace has been promoted",
+            "there are no missing writes to report: this keyspace has not been failed over to another zone with kv promote",
         );
         return Ok(Done::AsAsked);
     };

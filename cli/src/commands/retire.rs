@@ -70,7 +70,8 @@ async fn await_removal(
         }
         if Instant::now() >= until {
             return Err(polls.timed_out(format!(
-                "timed out while {last}. The removal of the zone continues in the background. To wait again: kv zone retire {name}"
+                "timed out waiting for zone {name} to be removed. Last status: {last}. The removal continues in the background. To \
+                 keep waiting, run: kv zone retire {name}"
             )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -88,7 +89,7 @@ pub(super) fn progress(zone: &wire::Zone) -> Option<String> {
     let does = match retiring.stage.as_str() {
         "fencing" => "the remaining zones are blocking any further writes from the retired zone",
         "comparing" => "the remaining zones are running anti-entropy to compare their data",
-        _ => "the remaining zones are removing it from the cluster",
+        _ => "the remaining zones are removing the retired zone from the cluster",
     };
     Some(format!(
         "zone {} is being retired: {does}, waiting for {}",

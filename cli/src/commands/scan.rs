@@ -62,7 +62,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> Outcome {
             "marked CONFLICT"
         };
         app.out.hint(&format!(
-            "{} in conflict, {shown}. List conflicts with `kv conflicts`, and merge them with `kv resolve --all --with COMMAND`",
+            "found {} with conflicting values ({shown} in the output). List conflicts with `kv conflicts`, and merge them with `kv \
+             resolve --all --with COMMAND`",
             human::keys(in_conflict)
         ));
     }

@@ -163,12 +163,11 @@ impl Survey {
         let silent = if silent.is_empty() {
             String::new()
         } else {
-            format!(", and no response from {}", silent.join(", "))
+            format!(". These nodes did not respond: {}", silent.join(", "))
         };
         Some(format!(
-            "the control group has no quorum: no leader is reachable from {}{silent}. The control group is the Raft group that \
-             stores the cluster metadata. Keyspaces, nodes, zones and users cannot be changed until a majority of its voters is \
-             connected again",
+            "the control group has no quorum. This Raft group stores the cluster metadata, so keyspaces, nodes, zones and users \
+             cannot be changed until a majority of its voters is connected again. These nodes cannot reach its leader: {}{silent}",
             responded.join(", ")
         ))
     }
@@ -223,7 +222,7 @@ mod tests {
         assert_eq!(survey.first_choice(), Some("n2"));
         let message = survey.missing_quorum().unwrap();
         assert!(
-            message.contains("from n1, n2, and no response from n3"),
+            message.contains("cannot reach its leader: n1, n2. These nodes did not respond: n3"),
             "{message}"
         );
     }

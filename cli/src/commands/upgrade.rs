@@ -66,7 +66,7 @@ pub(super) fn progress<'a>(
             .to_owned()
     };
     Some(format!(
-        "upgrade from feature level {level} to {known} (the cluster-wide version) is in progress: {next}"
+        "upgrade from feature level {level} to {known} is in progress (the feature level is the cluster-wide version): {next}"
     ))
 }
 

@@ -54,7 +54,7 @@ fn tell(out: &mut Out, revision: &Revision) {
         out.note(&json!({"revision": revision.to_string()}).to_string());
     } else if revision.is_empty() {
         out.hint(
-            "the watch had not started yet, so there is no position (revision) to resume from",
+            "the watch ended before it had started on the server, so there is no revision to resume from with --from",
         );
     } else {
         out.hint(&format!("to resume this watch, add --from {revision}"));

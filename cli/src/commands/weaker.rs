@@ -24,7 +24,7 @@ pub(super) fn promises(before: &Policy, after: &Policy) -> Vec<String> {
         degrades.then(|| "writes are acknowledged without waiting for a zone that is unreachable".to_owned()),
         fewer.then(|| format!("the keyspace is stored only in these zones: {}", after.zones.join(", "))),
         is_longer(before.max_lag_ms, after.max_lag_ms)
-            .then(|| "the replication lag between zones may grow larger than before".to_owned()),
+            .then(|| "the --max-lag limit is raised or removed, so replication to other zones can fall further behind".to_owned()),
         (before.conflicts != "newest" && after.conflicts == "newest").then(|| {
             "reads return only the newest of several concurrent writes to a key (last-writer-wins). Use kv conflicts to list \
              the others".to_owned()
@@ -42,9 +42,10 @@ const HANDOVER_LEVEL: u32 = 11;
 pub(super) fn without_handover(level: Option<u32>) -> Option<String> {
     let level = level.filter(|level| *level < HANDOVER_LEVEL)?;
     Some(format!(
-        "the cluster is at feature level {level} (the cluster-wide version), which is too old to carry locks and transaction ids \
-         over a mode change. A lock that is held during the change can be granted a second time, and a transaction that is retried \
-         after the change can commit twice. To prevent that, upgrade all nodes and run `kv upgrade finish` first"
+        "this change discards the keyspace's record of held locks and committed transactions, because the cluster is still at feature \
+         level {level} (the cluster-wide version). A lock that is held during the change can be granted a second time, and a \
+         transaction that is retried after the change can commit twice. To prevent that, upgrade all nodes and run `kv upgrade \
+         finish` first"
     ))
 }
 

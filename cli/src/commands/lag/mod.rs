@@ -46,15 +46,18 @@ pub(crate) async fn lag(app: &mut App<'_>, args: WaitArgs) -> Outcome {
 }
 
 fn timeout_message(wait: Duration, pending: &[&wire::LagRow]) -> String {
-    let streams = pending
-        .iter()
-        .map(|row| format!("{} from {} to {}", row.keyspace, row.from, row.to));
+    let streams = pending.iter().map(|row| {
+        format!(
+            "keyspace {} from zone {} to zone {}",
+            row.keyspace, row.from, row.to
+        )
+    });
     let cause = if pending.is_empty() {
         "not every zone has reported its lag".to_owned()
     } else {
         let streams: Vec<String> = streams.collect();
         format!(
-            "earlier writes are not yet replicated: {}",
+            "writes made before this command started are not yet replicated: {}",
             streams.join(", ")
         )
     };
@@ -154,7 +157,10 @@ mod tests {
     #[test]
     fn a_timeout_names_the_keyspaces_and_zones_that_are_behind() {
         let message = timeout_message(Duration::from_secs(30), &[&row("a", "k", 5)]);
-        assert!(message.starts_with("timed out after 30s") && message.contains("k from a to b"));
+        assert!(
+            message.starts_with("timed out after 30s")
+                && message.contains("k from zone a to zone b")
+        );
         assert!(timeout_message(Duration::ZERO, &[]).contains("not every zone"));
     }
 

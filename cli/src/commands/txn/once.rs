@@ -100,7 +100,8 @@ impl CompareForm {
         let value = either("value", self.value, self.value_base64)?;
         let absent = flag("absent", self.absent)?;
         let exists = flag("exists", self.exists)?;
-        let wanted = "specify exactly one of the fields `value`, `absent`, `exists` and `context`";
+        let wanted = "a comparison needs exactly one of the fields `value`, `absent`, `exists` and `context` (the context token from \
+         a read)";
         match (value, absent, exists, self.context) {
             (Some(value), false, false, None) => Ok(Compare::value(key, value)),
             (None, true, false, None) => Ok(Compare::absent(key)),
@@ -121,8 +122,8 @@ impl ActionForm {
         match (get, put, delete, value) {
             (Some(key), None, None, None) if intent == Intent::Blind => Ok(Action::Get(key)),
             (Some(_), None, None, None) => Err(
-                "a `get` operation cannot have `overwrite`, `if_absent`, `if_value`, `context` or \
-                `if_context`: these apply only to `put` and `delete`"
+                "the fields `overwrite`, `if_absent`, `if_value`, `context` and `if_context` apply only to `put` and `delete`: remove \
+                 them from the `get` operation"
                     .to_owned(),
             ),
             (None, Some(key), None, Some(value)) => Ok(Action::Put { key, value, intent }),

@@ -154,8 +154,8 @@ fn tell_life(app: &mut App<'_>, name: &str, answer: &wire::AccessResponse) {
     if answer.life > 0 {
         let life = answer.life;
         app.out.hint(&format!(
-            "earlier certificates with this user name are no longer valid. To issue a valid certificate, run `kv certs user {name} \
-             --life {life}`. Add --admin for an operator certificate"
+            "all existing certificates for user {name} are revoked. A new certificate must carry the user's revocation number, \
+             {life}. To issue one, run `kv certs user {name} --life {life}`. Add --admin for an operator certificate"
         ));
     }
 }
@@ -208,14 +208,15 @@ async fn users(app: &mut App<'_>, admin: &Admin) -> Outcome {
         let password = if user.has_password { "yes" } else { "no" };
         let life = match user.life {
             0 => "none revoked".to_owned(),
-            life => format!("must be issued with --life {life}"),
+            life => format!("older ones revoked; issue new ones with --life {life}"),
         };
         [user.name.clone(), roles, password.to_owned(), life]
     });
     let rows: Vec<_> = rows.collect();
     if rows.is_empty() {
         app.out
-            .hint("no users have been created, so each client has the default permissions of its certificate");
+            .hint("no users have been created. By default, a user certificate can read and write all keys, and an operator \
+             certificate can also administer the cluster");
         return Ok(Done::AsAsked);
     }
     let head = ["user", "roles", "password", "certificates"];
@@ -237,7 +238,8 @@ async fn check(app: &mut App<'_>, admin: &Admin, request: wire::CheckRequest) ->
     } else if found.allowed {
         let granted = may(grant.map(std::slice::from_ref).unwrap_or_default());
         app.out.line(&match found.role.as_str() {
-            "" => "yes, through the default permissions of the certificate (no user with this name has been created)".to_owned(),
+            "" => "yes: no user with this name has been created, so no roles apply and the type of the certificate (user or operator) \
+             determines the permissions".to_owned(),
             role => format!("yes, through role {role}: {granted}"),
         })?;
     } else {

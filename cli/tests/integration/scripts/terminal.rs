@@ -42,7 +42,7 @@ async fn somebody_is_told_what_a_keyspace_holds_before_it_is_deleted() {
     let delete = ["keyspace", "delete", "default"];
     let (code, shown) = at_terminal(&bench, &delete, "n\n").await;
     assert_eq!(code, Some(1), "{shown}");
-    assert!(shown.contains("keyspace default with 2 keys"), "{shown}");
+    assert!(shown.contains("keyspace default (2 keys)"), "{shown}");
     assert_eq!(bench.keys(), ["a", "b"]);
     let (code, shown) = at_terminal(&bench, &delete, "y\n").await;
     assert_eq!(code, Some(0), "{shown}");
