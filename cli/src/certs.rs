@@ -128,7 +128,8 @@ fn before(path: &Path, identity: &Identity) -> Result<Before, Failure> {
     }
     let found = Description::read(path).map_err(|error| {
         Failure::other(format!(
-            "cannot renew the existing certificate: {error}. Remove the file and retry, specifying its hosts with --host again"
+            "cannot renew the existing certificate: {error}. Delete the certificate file and retry. For a node certificate, \
+             list the node's host names again with --host"
         ))
     })?;
     match &found.identity {
@@ -139,11 +140,11 @@ fn before(path: &Path, identity: &Identity) -> Result<Before, Failure> {
         Some(other) => {
             let path = path.display();
             let way = match (identity.role(), other.role()) {
-                (Role::User, Role::Operator) => ". Add --admin to renew it",
+                (Role::User, Role::Operator) => ". To renew this operator certificate, add --admin",
                 _ => "",
             };
             Err(Failure::other(format!(
-                "{path} already exists and is the certificate of {other}{way}"
+                "cannot overwrite {path}: that certificate belongs to {other}{way}"
             )))
         }
         None => Err(Failure::other(format!(
@@ -210,7 +211,7 @@ fn tell_one(path: &Path, found: &Description, out: &mut Out) -> Result<(), Failu
         return Ok(());
     }
     let of = if cluster.is_empty() {
-        "no cluster"
+        "not set"
     } else {
         cluster
     };
@@ -219,7 +220,7 @@ fn tell_one(path: &Path, found: &Description, out: &mut Out) -> Result<(), Failu
         hosts if hosts.is_empty() => hosts,
         hosts => format!(", hosts {hosts}"),
     };
-    out.line(&format!("{path}: {who} of {of}, {until}{reached}"))?;
+    out.line(&format!("{path}: {who}, cluster {of}, {until}{reached}"))?;
     Ok(())
 }
 
@@ -291,9 +292,7 @@ mod tests {
         assert_eq!(hosts("node n1"), both);
         assert_eq!(hosts("node n1 --host n1"), ["n1"]);
         std::fs::write(folder.path().join("n1.crt"), "").unwrap();
-        assert!(
-            refused(folder.path(), "node n1").contains("specifying its hosts with --host again")
-        );
+        assert!(refused(folder.path(), "node n1").contains("host names again with --host"));
     }
 
     #[test]

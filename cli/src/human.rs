@@ -122,7 +122,7 @@ pub(crate) fn event(event: &WatchEvent, whole: bool) -> String {
         None => "deleted".to_owned(),
     };
     let part = match event.transaction {
-        Some((id, parts)) => format!("  transaction {id:032x} of {parts} shards"),
+        Some((id, parts)) => format!("  transaction {id:032x} (spans {parts} shards)"),
         None => String::new(),
     };
     let (key, zone, dot) = (line(&event.key), &event.zone, &event.dot);
@@ -311,7 +311,10 @@ pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
         String::new()
     };
     let heard = match Duration::from_millis(zone.heard_ms) {
-        _ if !zone.heard => "; no contact with the home zone's current leader".to_owned(),
+        _ if !zone.heard => {
+            "; the shard leader in the home zone has received no message from this mirror"
+                .to_owned()
+        }
         ago if ago > HEARD_LATELY => format!("; last contact {} ago", age(ago)),
         _ => String::new(),
     };
@@ -321,14 +324,16 @@ pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
 /// What a promoted mirror lacked.
 pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> String {
     let heard = match divergence.heard_time_ms {
-        0 => "had not been reachable since the mirror's node started".to_owned(),
+        0 => {
+            "was unreachable from the time the mirror's node started until the promotion".to_owned()
+        }
         heard => format!("was last reachable at {}", json::time(heard)),
     };
     let lacking = match divergence.lacking_keys {
         0 => String::new(),
         keys => {
             format!(
-                " The promoted mirror was missing changes to at least {keys} keys, because it had received only part of the next snapshot."
+                " A newer snapshot arrived only in part and was discarded, so the mirror missed changes to at least {keys} keys."
             )
         }
     };
@@ -344,7 +349,8 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Stri
         }
     };
     format!(
-        "Keyspace {keyspace} was promoted from snapshot generation {}, taken at {}.{lacking}\nThe old home zone {} {heard}. {returned}",
+        "A mirror of keyspace {keyspace} was promoted. It continued from snapshot number {}, taken at {}.{lacking}\n\
+         The old home zone {} {heard}. {returned}",
         divergence.generation,
         json::time(divergence.cut_time_ms),
         divergence.old_home,
@@ -437,7 +443,7 @@ mod tests {
         };
         assert_eq!(
             mirror("k", &zone),
-            "k in b: mirror state unknown; no contact with the home zone's current leader"
+            "k in b: mirror state unknown; the shard leader in the home zone has received no message from this mirror"
         );
         zone.heard = true;
         assert_eq!(mirror("k", &zone), "k in b: no snapshot received yet");

@@ -62,7 +62,7 @@ fn from_file(file: &Path) -> Result<String, Failure> {
     let password = line.trim_end_matches(['\r', '\n']);
     if password.is_empty() {
         return Err(Failure::usage(format!(
-            "password file {} must have the password on its first line, which is empty",
+            "the first line of password file {} is empty: put the password on that line",
             file.display()
         )));
     }

@@ -162,8 +162,8 @@ impl Settings {
             [only] if only == ENDPOINT_WITHOUT_SETTINGS => {
                 let profile = profile::whereabouts();
                 format!(
-                    "only the default endpoint was tried. Set KV_ENDPOINTS=HOST:PORT (cron jobs and systemd units need their own \
-                     setting), pass --endpoints HOST:PORT, or use a profile ({profile})"
+                    "kv tried only the default endpoint, {ENDPOINT_WITHOUT_SETTINGS}. Cron jobs and systemd units do not inherit your \
+                     shell's variables. Set KV_ENDPOINTS=HOST:PORT, pass --endpoints HOST:PORT, or use a profile ({profile})"
                 )
             }
             [_] => return error.into(),

@@ -151,7 +151,7 @@ fn keyspace(status: &pb::KeyspaceStatus, zone: &str, now_ms: u64) -> Option<Find
             return Some(
                 Finding::bad(
                     format!("Zone {lost} has lost the data on its disks"),
-                    "The zone copies its data back from the other zones once it can reach all of them. To wait for the recovery:",
+                    "The data is restored automatically from the other zones, which must all be reachable. To wait for the recovery:",
                 )
                 .by("kv node settle")
                 .at(lost),
@@ -176,7 +176,7 @@ fn keyspace(status: &pb::KeyspaceStatus, zone: &str, now_ms: u64) -> Option<Find
         );
         return Some(Finding::warn(
             what,
-            "Writes wait for all zones again once every zone has caught up.",
+            "When every zone has caught up, the keyspace goes back to waiting for all zones before it acknowledges a write.",
         ));
     }
     if status.breach_lag_ms > 0 {
@@ -198,7 +198,7 @@ fn keyspace(status: &pb::KeyspaceStatus, zone: &str, now_ms: u64) -> Option<Find
         holds such a lock, allow locking again with:";
     Some(
         Finding::warn(
-            format!("Keyspace {name} grants no locks until {until}"),
+            format!("After a disk loss, keyspace {name} grants no locks until {until}"),
             advice,
         )
         .by(format!("kv keyspace unlock {name}{of_zone}")),

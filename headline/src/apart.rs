@@ -44,8 +44,8 @@ fn isolated(survey: &Survey<'_>, zone: &str, ms: u64) -> Finding {
             MEND,
         );
     }
-    let advice = "If the zone will come back, wait: its unreplicated writes are safe on its disks. If it is permanently lost, see \
-        docs/operations/disaster-recovery.md before you remove it from the cluster with:";
+    let advice = "If the zone will come back, wait: its unreplicated writes are safe on its disks. If it is permanently lost, read \
+        docs/operations/disaster-recovery.md first. Then remove the zone from the cluster:";
     Finding::bad(
         format!("Zone {zone} has been down or partitioned {since}"),
         advice,
@@ -72,7 +72,7 @@ fn absent<'a>(survey: &Survey<'a>, node: &Node<'a>) -> Option<Finding> {
             MEND,
         )
     } else {
-        let advice = "Start the node, with an empty data directory if its disk is lost. Then wait until its replicas have caught up:";
+        let advice = "Start the node. If its disk is lost, use an empty data directory. Then wait until its replicas have caught up:";
         Finding::bad(
             format!("Node {name} in zone {zone} has been down or partitioned {since}"),
             advice,

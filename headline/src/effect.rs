@@ -36,7 +36,10 @@ pub(crate) fn of(survey: &Survey<'_>, first: &Finding) -> String {
         .iter()
         .all(|node| node.status.is_some_and(|status| status.serving));
     clauses.push(if !unknown.is_empty() {
-        format!("The effect on clients of {} is unknown", listed(&unknown))
+        format!(
+            "It is unknown whether clients connected to {} are affected",
+            listed(&unknown)
+        )
     } else if survey.nodes.is_empty() || survey.statuses().any(is_open) {
         "Some requests may be delayed".to_owned()
     } else if clauses.is_empty() && all_serve {
@@ -149,7 +152,7 @@ fn mirrored(survey: &Survey<'_>, gone: &[&str]) -> impl Iterator<Item = String> 
     let homeless = (!homeless.is_empty()).then(|| promotion_needed(&homeless));
     let stale = (!stale.is_empty()).then(|| {
         let subject = keyspaces_doing(&stale, "serves", "serve");
-        format!("{subject} stale data from the mirrors that cannot reach the home zone")
+        format!("{subject} stale data in zones that cannot reach the home (primary) zone")
     });
     homeless.into_iter().chain(stale)
 }
@@ -158,15 +161,15 @@ fn mirrored(survey: &Survey<'_>, gone: &[&str]) -> impl Iterator<Item = String> 
 fn promotion_needed(names: &[&str]) -> String {
     let subject = keyspaces_doing(
         names,
-        "has an unreachable home zone and accepts",
-        "have unreachable home zones and accept",
+        "has an unreachable home (primary) zone",
+        "have unreachable home (primary) zones",
     );
     let name = match names {
         [only] => *only,
         _ => "KEYSPACE",
     };
     format!(
-        "{subject} no writes in other zones unless you promote a mirror (kv promote {name} --zone ZONE --force)"
+        "{subject}. To accept writes in another zone, promote that zone's read-only mirror (kv promote {name} --zone ZONE --force)"
     )
 }
 

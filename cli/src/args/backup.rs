@@ -20,8 +20,8 @@ pub(crate) enum BackupCommand {
     Verify(BackupShowArgs),
     /// Delete old backups, and the files that no remaining backup needs
     Prune(BackupPruneArgs),
-    /// Test a restore: restore into a temporary keyspace, compare it with the backup and delete it. Reports how old the backed-up data is
-    /// and how long the restore took
+    /// Test that a backup can be restored. The test restores into a temporary keyspace, compares that keyspace with the backup, and then
+    /// deletes the keyspace. It reports the age of the backed-up data and how long the restore took
     Rehearse(BackupRehearseArgs),
 }
 
@@ -37,7 +37,8 @@ pub(crate) struct BackupShowArgs {
 pub(crate) struct BackupPruneArgs {
     #[command(flatten)]
     pub(crate) dest: DestArgs,
-    /// Keep the newest N backups of each keyspace, and the newest N backups that contain all keyspaces
+    /// Number of backups to keep. A backup is kept if it is one of the newest N for any keyspace. The newest N backups that cover all
+    /// keyspaces are kept too
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) keep: u32,
 }
@@ -81,8 +82,8 @@ pub(crate) struct BackupCreateArgs {
     /// Read the backup back and compare it with the data on the nodes
     #[arg(long)]
     pub(crate) check: bool,
-    /// Start a new series of backups although the earlier backups are missing from the destination. Without this option, the command
-    /// fails in that case, because the backup disk may not be mounted
+    /// Start a new series of backups in a destination whose earlier backups have disappeared. By default this is an error, because it can
+    /// mean that the backup disk is not mounted
     #[arg(long)]
     pub(crate) anew: bool,
 }
@@ -117,7 +118,7 @@ pub(crate) struct RestoreArgs {
     /// Restore every keyspace under its original name. Existing keyspaces with these names must be empty
     #[arg(long, conflicts_with = "keyspace")]
     pub(crate) all: bool,
-    /// Keyspace in the backup to restore under the name given with --as. Required if the backup contains several
+    /// Keyspace to restore when you use --as. Required if the backup contains several keyspaces
     #[arg(
         id = "keyspace",
         long = "keyspace",

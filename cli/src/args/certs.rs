@@ -22,8 +22,8 @@ pub(crate) enum CertsCommand {
     Node {
         /// Node name, as set in the cluster file
         name: String,
-        /// DNS names and IP addresses to include, for clients that verify the host name, such as Prometheus
-        /// [default: those of the certificate being renewed]
+        /// DNS names and IP addresses to put in the certificate. Clients that verify the host name, such as Prometheus, need them
+        /// [default: a renewed certificate keeps its current hosts]
         #[arg(long, value_delimiter = ',', value_name = "HOST,...", value_parser = host)]
         host: Vec<String>,
         #[command(flatten)]
@@ -36,8 +36,8 @@ pub(crate) enum CertsCommand {
         /// Create an operator certificate, which also allows administering the cluster
         #[arg(long)]
         admin: bool,
-        /// Number that distinguishes the new certificate from the user's revoked ones; `kv user list` shows the number to use. Required
-        /// after `kv user revoke`, or after a deleted user is created again
+        /// Revocation number to store in the certificate. Nodes reject a certificate whose number is lower than the user's current
+        /// number, which `kv user list` shows. Required after `kv user revoke`, or after a deleted user is created again
         #[arg(long, value_name = "NUMBER")]
         life: Option<u32>,
         #[command(flatten)]

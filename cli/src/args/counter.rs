@@ -10,7 +10,7 @@ use crate::parse;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum CounterCommand {
-    /// Add to a counter and print its new value, as known in this zone
+    /// Add to a counter and print its new value. The value may not yet include recent increments from other zones
     Add {
         #[command(flatten)]
         key: KeyArgs,
@@ -20,9 +20,8 @@ pub(crate) enum CounterCommand {
         /// Expire the counter after this time, such as 60s. Applies only if this command creates the counter
         #[arg(long, value_parser = parse::timeout)]
         ttl: Option<Duration>,
-        /// How many zones must store the write before it is acknowledged: `zone` (only as many as the keyspace's replication mode
-        /// requires), `zones:N` (at least N) or `all`
-        /// [default: zone]
+        /// How many zones must store the write before it is acknowledged: `zone`, `zones:N` (at least N) or `all`. `zone` waits for one
+        /// zone, or for a Raft quorum in a sync keyspace [default: zone]
         #[arg(long, value_name = "LEVEL", value_parser = parse::write_level)]
         write_level: Option<WriteLevel>,
         /// Op id (idempotency key) of an earlier increment to retry. Send the retry to the same zone as the original, because another

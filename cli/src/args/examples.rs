@@ -18,8 +18,9 @@ Examples:
   kv put logo --file logo.png
   kv put stock 0 --if-value 1             # compare-and-swap; exits with 4 if the value is not 1
 
-A plain put replaces the current value, but does not resolve a conflict between concurrent writes.
-To resolve one, use --context, --overwrite or `kv resolve`.";
+A put replaces the key's value. If concurrent writes have left conflicting values, it replaces only the
+newest one written in the same zone. To replace the others too, use --context, --overwrite or
+`kv resolve`.";
 
 pub(super) const GET: &str = "\
 Examples:
@@ -51,8 +52,8 @@ Examples:
   kv resolve greeting --choose DOT        # keep one value; DOT is its write id, as shown by `kv get greeting`
   kv resolve --all --with 'jq -r \"[.siblings[].value | strings] | max\"'
 
-kv resolve reads the conflicting values and replaces only those. A write that arrives after that read
-is preserved.";
+kv resolve reads the conflicting values and replaces them with the chosen or merged value. If another
+write arrives in the meantime, its value is kept too.";
 
 pub(super) const WATCH: &str = "\
 Examples:
@@ -95,9 +96,9 @@ pub(super) const PROMOTE: &str = "\
 Examples:
   kv promote prices --zone eu-west --force
 
-Writes that the old home zone accepted after the mirror's last snapshot are missing until that zone
-returns. `kv divergence` lists them. If the home zone is still reachable, use `kv failover` instead,
-which loses no writes.";
+The promoted mirror lacks the writes made after its last snapshot. They are recovered when the previous
+home (primary) zone reconnects, and `kv divergence` lists them. If the home zone is still reachable,
+use `kv failover` instead, which loses no writes.";
 
 pub(super) const BACKUP: &str = "\
 Examples:
@@ -105,8 +106,8 @@ Examples:
   kv backup create s3://BUCKET/shop -k orders     # uses AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
 
 Exit code 0 means that the backup is complete. Exit code 5 means that a zone was unreachable, so its
-latest writes may be missing. After any other failure, either no backup was made or the output lists
-the keyspaces that the backup is missing.";
+latest writes may be missing. Any other exit code means that the backup failed completely or in part.
+If a partial backup was made, the output lists the missing keyspaces.";
 
 pub(super) const REHEARSE: &str = "\
 Examples:

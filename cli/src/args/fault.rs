@@ -16,7 +16,7 @@ pub(crate) enum FaultCommand {
         #[command(flatten)]
         how: FaultArgs,
     },
-    /// Remove blocks and message loss between two zones, or between all zones. Delays stay in place
+    /// Undo `kv fault block` and `kv fault loss` between two zones, or between all zones. Latency added with `kv fault delay` remains
     Heal {
         /// First zone [default: heal all links]
         #[arg(requires = "b", value_parser = parse::name)]

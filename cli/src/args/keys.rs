@@ -27,7 +27,8 @@ pub(crate) struct WriteArgs {
     /// `kv get --json`
     #[arg(long, value_name = "TOKEN", group = "intent")]
     pub(crate) context: Option<Context>,
-    /// Replace all versions of the key in this zone, including conflicting ones
+    /// Replace all values of the key, including conflicting ones. A concurrent write that has not yet arrived from another zone is not
+    /// replaced
     #[arg(long, group = "intent")]
     pub(crate) overwrite: bool,
     /// Apply the change only if the key does not exist
@@ -37,12 +38,11 @@ pub(crate) struct WriteArgs {
     /// --json`
     #[arg(long, value_name = "TOKEN", group = "intent")]
     pub(crate) if_context: Option<Context>,
-    /// Apply the change only if the key has this value and no conflicting versions
+    /// Apply the change only if the key has this value and no other, conflicting value
     #[arg(long, value_name = "VALUE", group = "intent")]
     pub(crate) if_value: Option<OsString>,
-    /// How many zones must store the write before it is acknowledged: `zone` (only as many as the keyspace's replication mode requires),
-    /// `zones:N` (at least N) or `all`
-    /// [default: zone]
+    /// How many zones must store the write before it is acknowledged: `zone`, `zones:N` (at least N) or `all`. `zone` waits for one zone,
+    /// or for a Raft quorum in a sync keyspace [default: zone]
     #[arg(long, value_name = "LEVEL", value_parser = parse::write_level)]
     pub(crate) write_level: Option<WriteLevel>,
     /// Op id (idempotency key) of an earlier write to retry. The write is applied only once, provided that the retry goes to the same zone
@@ -84,9 +84,8 @@ pub(crate) struct GetArgs {
     /// [default: the keyspace's read level]
     #[arg(long, value_parser = parse::read_level)]
     pub(crate) level: Option<ReadLevel>,
-    /// What a `--level session` read does if the replica does not yet have all writes that the session has made or seen: wait, redirect
-    /// (to a more current node) or fail
-    /// [default: wait]
+    /// What a `--level session` read does if the replica is behind the session's earlier reads and writes: `wait` for the replica to
+    /// catch up, `redirect` to a more up-to-date node, or `fail` [default: wait]
     #[arg(long, value_parser = parse::on_behind)]
     pub(crate) on_behind: Option<OnBehind>,
     /// Print the exact bytes of the value, without a trailing newline
@@ -193,11 +192,12 @@ pub(crate) struct ResolveArgs {
     /// Resolve every key in conflict in the keyspace
     #[arg(long, conflicts_with = "choose")]
     pub(crate) all: bool,
-    /// Shell command that reads the conflicting versions as JSON on standard input and prints the merged value. One trailing newline is
-    /// removed
+    /// Shell command that merges the conflicting values. It receives them as JSON on standard input and must print the merged value. kv
+    /// removes one trailing newline from the output
     #[arg(long, value_name = "COMMAND", value_parser = parse::name)]
     pub(crate) with: Option<String>,
-    /// Keep only the value with this write id (dot), and discard the other conflicting values. `kv get` and `kv explain` print the ids
+    /// Keep one of the conflicting values and discard the others. DOT is the write id of the value to keep, as printed by `kv get` and
+    /// `kv explain`
     #[arg(long, value_name = "DOT", value_parser = parse::name)]
     pub(crate) choose: Option<String>,
     /// Number of merge commands to run concurrently with --all

@@ -25,7 +25,8 @@ pub(crate) enum MapCommand {
         /// Write only if none of these fields exists
         #[arg(long)]
         if_absent: bool,
-        /// Replace everything that this zone stores under the key: all other fields of the map, or a value that is not a map
+        /// Replace the whole key with a map of only these fields, even if the key does not hold a map now. A concurrent write that has
+        /// not yet arrived from another zone is not replaced
         #[arg(long)]
         overwrite: bool,
         #[command(flatten)]
@@ -37,7 +38,7 @@ pub(crate) enum MapCommand {
         key: KeyArgs,
         /// Field to print [default: all fields]
         field: Option<OsString>,
-        /// Print the field values that lost under last-writer-wins to a concurrent write from another zone
+        /// Print the field values that lost a conflict. When two zones write the same field concurrently, the last writer wins
         #[arg(long, conflicts_with = "field")]
         lost: bool,
         /// Read consistency: linearizable, session, bounded:AGE (such as bounded:500ms), eventual or zones:N
@@ -75,9 +76,8 @@ pub(crate) struct FieldsArgs {
     /// Expire the entire map after this time, such as 1h [default: keep the current expiry time]
     #[arg(long, value_parser = parse::timeout)]
     pub(crate) ttl: Option<Duration>,
-    /// How many zones must store the write before it is acknowledged: `zone` (only as many as the keyspace's replication mode requires),
-    /// `zones:N` (at least N) or `all`
-    /// [default: zone]
+    /// How many zones must store the write before it is acknowledged: `zone`, `zones:N` (at least N) or `all`. `zone` waits for one zone,
+    /// or for a Raft quorum in a sync keyspace [default: zone]
     #[arg(long, value_name = "LEVEL", value_parser = parse::write_level)]
     pub(crate) write_level: Option<WriteLevel>,
     /// Op id (idempotency key) of an earlier write to retry. Send the retry to the same zone as the original

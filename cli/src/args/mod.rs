@@ -89,8 +89,8 @@ pub(crate) struct Cli {
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
-    /// Nodes to connect to; the others are discovered. Use NODE=HOST:PORT to override a node's advertised address
-    /// [default: 127.0.0.1:7400] [env: KV_ENDPOINTS]
+    /// Addresses of one or more nodes. kv discovers the rest of the cluster from them. To reach a node at an address other than the one
+    /// it advertises, write NODE=HOST:PORT [default: 127.0.0.1:7400] [env: KV_ENDPOINTS]
     #[arg(
         long,
         global = true,
@@ -117,8 +117,8 @@ pub(crate) struct Global {
     /// Print results and errors as JSON, one object per line
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// Session for read-your-writes consistency (`--level session`): either a session token, or a file in which kv stores the token and
-    /// updates it
+    /// Session to use for read-your-writes consistency (`--level session`). Pass a file name, and kv keeps the session token in that file
+    /// between commands. Or pass the token itself, from the `session` field of --json output
     #[arg(
         long,
         global = true,
@@ -232,12 +232,11 @@ pub(crate) enum ClusterCommand {
         #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse::duration)]
         wait: Duration,
     },
-    /// Make a mirror (read-only copy) of a keyspace writable after the home zone, which accepted the writes, is lost. The keyspace
-    /// continues from the last snapshot that the mirror
-    /// received
+    /// Recover a snapshot keyspace after losing its home (primary) zone. A mirror (read-only copy in another zone) becomes writable and
+    /// continues from the last snapshot that it received
     Promote(PromoteArgs),
-    /// After `kv promote`, list the writes that the old home (primary) zone had accepted but the promoted mirror had not received. Also
-    /// shows which of these writes have since been recovered
+    /// List the writes that a mirror was missing when `kv promote` made it the primary. Also shows which of them have since been
+    /// recovered from the previous primary zone
     Divergence(DivergenceArgs),
     /// Show the state of zones, nodes and keyspaces, and any problems
     Status,
@@ -273,8 +272,8 @@ pub(crate) enum ClusterCommand {
     /// Manage users, their roles and their passwords
     #[command(subcommand)]
     User(UserCommand),
-    /// Run a command while holding a distributed lock. In an async keyspace, the lock only excludes clients in the same zone. For a
-    /// cluster-wide lock, use a sync keyspace
+    /// Run a command while holding a distributed lock. For a cluster-wide lock, use a sync keyspace. In an async keyspace, clients in
+    /// different zones can hold the same lock at the same time
     Lock(LockArgs),
     /// Acquire, renew, release and show leases (locks with a TTL)
     #[command(subcommand)]
@@ -290,8 +289,8 @@ pub(crate) enum UpgradeCommand {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct WaitArgs {
-    /// Wait up to this long until earlier writes have reached every zone (`kv lag`) or all zones hold the same data (`kv digest`).
-    /// Exits with 5 on timeout
+    /// Maximum time to wait for replication. `kv lag` waits until earlier writes have reached every zone. `kv digest` waits until all
+    /// zones hold the same data. Exits with 5 on timeout
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) wait: Option<Duration>,
 }

@@ -92,9 +92,8 @@ pub(crate) enum ZoneCommand {
         #[arg(long)]
         witness: bool,
     },
-    /// Remove a permanently lost zone from the cluster, and wait until the remaining zones agree on the writes that they received from
-    /// it. This cannot be
-    /// undone
+    /// Remove a permanently lost zone from the cluster. This cannot be undone. The command waits until all remaining zones have the same
+    /// set of writes from the lost zone
     Retire(RetireArgs),
     /// Remove a zone that has no nodes and is not used by any keyspace
     Remove {

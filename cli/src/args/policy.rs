@@ -25,7 +25,7 @@ pub(crate) enum Mode {
 pub(crate) enum Ack {
     /// Wait for a majority of the replicas, in at least two zones
     Majority,
-    /// Wait for a majority of the replicas and for every zone of the keyspace
+    /// Wait for a majority of the replicas, including at least one replica in every zone of the keyspace
     All,
 }
 
@@ -34,7 +34,7 @@ pub(crate) enum Ack {
 pub(crate) enum OnZoneLoss {
     /// Reject writes until every zone of the keyspace is reachable again
     Refuse,
-    /// Acknowledge writes with a majority only, and mark each such acknowledgment as degraded
+    /// While a zone is unreachable, acknowledge a write once a majority of the replicas has it. The response is marked as degraded
     Degrade,
 }
 
@@ -90,8 +90,8 @@ pub(crate) struct PolicyArgs {
     /// What a read returns after concurrent writes to the same key: all conflicting values, or only the newest [default: siblings]
     #[arg(long, value_enum)]
     pub(crate) conflicts: Option<Conflicts>,
-    /// With --conflicts newest, how long the values that lost under last-writer-wins stay available to `kv conflicts` and `kv resolve`
-    /// [default: 7d]
+    /// With --conflicts newest, how long to keep the values that lose a conflict. During this time, `kv conflicts` lists them and `kv
+    /// resolve` can restore them [default: 7d]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) keep_losers: Option<Duration>,
 }

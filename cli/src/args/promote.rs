@@ -17,7 +17,8 @@ pub(crate) struct PromoteArgs {
     /// Mirror zone that becomes the new home zone
     #[arg(long, value_name = "ZONE", value_parser = parse::name, required_unless_present = "cancel")]
     pub(crate) zone: Option<String>,
-    /// Confirm the promotion although the old home zone may still be running and accepting writes. Always required
+    /// Required for every promotion. Confirms that you accept the risk that the current home (primary) zone is still running and
+    /// accepting writes
     #[arg(long, requires = "zone")]
     pub(crate) force: bool,
     /// Cancel a promotion that is still in progress
@@ -42,8 +43,8 @@ pub(crate) struct DivergenceArgs {
     /// List at most this many keys per shard. The totals still include all keys
     #[arg(long, value_name = "KEYS")]
     pub(crate) limit: Option<u64>,
-    /// Stop waiting for the zone that was the home (primary) zone before the promotion. Writes that have not been recovered from that
-    /// zone are lost permanently
+    /// Stop trying to recover writes from the zone that was the primary before `kv promote`. Any writes not yet recovered are lost
+    /// permanently
     #[arg(long, conflicts_with = "limit")]
     pub(crate) give_up: bool,
     #[command(flatten)]

@@ -29,9 +29,8 @@ pub(crate) struct ImportArgs {
     /// Import from the beginning instead of resuming an interrupted import
     #[arg(long)]
     pub(crate) restart: bool,
-    /// Stop after this many failed records. If you set this option, rows that cannot be parsed are reported and skipped. Otherwise such a
-    /// row causes the whole file to be rejected
-    /// [default: 1000]
+    /// Stop after this many failed records. With this option, a row that cannot be parsed is reported and skipped. Without it, one such
+    /// row rejects the whole file, and the limit for other failures is 1000
     #[arg(long, value_name = "N")]
     pub(crate) max_failures: Option<u64>,
 }
@@ -68,10 +67,11 @@ pub(crate) struct ReadingArgs {
     /// Column (name or number) or JSON field that contains the values. `2-` means column 2 and all later columns
     #[arg(long, value_name = "FIELD")]
     pub(crate) value: Option<String>,
-    /// Input fields to ignore. If you list the field `deleted`, records that it marks as deleted are also skipped
+    /// Input fields to ignore. As a special case, `--ignore deleted` also skips the records that are marked as deleted
     #[arg(long, value_name = "FIELD,...", value_delimiter = ',')]
     pub(crate) ignore: Vec<String>,
-    /// Skip records in which one of these fields is set, such as `deleted_at`
+    /// Skip a record if one of these fields, such as `deleted_at`, has a value. An empty field, `NULL`, `\N`, `0`, `f`, `false` and `no`
+    /// do not count as values
     #[arg(long, value_name = "FIELD,...", value_delimiter = ',')]
     pub(crate) drop_marked: Vec<String>,
     /// Skip the first N lines, such as a title or a comment

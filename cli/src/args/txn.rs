@@ -54,7 +54,7 @@ pub(crate) struct TxnArgs {
     /// Execute each line of standard input as soon as it is read. This is the default at a terminal
     #[arg(long, conflicts_with = "op_id")]
     pub(crate) interactive: bool,
-    /// Maximum total number of reads (keys and ranges) and writes, up to 4096
+    /// Maximum number of operations in the transaction, up to 4096. Each key read, range scanned or key written counts as one
     #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u16).range(1..=4096))]
     pub(crate) max_operations: u16,
     /// Maximum time from the start of the transaction to its commit [default: 10s; 10m when interactive]

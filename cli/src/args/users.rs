@@ -19,7 +19,8 @@ pub(crate) enum RoleCommand {
     },
     /// Grant permissions to a role, for example `kv role grant shop read,write -k orders --prefix eu/`
     Grant(RightsArgs),
-    /// Revoke a role's permissions on a keyspace, a key prefix or the whole cluster. Narrower grants within that scope are revoked too
+    /// Revoke a role's permissions on a keyspace, a key prefix or the whole cluster. This includes narrower grants: revoking on a
+    /// keyspace also revokes on every prefix in it
     Revoke(RightsArgs),
     /// List the roles and their permissions
     List,
@@ -139,7 +140,7 @@ pub(crate) enum UserCommand {
         /// Keyspace to check [default: the cluster and all keyspaces]
         #[arg(value_name = "KEYSPACE")]
         of: Option<String>,
-        /// Key to check [default: the entire keyspace]
+        /// Check the permission for this key [default: check it for the entire keyspace]
         key: Option<OsString>,
     },
 }

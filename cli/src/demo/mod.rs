@@ -103,7 +103,7 @@ fn describe(out: &mut Out, (plan, console): (Plan, Option<String>), environment:
     }
     let delays: Vec<_> = DELAYS_MS
         .iter()
-        .map(|(from, to, ms)| format!("{from} – {to} {ms} ms"))
+        .map(|(from, to, ms)| format!("{ms} ms between {from} and {to}"))
         .collect();
     out.hint(&format!(
         "\nsimulated one-way latency: {}",
@@ -118,7 +118,8 @@ fn describe(out: &mut Out, (plan, console): (Plan, Option<String>), environment:
         environment.display()
     ));
     out.hint(
-        "try:  put greeting hello        use eu-west      get greeting\n      \
+        "try these commands, row by row from left to right (DOT is a write id that get prints):\n      \
+         put greeting hello        use eu-west      get greeting\n      \
          block us-east eu-west     block us-east ap-south\n      \
          put greeting bonjour      use us-east      put greeting howdy\n      \
          heal                      get greeting     resolve greeting --choose DOT\n      \

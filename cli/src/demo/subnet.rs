@@ -13,9 +13,12 @@ pub(super) fn free_plan(nodes_per_zone: u8) -> Result<Plan, Failure> {
         nodes_per_zone,
     });
     let mut free = plans.filter(|plan| is_free(*plan));
-    free.next()
-        .ok_or_else(|| Failure::other("cannot start the demo cluster: no /24 subnet of 127.77.0.0/16 has the required loopback \
-            addresses and ports free"))
+    free.next().ok_or_else(|| {
+        Failure::other(
+            "cannot start the demo cluster: its ports are in use or unavailable on every loopback \
+            subnet that was tried (127.77.0.0/16)",
+        )
+    })
 }
 
 /// All addresses are held at once, so that none is counted twice.

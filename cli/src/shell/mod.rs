@@ -30,7 +30,7 @@ const ZONES_TIMEOUT: Duration = Duration::from_secs(2);
 /// What only a shell knows. It stands below the commands, where a terminal ends.
 const VERBS: &str = "\
 Shell commands:
-  use ZONE                  send the following commands to this zone
+  use ZONE                  send all later commands to ZONE
   block A B, heal           block or restore links between zones (short for fault block and fault heal)
   delay A B TIME            add latency between two zones (short for fault delay)
   loss A B PROBABILITY      drop messages between two zones (short for fault loss)
