@@ -337,11 +337,11 @@ impl Shared {
         match *self.clearance.borrow() {
             Clearance::Given => None,
             Clearance::Asked => Some(
-                "the node is verifying with its peers that its data directory is current"
+                "the node is checking with its peers that its data directory is not an outdated copy"
                     .to_owned(),
             ),
             Clearance::Denied(Denial::Replaced) => Some(format!(
-                "{data} is an outdated data directory of node {node}: the cluster has since used a newer one. Stop {node}, then \
+                "{data} is an outdated data directory of node {node}: the node has since run with a newer directory. Stop {node}, then \
                  restore the newer directory or start with an empty one"
             )),
             Clearance::Denied(Denial::Removed) => Some(format!(

@@ -27,8 +27,7 @@ pub enum NotCounted {
     Absent,
     /// A map is there and a number is wanted, or a value and fields are.
     #[error(
-        "wrong type for this operation: either a map operation was used on a key that is not a map, or a value or counter operation \
-         was used on a map"
+        "wrong type for this operation: map operations work only on maps, and value and counter operations do not work on maps"
     )]
     OtherKind,
 }

@@ -157,7 +157,7 @@ fn read_content(reader: &mut Reader<'_>, flags: u8) -> Result<Content, DecodeErr
         (None, Some(seen)) if seen.is_memory() => Content::TombstoneOver(seen),
         (_, _) => {
             return Err(DecodeError::Malformed(
-                "a version of a key has counter data that is invalid for its type",
+                "a version of a key contains invalid counter data",
             ));
         }
     })

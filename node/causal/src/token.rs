@@ -81,7 +81,7 @@ pub enum TokenError {
     #[error("invalid token: it was modified, or was issued for another key, keyspace or cluster")]
     NotAuthentic,
     /// Authentic, and yet no context: the issuer is at fault.
-    #[error("cannot decode the context token from the read: {0}")]
+    #[error("cannot decode the context token (returned by an earlier read of the key): {0}")]
     Malformed(#[from] DecodeError),
 }
 

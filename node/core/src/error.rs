@@ -113,14 +113,14 @@ pub enum Error {
     NotAdmitted,
     /// The shard's store is an old copy: it takes no writes until it has a new incarnation (protocol rule 5).
     #[error(
-        "the shard was started from an outdated copy of its data and rejects writes until the cluster has assigned it a new id for \
-         numbering its writes; retry later"
+        "the shard temporarily rejects writes: its data is an outdated copy, so it must first get a new writer id from the cluster; \
+         retry later"
     )]
     Quarantined,
     /// The zone has lost its disks, and does not have back what the keyspace had acknowledged. Another zone may serve; of a
     /// snapshot keyspace none does until a mirror is promoted. No effect.
     #[error(
-        "this zone lost its disks and has not yet recovered the shard's data from another zone"
+        "this zone lost the shard's data in a disk failure and has not yet recovered it from another zone"
     )]
     DiskLost,
     /// The keyspace is being altered and this part of it has handed over, or has moved already. No effect; a moment later it
@@ -137,8 +137,8 @@ pub enum Error {
     },
     /// A view is not open here any more, or could not be opened. What was read from it before stays true.
     #[error(
-        "the read view (the consistent snapshot of a read-only transaction) expired, was closed or could not be opened; start a \
-        new one"
+        "the snapshot for this read-only transaction (read view) is not available: it expired, was closed or could not be opened; \
+         start a new transaction"
     )]
     ViewLost,
     /// Somebody else holds the lease. No effect.
@@ -161,9 +161,7 @@ pub enum Error {
         node: Option<NodeId>,
     },
     /// The session has seen writes that are lost.
-    #[error(
-        "this session made or read writes that the cluster has since lost; start a new session"
-    )]
+    #[error("the cluster has lost data that this session wrote or read; start a new session")]
     SessionLost,
     /// Fewer zones are there than were asked for, or than have to have a write. No effect: nothing was proposed.
     #[error("not enough zones are reachable: {} of the {need} required", zones.len())]
@@ -234,7 +232,7 @@ pub enum Error {
     NotCounted(NotCounted),
     /// Somebody may hold the lease of whom the group does not know: it has lost its disks, or has an old copy of them. No effect.
     #[error(
-        "the shard lost its lease records in a disk failure, so another client may still hold the lease"
+        "cannot grant the lease: another client may still hold it, because the shard lost its lease records in a disk failure"
     )]
     LeasesForgotten {
         /// The keyspace, by name.

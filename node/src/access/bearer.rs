@@ -125,7 +125,7 @@ impl People {
                 Role::User | Role::Node => "",
             };
             let why = format!(
-                "this certificate of {name} {ended}; to issue a valid one: kv certs user {name}{admin} --life {life}"
+                "the client certificate for user {name} {ended}; to issue a new one, run: kv certs user {name}{admin} --life {life}"
             );
             return self.refused(caller, &why);
         }

@@ -204,7 +204,7 @@ impl Rights {
         let parts = self.prefixes(right, what);
         if !parts.is_empty() {
             why = format!(
-                "{why}. Currently permitted: --prefix {}",
+                "{why}. Access is currently limited to these key prefixes: --prefix {}",
                 parts.join(", --prefix ")
             );
         }

@@ -39,8 +39,8 @@ pub enum ConfigError {
     },
     /// The node is told to join a cluster, and of which it is.
     #[error(
-        "the configuration file sets both cluster and join: keep only `join` on a node that joins a running cluster, \
-         or only `cluster` on an initial member"
+        "the configuration file sets both `cluster` and `join`: remove one. Use `join` to add this node to a running cluster, or \
+         `cluster` if it is an initial member"
     )]
     JoinsWithFile,
     /// The cluster file does not know the node.
@@ -116,8 +116,8 @@ pub enum ConfigError {
     },
     /// An address that others can reach, by plain text.
     #[error(
-        "{address} is not a loopback address and would accept unencrypted connections: set tls = \"required\" in the configuration \
-         file, or pass --insecure to allow them"
+        "{address} is not a loopback address, so other machines could connect without encryption: set tls = \"required\" in the \
+         configuration file, or pass --insecure to allow unencrypted connections"
     )]
     NotLoopback {
         /// The address.

@@ -41,7 +41,7 @@ impl OnlyHere {
             setting,
             address,
             %found,
-            "the host name in this setting resolves to a loopback address, so other machines cannot connect to this listener"
+            "the host name of a listen address resolves to a loopback address, so other machines cannot connect to it"
         );
     }
 }

@@ -306,7 +306,7 @@ fn a_node_joins_by_its_file_until_a_flag_says_otherwise() {
     assert!(
         both.unwrap_err()
             .to_string()
-            .contains("both cluster and join")
+            .contains("both `cluster` and `join`")
     );
 }
 

@@ -45,7 +45,10 @@ pub(super) async fn node(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
             return Ok(json!({}));
         }
         other => {
-            let message = format!("unknown node action {other:?}: expected drain, resume or rest");
+            let message = format!(
+                "unknown node action {other:?}: expected `drain`, `resume` or `rest` (transfer leadership to \
+                other nodes)"
+            );
             return Err(Status::invalid_argument(message));
         }
     };

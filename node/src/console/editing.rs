@@ -151,7 +151,7 @@ async fn make_count(
     });
     let partly = |status: Status| {
         Status::aborted(format!(
-            "the number was written, but could not be converted back to a counter (the next increment converts it): {}",
+            "the number was written, but as a plain value; the key becomes a counter again at its next increment. Cause: {}",
             status.message()
         ))
     };

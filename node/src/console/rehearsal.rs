@@ -83,7 +83,7 @@ impl Rehearsal {
         let mut last = self.last();
         if let Err(error) = &ended {
             last.output.extend(
-                format!("cannot run rehearse_command of the node's configuration file: {error}")
+                format!("cannot run the backup restore test (`rehearse_command` in the node's configuration file): {error}")
                     .bytes(),
             );
         }
@@ -94,7 +94,7 @@ impl Rehearsal {
         let (program, arguments) = self
             .command
             .split_first()
-            .ok_or_else(|| io::Error::other("the setting is empty or missing"))?;
+            .ok_or_else(|| io::Error::other("no command is configured"))?;
         let endpoints = std::env::var("KV_ENDPOINTS").unwrap_or_else(|_| self.endpoint.clone());
         let mut command = Command::new(program);
         command

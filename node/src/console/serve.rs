@@ -146,7 +146,8 @@ fn enter_by_certificate(console: &Console, remote: &Remote) -> Result<Session, R
         Caller::Anyone | Caller::PlainText | Caller::Stranger | Caller::LoggedIn(_) => false,
     };
     if !is_ours {
-        let why = "the browser did not present a client certificate of this cluster: import one, or log in with a password or a link";
+        let why = "the browser did not present a client certificate of this cluster: import one into the browser, log in with a \
+            password, or run `kv console` to get a login link";
         return Err(Refused::new(StatusCode::UNAUTHORIZED, why));
     }
     let bearer = remote.bearers.own(&remote.caller, &console.access.people);

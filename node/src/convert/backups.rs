@@ -131,7 +131,7 @@ pub(crate) fn restored_from_wire(
     };
     if !request.versions.is_empty() && request.first == 0 {
         return Err(invalid(
-            "invalid restore request: `first` is 0, but versions are numbered from 1".to_owned(),
+            "invalid restore request: the number of the first version (field `first`) must be at least 1".to_owned(),
         ));
     }
     let versions = request.versions.into_iter();

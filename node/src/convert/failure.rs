@@ -87,7 +87,7 @@ impl Failure {
         Self::invalid(
             "INVALID_ARGUMENT",
             format!(
-                "the request has no {what}, or its {what} is of a type that this node does not support"
+                "the request's {what} is missing or has a type that this node does not support"
             ),
         )
     }
@@ -166,7 +166,8 @@ impl Failure {
         Self::refused(
             "WANT_UNSUPPORTED",
             Code::FailedPrecondition,
-            format!("this node does not support backup selection {want} (field `want`); kv may be newer than the node"),
+            format!("this node does not support the value {want} in the backup request's `want` field; the client may be newer \
+                than the node"),
         )
         .with("want", want)
     }
@@ -243,7 +244,7 @@ impl Failure {
 
     /// A caller without a certificate of this cluster.
     pub(crate) fn certificate_required(needed: &str) -> Self {
-        let message = format!("this request requires {needed}, but the client presented none");
+        let message = format!("this request requires {needed}, but the client did not present one");
         Self::refused("CERTIFICATE_REQUIRED", Code::Unauthenticated, message)
     }
 
@@ -292,7 +293,7 @@ impl Failure {
     /// The point in time at which parts are read cannot be had any more.
     pub(crate) fn moment_lost(why: &str) -> Self {
         let message = format!(
-            "the snapshot used by this parallel read is no longer available: {why}. Start the parallel read again"
+            "the snapshot for this parallel read (a scan split into parts) is no longer available: {why}. Start the read again"
         );
         Self::refused(Error::ViewLost.reason(), code(&Error::ViewLost), message)
     }
@@ -320,8 +321,8 @@ impl Failure {
     /// Nobody is known to hold a lease, and somebody may.
     pub(crate) fn holder_forgotten(keyspace: &str) -> Self {
         let message = format!(
-            "this zone lost its lease records along with its disks, so a client may still hold the lease; kv status shows \
-             when keyspace {keyspace} will grant locks again"
+            "a client may still hold this lock: the zone lost its lock records in a disk failure. Run kv status to see when keyspace \
+             {keyspace} will grant locks again"
         );
         Self::refused("LEASE_HELD", Code::Aborted, message)
     }
@@ -485,8 +486,8 @@ fn forgotten(keyspace: &str, until_ms: u64) -> String {
     let until = UNIX_EPOCH + Duration::from_millis(until_ms);
     let until = humantime::format_rfc3339_seconds(until);
     format!(
-        "keyspace {keyspace} grants no locks until {until}: disks were lost or rolled back to an old copy, and a client may still \
-         hold an earlier lock. If you are sure that no client holds one, run: kv keyspace unlock {keyspace}"
+        "keyspace {keyspace} grants no locks until {until}: its lock records were lost in a disk failure or rollback, so a client may \
+         still hold a lock. If you are sure that no client holds one, run: kv keyspace unlock {keyspace}"
     )
 }
 

@@ -25,7 +25,7 @@ fn change_of(change: Option<kv::field_change::Change>) -> Result<FieldChange, Fa
         Some(Wire::PutIfAbsent(value)) => Ok(FieldChange::PutIfAbsent(value)),
         Some(Wire::Delete(true)) => Ok(FieldChange::Delete),
         Some(Wire::Add(by)) => Ok(FieldChange::Add(by)),
-        Some(Wire::Delete(false)) | None => Err(Failure::missing("change for a map field")),
+        Some(Wire::Delete(false)) | None => Err(Failure::missing("map field change")),
     }
 }
 

@@ -92,7 +92,7 @@ impl Scope<'_> {
         let expires_at_ms = self.end_ms(put.expires_at_ms, put.ttl_ms);
         let lease = put.lease.map(leases::lease_from_wire).transpose()?;
         if lease.is_some() && self.zones_of(put.level)?.is_some() {
-            let level = "zones:N or all for a write that is attached to a lease";
+            let level = "zones:N and all cannot be used for a write that is attached to a lease";
             return Err(Failure::level_unsupported(level));
         }
         let prepared = self.write(
@@ -400,8 +400,8 @@ pub(crate) fn check_stamped(stamped: bool, level: ReadLevel) -> Result<(), Failu
         | ReadLevel::Zones { .. }
         | ReadLevel::Mirror { .. } => Err(Failure::invalid(
             "INVALID_ARGUMENT",
-            "a read with `stamped` set (which returns a version stamp for a later transaction to compare) requires the linearizable \
-             read level",
+            "the `stamped` option requires the linearizable read level; the option returns the key's version for use in a later \
+             transaction",
         )),
     }
 }

@@ -106,10 +106,11 @@ pub(crate) fn conflicts_from_wire(
         "newest" => Ok(Some(Conflicts::Newest { keep_ms })),
         "siblings" if policy.keep_losers_ms.is_none() => Ok(Some(Conflicts::Siblings)),
         "" | "siblings" => Err(invalid(
-            "keep_losers_ms applies only when conflicts is newest (last-writer-wins)".to_owned(),
+            "keep_losers_ms applies only when `conflicts` is set to `newest` (last-writer-wins)"
+                .to_owned(),
         )),
         word => Err(invalid(format!(
-            "invalid value {word:?} for conflicts: use siblings or newest"
+            "invalid value {word:?} for `conflicts`: use siblings or newest"
         ))),
     }
 }
@@ -179,8 +180,8 @@ fn default_level(policy: &pb::Policy) -> Result<Option<DefaultLevel>, Failure> {
     let bounded = matches!(level, Some(DefaultLevel::Bounded { .. }));
     let of_zones = matches!(level, Some(DefaultLevel::Zones { .. }));
     if (max_age_ms > 0 && !bounded) || (zones > 0 && !of_zones) {
-        let message = "an option does not match the read level: a maximum age requires the level `bounded`, and a number of zones \
-            requires the level `zones`";
+        let message = "invalid option for this read level: only `bounded` accepts a maximum age, and only `zones` accepts a \
+            number of zones";
         return Err(invalid(message.to_owned()));
     }
     Ok(level)

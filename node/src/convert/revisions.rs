@@ -83,7 +83,7 @@ pub(crate) fn open(
     let found: Option<Positions> = shards.into_iter().map(of).collect();
     found.ok_or_else(|| {
         bad_token(
-            "the watch revision (resume token) was issued for a watch on fewer keys and cannot be used to resume this watch",
+            "cannot resume the watch: the revision (resume token) comes from another watch that did not cover all the requested keys",
         )
     })
 }

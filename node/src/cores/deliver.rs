@@ -240,7 +240,7 @@ impl CoreThread {
             }
             Notice::Wiped => tracing::warn!(
                 core,
-                "the store is empty, but the cluster has a record of this node's earlier data; rejoining as after a disk loss"
+                "the store is empty, but this node has stored data before; assuming that its disk was lost and rejoining the cluster"
             ),
             Notice::Admitted => tracing::info!(core, "the node has joined the cluster"),
             Notice::SeedDiffers { difference } => {

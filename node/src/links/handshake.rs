@@ -39,7 +39,7 @@ pub(super) enum Refusal {
     Certificate { found: String, node: String },
     /// It has the id of another node.
     #[error(
-        "node {node} connects with the name {found:?} but is registered as {expected:?}; correct its cluster file"
+        "the connecting node {node} reports its name as {found:?} but is registered as {expected:?}; correct its cluster file"
     )]
     Name {
         node: u64,
@@ -48,7 +48,7 @@ pub(super) enum Refusal {
     },
     /// It says it is where it is not.
     #[error(
-        "node {node} connects from zone {found:?} but is registered in zone {expected:?}; correct its cluster file"
+        "the connecting node {node} reports its zone as {found:?} but is registered in zone {expected:?}; correct its cluster file"
     )]
     Zone {
         node: u64,

@@ -153,7 +153,9 @@ impl Incoming {
             }
             if self.shared.catalog().has_removed(from) {
                 // It hears why when it connects again.
-                return Err(Status::not_found("the node was removed from the cluster"));
+                return Err(Status::not_found(
+                    "the connecting node was removed from the cluster",
+                ));
             }
             if batch.wall_ms > 0 {
                 let clocks = clocks::from_wire(batch.wall_ms, batch.clocks);
@@ -241,7 +243,9 @@ impl Peer for Incoming {
     ) -> Result<Response<ScriptsResponse>, Status> {
         let action = request.into_inner().action;
         let action = action.ok_or_else(|| {
-            Status::invalid_argument("a peer's request for stored Lua scripts specifies no action")
+            Status::invalid_argument(
+                "invalid Lua script request from another node: the `action` field is missing",
+            )
         })?;
         match self.shared.script_files.execute(action).await {
             Ok(text) => Ok(Response::new(ScriptsResponse { text })),

@@ -73,7 +73,7 @@ impl Incoming {
         match tokio::time::timeout(TIMEOUT, here).await {
             Ok(Ok(catalog)) => Ok(cluster_of(&self.shared.cluster, &catalog)),
             Ok(Err(_)) | Err(_) => Err(Status::unavailable(
-                "the node was added, but the change has not reached the contacted node yet; retry the join",
+                "the node was added, but the member that handled the join request has not applied the change yet; retry the join",
             )),
         }
     }
@@ -96,8 +96,8 @@ impl Incoming {
         });
         if catalog.level < Level::MEMBERS {
             return Err(Status::unavailable(
-                "the cluster's feature level (the cluster-wide format version) is still too low for nodes to join. Wait for it to \
-                 be raised automatically, or run: kv upgrade finish",
+                "nodes cannot join until the cluster has raised its feature level (the cluster-wide format version). Wait for that to \
+                 happen automatically, or run: kv upgrade finish",
             ));
         }
         let calls = Calls {

@@ -288,12 +288,12 @@ impl Metrics {
         );
         all.register(
             "shards_refusing",
-            "Shards that have been rejecting writes from this node for several seconds, including shards without a live replica",
+            "Shards that this node has been unable to write to for several seconds, including shards without a live replica",
             self.refusing.clone(),
         );
         all.register(
             "disk_full",
-            "Disk state: 0 if there is enough free space, 1 if puts are rejected for lack of space, 2 if all writes are",
+            "Disk state: 0 if there is enough free space, 1 if puts are rejected for lack of space, 2 if all writes are rejected",
             self.disk.clone(),
         );
         let free = "Free space on the file system that holds the store";
@@ -314,8 +314,8 @@ impl Metrics {
 
     fn register_groups(&mut self) {
         let all = &mut self.registry;
-        let silence = "Time since the core threads last responded to a scrape, or 0 if they respond. \
-                       The group, replica, mirror and lag metrics are stale by this much";
+        let silence = "How long this node's core (worker) threads have been unresponsive to scrapes, normally 0. The group, replica, \
+            mirror and lag metrics are out of date by this amount";
         all.register_with_unit(
             "cores_silent",
             silence,
@@ -334,40 +334,44 @@ impl Metrics {
         );
         all.register(
             "groups_degraded",
-            "Raft groups led by this node that are configured to wait for all zones (ack = all) but wait only for a majority \
+            "Raft groups led by this node that have fallen back from waiting for all zones (ack = all) to waiting for a majority, \
              because a zone is unreachable",
             self.degraded.clone(),
         );
         all.register(
             "groups_disk_lost",
-            "Raft groups led by this node that lost their disks and have not yet recovered the writes that they had acknowledged",
+            "Raft groups led by this node that lost acknowledged writes in a disk failure and have not yet recovered them",
             self.disk_lost.clone(),
         );
         all.register(
             "copies_missing",
-            "Missing or incomplete replicas of the Raft groups that this node leads, plus mirror replicas missing on this node",
+            "Replicas that are missing or incomplete in the Raft groups that this node leads. Also counts mirrors (read-only copies) \
+             that are missing on this node",
             self.copies_missing.clone(),
         );
     }
 
     fn register_zones(&mut self) {
         let all = &mut self.registry;
-        let lag = "Replication lag: age of the oldest write that the destination zone has not received, over the shards this node leads";
+        let lag = "Replication lag: age of the oldest write that the destination zone has not received. Covers the shards that this \
+            node leads";
         all.register_with_unit("lag", lag, Unit::Seconds, self.lag_seconds.clone());
-        let entries = "Replication backlog: writes that the destination zone has not received, over the shards this node leads";
+        let entries = "Replication backlog: number of writes that the destination zone has not received. Covers the shards that this \
+            node leads";
         all.register("lag_entries", entries, self.lag_entries.clone());
         let untold = "Shards led by this node whose lag is unknown because the destination zone has not reported its progress";
         all.register("lag_untold_shards", untold, self.lag_untold.clone());
         let age = "Age of the snapshot that a mirror zone serves. Exported by the leader of the keyspace's first shard";
         let ages = self.mirror_age_seconds.clone();
         all.register_with_unit("mirror_age", age, Unit::Seconds, ages);
-        let bytes = "Data transferred for the snapshot that a mirror zone serves. Exported by the leader of the keyspace's first shard";
+        let bytes = "Bytes sent to a mirror (a read-only copy in another zone) for its current snapshot. Exported by the leader of \
+            the keyspace's first shard";
         let shipped = self.mirror_bytes.clone();
         all.register_with_unit("mirror_generation", bytes, Unit::Bytes, shipped);
         let backups = "Age of the data in a keyspace's last complete backup. Exported by the leader of the keyspace's first shard";
         let ages = self.backup_age_seconds.clone();
         all.register_with_unit("backup_age", backups, Unit::Seconds, ages);
-        let clocks = "Offset of a node's wall clock from the time that the cluster agrees on (positive if the clock is ahead)";
+        let clocks = "Offset of a node's wall clock from the cluster's reference time (positive if the node's clock is ahead)";
         let ahead = self.clock_ahead_seconds.clone();
         all.register_with_unit("clock_ahead", clocks, Unit::Seconds, ahead);
         let silence = "Time since this node last received a message from an unreachable peer, or 0 if the peer is reachable";

@@ -72,7 +72,8 @@ impl Asker<'_> {
         let has_unseen = view.all_unseen().next().is_some();
         match self.ask_one(Single::Transact(transact)).await {
             Ok(Worded::Transact(done)) if has_unseen && done.repeated => {
-                let message = "UNKNOWN the command was applied, but the resulting counter values are no longer available";
+                let message = "UNKNOWN the command was applied, but its reply (the new counter values) was lost; read the keys to get \
+                    their current values";
                 Err(Reply::error(message))
             }
             Ok(Worded::Transact(done)) => Ok(Ended::Done(numbers(done))),

@@ -59,7 +59,7 @@ pub(super) fn refused(name: &str, parts_done: usize, refusal: Reply) -> Reply {
     }
     let keys = parts_done * KEYS_MAX;
     Reply::error(format!(
-        "UNKNOWN the first {keys} keys were deleted, and some of the others may have been: {why}"
+        "UNKNOWN the first {keys} keys were deleted, but the outcome for the remaining keys is unknown: {why}"
     ))
 }
 

@@ -265,7 +265,6 @@ fn valid_keys<'s>(steps: impl Iterator<Item = &'s Step>) -> Vec<Bytes> {
 }
 
 pub(super) fn contended() -> Reply {
-    let message =
-        "CONTENDED other clients modified the keys during every attempt; nothing was done";
+    let message = "CONTENDED other clients kept modifying the keys, so every retry by the server failed; nothing was done";
     Reply::error(message)
 }

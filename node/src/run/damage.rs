@@ -63,8 +63,8 @@ fn log(catalog: &Catalog, record: &DamagedRecord) {
         record = kind.map(tracing::field::debug),
         key = client_key(&record.key),
         error = %record.error,
-        "a stored value is damaged, so this node transfers leadership to other replicas where possible. Overwrite or delete the key, \
-         restore the file, or replace the node's disk"
+        "a stored value is damaged. This node will transfer Raft leadership to other replicas if it can. To repair the damage, \
+         overwrite or delete the key, restore the damaged value file, or replace the node's disk"
     );
 }
 

@@ -76,7 +76,7 @@ fn tell(fitness: Fitness, room: Room) {
     match fitness {
         Fitness::Low => tracing::error!(
             free_bytes,
-            "the disk is nearly full; transferring leadership to other replicas, and rejecting puts where that is not possible"
+            "the disk is nearly full; transferring Raft leadership to other nodes. Shards that this node still leads will reject puts"
         ),
         Fitness::Full => tracing::error!(
             free_bytes,

@@ -101,12 +101,12 @@ pub enum RunError {
 const fn advice(error: &StorageError) -> &'static str {
     match error {
         StorageError::Torn { .. } => {
-            ". Check whether the zone still accepts writes while this node is down. If it does, its other nodes have every \
-             acknowledged write, and you can start this node once with --accept-torn-log, which discards the incomplete end of the WAL"
+            ". To recover, first check that this node's zone accepts writes while the node is down. That proves that the other nodes \
+             have every acknowledged write. If so, start this node once with --accept-torn-log to discard the incomplete end of the WAL"
         }
         StorageError::MissingValueFiles { .. } => {
-            ". No record was changed. Restore the files to store/values in the data directory. If they are lost, move the data \
-             directory aside and start the node, which then recovers as it does after a disk loss"
+            ". No record was changed. Restore the missing files to store/values in the data directory. If you cannot, move the data \
+             directory aside and start the node with an empty one, as you would after a disk failure"
         }
         StorageError::Io { .. }
         | StorageError::Corruption { .. }

@@ -32,7 +32,8 @@ pub(super) fn asks(known: Option<&User>, kept: pb::KeptUser) -> Result<Vec<Users
             let is_same = !kept.deleted && known.roles == roles && known.life <= kept.life;
             if !is_same || known.password.is_some() && known.password != hash {
                 return invalid(format!(
-                    "user {user} already exists with different roles, a different password or newer certificates"
+                    "user {user} already exists and differs from the imported user: it has different roles, a different password or \
+                     newer certificates"
                 ));
             }
         }

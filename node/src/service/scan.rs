@@ -259,7 +259,8 @@ impl Plan {
         let mut pinned = stamp;
         if !first {
             let (generation, from) = self.from.split_first_chunk::<8>().ok_or_else(|| {
-                let message = "this scan reads from a mirror, but its page token came from a different kind of scan; restart the \
+                let message = "invalid page token: this scan reads from a mirror (a read-only copy), but the token did not come from \
+                    a scan of a mirror; restart the \
                     scan without a page token";
                 Failure::invalid("BAD_PAGE_TOKEN", message)
             })?;

@@ -72,8 +72,8 @@ fn lost(name: &str, asks: &[UsersAsk]) -> String {
     let whose = asks.iter().find_map(convert::user_of);
     let whose = whose.map_or_else(String::new, |user| format!(" to user {user}"));
     format!(
-        "the change{whose} was rejected because it would remove your own permission to manage users and nodes. Have another operator \
-         make it{or_stay}"
+        "the change{whose} was rejected because it would remove your own permission to manage users and nodes. Ask another operator \
+         to make the change{or_stay}"
     )
 }
 

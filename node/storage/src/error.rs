@@ -27,7 +27,7 @@ pub enum StorageError {
     },
     /// The log ends in bytes that are no write, and does not say whether writes that were synced stood there. Nothing was touched.
     #[error(
-        "WAL file {} has no valid records from byte {at} on: either a power failure interrupted a write, or the disk lost \
+        "WAL file {} has no valid records from byte {at} onward: either a power failure interrupted a write, or the disk lost \
          acknowledged writes",
         log.display()
     )]

@@ -84,8 +84,8 @@ impl Conflicts {
             Self::Newest { keep_ms } if keep_ms > KEEP_LOSERS_MS_MAX => {
                 Err(Error::InvalidArgument {
                     message: format!(
-                        "values that lose a conflict under last-writer-wins cannot be kept for {keep_ms} ms: the maximum is \
-                         {KEEP_LOSERS_MS_MAX} ms"
+                        "a retention time of {keep_ms} ms is too long: values that lose a last-writer-wins conflict can be kept for \
+                         at most {KEEP_LOSERS_MS_MAX} ms"
                     ),
                 })
             }

@@ -184,7 +184,8 @@ impl Policy {
                 )))
             }
             DefaultLevel::Bounded { max_age_ms: 0 } => Err(refused(
-                "a bounded read level needs a maximum age above 0 ms; for reads without staleness, use linearizable",
+                "the read level `bounded` needs a maximum staleness above 0 ms; to always read the latest data, use the level \
+                 `linearizable`",
             )),
             DefaultLevel::Linearizable
             | DefaultLevel::Session
@@ -215,8 +216,8 @@ impl Policy {
         self.only_snapshot()?;
         if self.zones.len() < SYNC_ZONES_MIN {
             return Err(refused(format!(
-                "a sync keyspace needs at least {SYNC_ZONES_MIN} zones so that no single zone forms a quorum, but this one would \
-                 have {}",
+                "a sync keyspace needs at least {SYNC_ZONES_MIN} zones, but this one would have {}; with fewer zones, a single zone \
+                 could form a quorum",
                 self.zones.len()
             )));
         }

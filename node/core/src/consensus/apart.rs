@@ -55,7 +55,7 @@ fn apart((place, count): (usize, usize), election_ticks: usize) -> usize {
     let timeout = first.saturating_add(place.saturating_mul(step)).min(last);
     assert!(
         (election_ticks..2 * election_ticks).contains(&timeout),
-        "internal error: the randomized election timeout is not between one and two times the base timeout, as raft-rs requires"
+        "internal error: the randomized election timeout is out of range: it must be between one and two times the base timeout"
     );
     timeout
 }

@@ -80,7 +80,7 @@ impl Group {
         if !self.applies_at_once(&entries) {
             assert!(
                 self.unwritten.is_empty(),
-                "internal error: a Raft entry that was never serialized cannot be applied immediately"
+                "internal error: a Raft entry must be written to the log, but its contents were never serialized"
             );
             self.raft.mut_store().append(entries, work);
             return;
@@ -95,7 +95,7 @@ impl Group {
         if self.log().is_unlogged(last) {
             assert!(
                 self.raft.raft.raft_log.applied == last,
-                "internal error: a Raft entry that is held only in memory was not applied immediately"
+                "internal error: a Raft entry was neither written to the log nor applied"
             );
             self.raft.mut_store().forget_unlogged();
         }

@@ -57,7 +57,7 @@ pub(super) fn alter(
     }
     if old.before.is_some() {
         return Err(refused(format!(
-            "cannot alter keyspace {name} while it is waiting to recover the last writes of its former home zone after a promotion. \
+            "cannot alter keyspace {name} yet: a mirror was promoted, and the former home zone may still hold unreplicated writes. \
              Wait for that zone to return, or abandon those writes: kv divergence {name} --give-up"
         )));
     }
@@ -67,7 +67,8 @@ pub(super) fn alter(
     {
         let promote = catalog.promote_hint(&old);
         return Err(refused(format!(
-            "cannot move keyspace {name}: its home zone has lost its disks and has no data to transfer. Promote a mirror instead: \
+            "cannot move keyspace {name}: its home zone (the zone that accepts writes) has lost its data. Promote a mirror (a \
+             read-only copy in another zone) instead: \
              {promote}"
         )));
     }

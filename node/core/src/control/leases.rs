@@ -34,8 +34,7 @@ pub(super) fn free(
     let mut waiting = catalog.zones_without_leases(keyspace);
     if zone.is_some() && waiting.contains(&ZoneId::GLOBAL) {
         return Err(refused(
-            "this keyspace cannot be unlocked in a single zone, because all its zones share the same locks; run the command without \
-             --zone",
+            "--zone does not apply to this keyspace, because its locks are shared by all zones; run the command without --zone",
         ));
     }
     if zone.is_none() && waiting.len() > 1 {
@@ -48,8 +47,8 @@ pub(super) fn free(
         let found = catalog.keyspaces.get(&keyspace);
         let name = found.map_or("KEYSPACE", |found| found.name.as_str());
         return Err(refused(format!(
-            "several zones lost their lock records and are not granting locks: {}. Specify a zone in which you know that no client \
-             still holds a lock: kv keyspace unlock {name} --zone ZONE",
+            "several zones lost their lock records and are not granting locks: {}. Check that no client still holds a lock in a zone, \
+             then let that zone grant locks again: kv keyspace unlock {name} --zone ZONE",
             names.join(", ")
         )));
     }

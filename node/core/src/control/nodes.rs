@@ -61,7 +61,7 @@ pub(super) fn change(catalog: &mut Catalog, ask: NodeAsk) -> Result<Response, Er
         NodeAsk::ZoneRemove { name } => zones::remove(catalog, &name),
         // It needs chance, and is an operation of its own.
         NodeAsk::Admit { .. } => Err(refused(
-            "a client cannot register a node's data directory with the cluster; the node does this itself when it starts",
+            "this request is internal and cannot be sent by a client: nodes use it at startup to register their data directory",
         )),
     }
 }
@@ -216,7 +216,7 @@ fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
     let mirrored = mirrored(catalog, node);
     if mirrored > 0 {
         return Err(refused(format!(
-            "node {name} still stores mirrors (read-only copies) of {mirrored} keyspaces; retry after the mirrors have moved to \
+            "node {name} still stores mirrors (read-only copies) of {mirrored} keyspace(s); retry after the mirrors have moved to \
              other nodes"
         )));
     }

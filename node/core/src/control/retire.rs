@@ -72,7 +72,8 @@ fn obstacle(
         let heir = heirs.find(|heir| heir.lineage == keyspace.lineage);
         let heir = heir.map_or("NAME", |heir| heir.name.as_str());
         return Some(format!(
-            "keyspace {heir} is waiting to recover the last writes of its former home zone {lost}. To abandon them: kv divergence \
+            "keyspace {heir} is waiting for unreplicated writes from {lost}, its former home zone. To abandon those writes: kv \
+             divergence \
              {heir} --give-up"
         ));
     }
@@ -117,7 +118,8 @@ fn sync_obstacle(catalog: &Catalog, keyspace: &Keyspace, (zone, lost): (ZoneId, 
     } else {
         let home = names.first().unwrap_or(&"ZONE");
         format!(
-            "or send all its writes to one zone until there is a third zone again: kv keyspace alter {name} --mode snapshot --home \
+            "or switch the keyspace to snapshot mode (one zone accepts all writes) until you have a third zone: kv keyspace alter \
+             {name} --mode snapshot --home \
              {home} --zones {zones}"
         )
     };
@@ -125,7 +127,8 @@ fn sync_obstacle(catalog: &Catalog, keyspace: &Keyspace, (zone, lost): (ZoneId, 
         "keyspace {name} is in sync mode and needs three zones. Instead of retiring {lost}, restart that zone's nodes with empty \
          disks (on the same or other machines),\n    \
          {alter}\n    \
-         (do not use --mode async if the keyspace has locks or conditional writes: each zone would decide them independently)"
+         (do not use --mode async if the keyspace has locks or conditional writes: each zone would grant locks and check conditions \
+         on its own)"
     )
 }
 

@@ -263,7 +263,8 @@ fn user_of<'a>(users: &'a mut Users, name: &str) -> Result<&'a mut User, Error> 
             "user {name:?} was deleted, and certificates with that name are rejected"
         ))),
         None => Err(refused(format!(
-            "user {name:?} does not exist. If certificates were issued with this name, you can still block them: kv user delete {name}"
+            "user {name:?} does not exist. To block any certificates that were issued with this name, record the user as deleted: kv \
+             user delete {name}"
         ))),
     }
 }

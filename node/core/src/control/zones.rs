@@ -22,7 +22,7 @@ pub(super) fn add(
             return Ok(Response::ZoneAdded(zone));
         }
         return Err(refused(format!(
-            "zone {name} already exists and cannot be converted to or from a witness (a zone that votes but stores no keys); choose \
+            "zone {name} already exists with a different type (regular zone or vote-only witness). The type cannot be changed; choose \
              another name"
         )));
     }
@@ -88,7 +88,8 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Erro
         let names: Vec<&str> = names.into_iter().filter(|name| !name.is_empty()).collect();
         if names.is_empty() {
             return Err(refused(format!(
-                "zone {name} is still recorded as a previous location of a keyspace that was altered; to remove the zone: kv zone \
+                "a keyspace was moved out of zone {name}, but the cluster metadata still refers to the zone; to remove the zone, \
+                 run: kv zone \
                  retire {name}"
             )));
         }

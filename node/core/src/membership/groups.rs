@@ -322,7 +322,7 @@ fn seed_differences(config: &CoreConfig, catalog: &Catalog) -> Vec<String> {
                 }
                 if record.zone != node.zone {
                     differences.push(format!(
-                        "node {} has one zone in the stored cluster metadata and another in the cluster file",
+                        "node {} has a zone in the cluster file that differs from its zone in the stored cluster metadata",
                         node.name
                     ));
                 }

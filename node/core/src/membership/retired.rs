@@ -121,14 +121,14 @@ impl Members {
         let evidence = match catalog.nodes.get(&peer) {
             Some(peer) if peer.name != alive.name => {
                 let seconds = RECENT_MS / 1_000;
-                format!("was reached by {} in the last {seconds} s", peer.name)
+                format!("was in contact with {} in the last {seconds} s", peer.name)
             }
             Some(_) | None => "is the leader of the control group".to_owned(),
         };
         Err(Error::InvalidArgument {
             message: format!(
-                "zone {name} is still running: its node {} {evidence}. Retiring it would lose the writes that it has not replicated. \
-                 If it has just failed, try again in a few seconds. To remove a running zone, alter its keyspaces to use other \
+                "zone {name} is still running: its node {} {evidence}. Retiring the zone would lose its unreplicated writes. If the \
+                 zone has just failed, try again in a few seconds. To remove a running zone, alter its keyspaces to use other \
                  zones, then drain and remove its nodes. To accept the loss: kv zone retire {name} --force",
                 alive.name
             ),

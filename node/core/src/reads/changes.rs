@@ -302,7 +302,7 @@ impl Window<'_> {
             return Err(corrupt(
                 &ShardMetaKey::encode(group),
                 format!(
-                    "the change log is incomplete between changes {} and {}; found {found:?}",
+                    "the change log is incomplete between changes {} and {}; the first changes found are {found:?}",
                     self.after, self.through
                 ),
             ));

@@ -43,7 +43,7 @@ impl DamagedValues {
                 .ok_or_else(|| {
                     keys::corrupt(
                         stored,
-                        "the damaged byte range does not match any value in the record",
+                        "part of the record is marked as damaged, but no value is stored at that position",
                     )
                 })?;
             damaged.0.push((dot, value.clone()));
@@ -95,8 +95,7 @@ impl DamagedValues {
             let range = range.ok_or_else(|| {
                 keys::corrupt(
                     stored,
-                    "a value that is marked as damaged has an unexpected size or position in its \
-                    rewritten record",
+                    "cannot rewrite a record that contains a damaged value: the value is missing from the new record or has changed size",
                 )
             })?;
             damaged.push(old.moved_to(range.start));

@@ -219,7 +219,7 @@ impl ShardMeta {
         }
         assert!(
             self.received.includes(&self.dropped),
-            "internal error: a shard marked writes as discarded that it never received"
+            "internal error: a shard's list of discarded writes includes writes that the shard never received"
         );
     }
 }

@@ -74,8 +74,8 @@ fn bad_stamp(what: &str) -> Failure {
     Failure::invalid(
         "BAD_TOKEN",
         format!(
-            "invalid {what} stamp in a comparison of the transaction; pass the version stamp exactly as a read with `stamped` set \
-             returned it"
+            "a comparison in the transaction has an invalid {what} stamp (version token); read with the `stamped` option, and pass \
+             the returned stamp unchanged"
         ),
     )
 }

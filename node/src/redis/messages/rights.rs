@@ -18,7 +18,8 @@ pub(super) fn check_offered(service: &KvService) -> Result<(), Reply> {
     service.admit().map_err(refused)?;
     if service.calls.shared.catalog().level < Level::CHANNELS {
         return Err(Reply::error(
-            "UNAVAILABLE pub/sub is not available until all nodes have started and the cluster upgrade is finished: kv upgrade finish",
+            "UNAVAILABLE pub/sub is not available yet. In a new cluster, wait until all nodes have started. After an upgrade, run: kv \
+             upgrade finish",
         ));
     }
     Ok(())

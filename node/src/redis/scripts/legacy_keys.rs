@@ -97,7 +97,7 @@ impl Redis {
                     tracing::debug!(
                         ?error,
                         database.keyspace,
-                        "cannot yet migrate the Lua scripts that an earlier release stored as keys to files; will retry"
+                        "cannot move Lua scripts from the keyspace, where an earlier release stored them, to script files; will retry"
                     );
                     is_complete = false;
                 }

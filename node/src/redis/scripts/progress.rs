@@ -91,14 +91,17 @@ impl Run {
         let view = self.view.borrow();
         if view.written_bytes() > TRANSACTION_BYTES_MAX {
             let limit = TRANSACTION_BYTES_MAX;
-            self.end(|| format!("the script exceeded the limit of {limit} written bytes"));
+            self.end(|| format!("the script wrote more than the limit of {limit} bytes"));
         }
         if view.unread() > 0 {
             let ahead = Instant::now() + REDIS_SCRIPT_AHEAD;
             self.until.set(self.until.get().min(ahead));
         }
         if view.unread() > REDIS_SCRIPT_AHEAD_KEYS || view.missing_listing.is_some() {
-            self.end(|| "the script was interrupted to load the keys that it reads".to_owned());
+            self.end(|| {
+                "the script was stopped because it reads keys that have not been loaded yet"
+                    .to_owned()
+            });
         }
     }
 

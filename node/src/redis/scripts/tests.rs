@@ -253,7 +253,7 @@ fn no_script_runs_for_ever_or_takes_all_memory() {
         ),
         (
             "for i = 1, 9 do redis.call('set', i, string.rep('x', 1000000)) end",
-            "written bytes",
+            "wrote more than the limit",
         ),
     ]);
 }

@@ -148,7 +148,8 @@ pub(super) fn level_of(
         moment.lineage == keyspace.lineage.0 && moment.shards == u32::from(keyspace.shards);
     if !is_alike || shard.0 >= keyspace.shards {
         let message = format!(
-            "the token for this part of a parallel read no longer matches keyspace {}; start the parallel read again",
+            "this parallel read was started on a different keyspace or shard layout than the current keyspace {}; start the parallel \
+             read again",
             keyspace.name
         );
         return Err(Failure::invalid("BAD_TOKEN", message));
@@ -158,7 +159,7 @@ pub(super) fn level_of(
     }
     if moment.zone != scope.zone_name(scope.zone) {
         let message = format!(
-            "the parts of this parallel read were issued in zone {} and must be read there",
+            "this parallel read was started in zone {}; read all its parts from nodes in that zone",
             moment.zone
         );
         return Err(Failure::invalid("BAD_TOKEN", message));

@@ -101,7 +101,7 @@ fn ask(
 fn failure(scope: &Scope<'_>, level: ReadLevel, error: Error) -> Failure {
     if error == Error::ViewLost {
         Failure::moment_lost(
-            "it was closed, it was not renewed for 30 s, or a node that held it restarted or is low on disk space",
+            "the snapshot was closed or not renewed for 30 s, or one of its nodes restarted or is low on disk space",
         )
     } else if matches!(
         (level, &error),

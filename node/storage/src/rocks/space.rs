@@ -31,8 +31,8 @@ pub(super) fn drop_second_names(path: &Path) {
     if let Err(error) = std::fs::remove_dir_all(&folder)
         && error.kind() != std::io::ErrorKind::NotFound
     {
-        tracing::warn!(%error, folder = %folder.display(), "cannot remove leftover links to deleted store files; their disk space \
-            stays in use until the next start");
+        tracing::warn!(%error, folder = %folder.display(), "cannot remove hard links to deleted store files; their disk space is not \
+        freed until the node restarts");
     }
 }
 

@@ -33,10 +33,9 @@ pub(super) fn promote(
         let name = &old.name;
         let to = catalog.zones.get(&zone).map_or("ZONE", String::as_str);
         return Err(refused(format!(
-            "promotion requires --force, because the cluster cannot verify that the home zone has stopped. The home zone may still \
-             acknowledge writes, and writes that this mirror has not received will later reappear as conflicting values or be lost. \
-             If the \
-             home zone is reachable, move it without data loss: kv failover {name} --to {to}. To promote anyway: kv promote {name} \
+            "promotion requires --force, because the cluster cannot verify that the home zone has stopped. That zone may still be \
+             accepting writes. Writes that have not reached zone {to} will be lost or reappear later as conflicting values. If the \
+             home zone is reachable, fail over without data loss: kv failover {name} --to {to}. To promote anyway: kv promote {name} \
              --zone {to} --force"
         )));
     }
@@ -106,8 +105,8 @@ pub(super) fn give_up_return(catalog: &mut Catalog, current: &Keyspace) -> Resul
     }
     if deposed.is_empty() {
         return Err(refused(
-            "nothing to give up: --give-up abandons writes that a former home zone still holds after a promotion, but the keyspace \
-             is not waiting for any",
+            "nothing to give up: the keyspace is not waiting for unreplicated writes from a former home zone; --give-up applies only \
+             after kv promote",
         ));
     }
     for id in deposed {

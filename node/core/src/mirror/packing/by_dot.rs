@@ -226,7 +226,7 @@ impl DotReader {
         let tag = if reader.byte()? == 0 {
             let none = || {
                 RecordError::body(
-                    "a record in a batch of mirror data refers to the previous transaction, but there is none",
+                    "invalid batch of mirror data: a record continues a transaction that no earlier record started",
                 )
             };
             self.before.transaction.ok_or_else(none)?

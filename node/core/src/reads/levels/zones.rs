@@ -232,7 +232,7 @@ impl Node {
         let keyspace = self.catalog.keyspaces.get(&read.keyspace);
         let policy = &keyspace.ok_or(Error::KeyspaceNotFound)?.policy;
         let Query::Get { key } = &read.query else {
-            let level = format!("zones:{count} for reads of more than one key");
+            let level = format!("zones:{count} can be used only to read a single key");
             return Err(Error::LevelUnsupported { level });
         };
         let asked = match policy.mode {

@@ -42,7 +42,7 @@ pub(super) fn mend(folder: &Path, accepts_loss: bool) -> Result<(), StorageError
             let (log, at) = torn();
             Err(StorageError::Corruption {
                 detail: format!(
-                    "WAL file {}: fsynced writes are damaged or missing from byte {at} on",
+                    "WAL file {}: fsynced writes are damaged or missing, starting at byte {at}",
                     log.display()
                 ),
             })
@@ -88,7 +88,7 @@ fn shorten(path: &Path, length: u64) -> Result<(), StorageError> {
         let file = File::options().write(true).open(path)?;
         let before = file.metadata()?.len();
         if before > length {
-            tracing::warn!(file = %path.display(), length, before, "truncating a write that a crash left incomplete in the WAL");
+            tracing::warn!(file = %path.display(), length, before, "truncating the WAL: its last write was interrupted by a crash");
             file.set_len(length)?;
             file.sync_all()?;
         }
