@@ -87,7 +87,7 @@ impl Node {
             node.tick();
             node.core.catalog().revision > 0 && node.put_all(PUTS) == PUTS
         });
-        assert!(serves, "the node does not serve");
+        assert!(serves, "the node did not accept puts in time");
         node
     }
 
