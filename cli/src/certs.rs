@@ -164,8 +164,8 @@ fn identity(cluster: &str, role: Role, name: &str) -> Result<Identity, Failure> 
             first
         };
         return Err(Failure::usage(format!(
-            "invalid node name {name:?}: use the name from the cluster file, which has no dots, and pass host names with --host: kv \
-             certs node {node} --host {name}"
+            "invalid node name {name:?}: a node name cannot contain dots. Use the name from the cluster file, and pass the host \
+             separately, for example: kv certs node {node} --host {name}"
         )));
     }
     let identity = Identity::new(cluster, role, name).filter(|_| name != "ca");

@@ -245,8 +245,8 @@ pub(crate) fn reason(failed: &Failure) -> String {
 /// What to type instead, where that is always the same.
 fn way_out(error: &Error) -> &'static str {
     if error.reason() == reason::NOT_HOME_ZONE {
-        "\nadd --level eventual to read this zone's mirror, which may be a few seconds old, or --forward to send reads and writes to \
-         the home zone"
+        "\nto read this zone's read-only copy, which may be a few seconds old, add --level eventual. \
+         To send reads and writes to the home (primary) zone, add --forward"
     } else {
         ""
     }
@@ -298,7 +298,7 @@ pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
         (0, false) => "mirror state unknown".to_owned(),
         (0, true) => "no snapshot received yet".to_owned(),
         (generation, _) => format!(
-            "snapshot generation {generation}, {} ms old, {} keys and {} bytes transferred",
+            "snapshot number {generation}, {} ms old, {} keys and {} bytes transferred",
             zone.age_ms, zone.keys, zone.bytes
         ),
     };
@@ -312,7 +312,7 @@ pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
     };
     let heard = match Duration::from_millis(zone.heard_ms) {
         _ if !zone.heard => {
-            "; the shard leader in the home zone has received no message from this mirror"
+            "; this mirror has not yet contacted the current leader in the home (primary) zone"
                 .to_owned()
         }
         ago if ago > HEARD_LATELY => format!("; last contact {} ago", age(ago)),
@@ -324,16 +324,14 @@ pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
 /// What a promoted mirror lacked.
 pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> String {
     let heard = match divergence.heard_time_ms {
-        0 => {
-            "was unreachable from the time the mirror's node started until the promotion".to_owned()
-        }
+        0 => "had not been reachable since the node that hosts the mirror started".to_owned(),
         heard => format!("was last reachable at {}", json::time(heard)),
     };
     let lacking = match divergence.lacking_keys {
         0 => String::new(),
         keys => {
             format!(
-                " A newer snapshot arrived only in part and was discarded, so the mirror missed changes to at least {keys} keys."
+                " The transfer of a newer snapshot did not finish, so the mirror lacked the latest changes to at least {keys} keys."
             )
         }
     };
@@ -341,11 +339,9 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Stri
         "whole" => {
             "All writes that the old home zone accepted after the snapshot have been recovered."
         }
-        "given_up" => {
-            "Recovery of the writes that the old home zone accepted after the snapshot was abandoned."
-        }
+        "given_up" => "Recovery of the old home zone's unreplicated writes was abandoned.",
         _ => {
-            "Writes that the old home zone accepted after the snapshot will be recovered when it reconnects."
+            "The old home zone's unreplicated writes will be merged into the keyspace when that zone reconnects."
         }
     };
     format!(
@@ -360,7 +356,7 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Stri
 /// How much has come back to a shard.
 pub(crate) fn returned_counts(shard: u32, page: &admin::ReturnedResponse) -> String {
     format!(
-        "shard {shard}: the old home zone accepted {} writes after the snapshot; recovered {} versions of {} keys",
+        "shard {shard}: the old home zone accepted {} writes after the snapshot; {} key versions were recovered, across {} keys",
         page.writes, page.versions, page.keys
     )
 }
@@ -443,7 +439,7 @@ mod tests {
         };
         assert_eq!(
             mirror("k", &zone),
-            "k in b: mirror state unknown; the shard leader in the home zone has received no message from this mirror"
+            "k in b: mirror state unknown; this mirror has not yet contacted the current leader in the home (primary) zone"
         );
         zone.heard = true;
         assert_eq!(mirror("k", &zone), "k in b: no snapshot received yet");

@@ -117,7 +117,7 @@ pub(crate) fn whereabouts() -> String {
             "profiles are unavailable, because neither XDG_CONFIG_HOME nor HOME is set".to_owned()
         }
         Some(path) if path.exists() => format!(
-            "select a profile from {} with: kv profile use NAME",
+            "profiles are stored in {}; select one with: kv profile use NAME",
             path.display()
         ),
         Some(path) => format!(

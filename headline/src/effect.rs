@@ -37,7 +37,7 @@ pub(crate) fn of(survey: &Survey<'_>, first: &Finding) -> String {
         .all(|node| node.status.is_some_and(|status| status.serving));
     clauses.push(if !unknown.is_empty() {
         format!(
-            "It is unknown whether clients connected to {} are affected",
+            "It is unknown whether requests to {} are being served",
             listed(&unknown)
         )
     } else if survey.nodes.is_empty() || survey.statuses().any(is_open) {

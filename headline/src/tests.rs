@@ -143,7 +143,7 @@ fn all_is_well_only_where_all_have_said_so() {
     Cluster::well()
         .with("b1", |one| one.cores_silent = true)
         .says(
-            "The status request to b1 failed or timed out. It is unknown whether clients connected to b1 are affected.",
+            "The status request to b1 failed or timed out. It is unknown whether requests to b1 are being served.",
         );
 }
 
@@ -169,7 +169,7 @@ fn a_zone_that_nobody_reaches_may_be_lost() {
 #[test]
 fn who_is_cut_off_says_nothing_of_the_others_and_retires_none() {
     let headline = a_is_cut_off().without("b").without("c").says("Zone a has been partitioned from the other zones since 14:02 UTC. \
-        Keyspace orders rejects writes in a. It is unknown whether clients connected to b and c are affected. At least 23 writes are \
+        Keyspace orders rejects writes in a. It is unknown whether requests to b and c are being served. At least 23 writes are \
         waiting to be replicated.");
     assert!(headline.findings.iter().all(|one| one.command.is_none()));
 }
@@ -177,7 +177,7 @@ fn who_is_cut_off_says_nothing_of_the_others_and_retires_none() {
 #[test]
 fn what_is_slow_is_not_cut() {
     Cluster::well().without("c").says(
-        "The status request to c failed or timed out. It is unknown whether clients connected to c are affected.",
+        "The status request to c failed or timed out. It is unknown whether requests to c are being served.",
     );
     Cluster::well()
         .with("a1", |one| one.peers[1].overdue = true)

@@ -37,8 +37,8 @@ pub(crate) struct BackupShowArgs {
 pub(crate) struct BackupPruneArgs {
     #[command(flatten)]
     pub(crate) dest: DestArgs,
-    /// Number of backups to keep. A backup is kept if it is one of the newest N for any keyspace. The newest N backups that cover all
-    /// keyspaces are kept too
+    /// Keep the newest N backups that contain all keyspaces. Because a backup can contain only some keyspaces, the newest N backups
+    /// of each keyspace are also kept
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) keep: u32,
 }
@@ -82,8 +82,8 @@ pub(crate) struct BackupCreateArgs {
     /// Read the backup back and compare it with the data on the nodes
     #[arg(long)]
     pub(crate) check: bool,
-    /// Start a new series of backups in a destination whose earlier backups have disappeared. By default this is an error, because it can
-    /// mean that the backup disk is not mounted
+    /// Start a new series of backups if the earlier backups in the destination are missing. Without this option, missing backups
+    /// cause an error, because the backup disk may not be mounted
     #[arg(long)]
     pub(crate) anew: bool,
 }

@@ -29,15 +29,17 @@ pub(crate) enum CertsCommand {
         #[command(flatten)]
         made: MadeArgs,
     },
-    /// Create or renew a user's client certificate. It allows reading and writing all keys, unless roles restrict the user
+    /// Create or renew a user's client certificate. By default, it can read and write all keys. If the user is created with `kv user
+    /// create`, the user's roles determine the permissions instead
     User {
         /// User name
         name: String,
         /// Create an operator certificate, which also allows administering the cluster
         #[arg(long)]
         admin: bool,
-        /// Revocation number to store in the certificate. Nodes reject a certificate whose number is lower than the user's current
-        /// number, which `kv user list` shows. Required after `kv user revoke`, or after a deleted user is created again
+        /// The user's current revocation number, as shown by `kv user list`. `kv user revoke` increments this number, and nodes
+        /// reject certificates that contain a lower one. Required if the user's certificates were revoked, or if the user was deleted
+        /// and created again
         #[arg(long, value_name = "NUMBER")]
         life: Option<u32>,
         #[command(flatten)]

@@ -20,8 +20,8 @@ pub(crate) enum CounterCommand {
         /// Expire the counter after this time, such as 60s. Applies only if this command creates the counter
         #[arg(long, value_parser = parse::timeout)]
         ttl: Option<Duration>,
-        /// How many zones must store the write before it is acknowledged: `zone`, `zones:N` (at least N) or `all`. `zone` waits for one
-        /// zone, or for a Raft quorum in a sync keyspace [default: zone]
+        /// How many zones must store the write before it is acknowledged: `zone` (one), `zones:N` (at least N) or `all`. A sync
+        /// keyspace always waits for at least a Raft quorum [default: zone]
         #[arg(long, value_name = "LEVEL", value_parser = parse::write_level)]
         write_level: Option<WriteLevel>,
         /// Op id (idempotency key) of an earlier increment to retry. Send the retry to the same zone as the original, because another

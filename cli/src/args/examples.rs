@@ -18,9 +18,10 @@ Examples:
   kv put logo --file logo.png
   kv put stock 0 --if-value 1             # compare-and-swap; exits with 4 if the value is not 1
 
-A put replaces the key's value. If concurrent writes have left conflicting values, it replaces only the
-newest one written in the same zone. To replace the others too, use --context, --overwrite or
-`kv resolve`.";
+A put replaces the key's value. After concurrent writes, a key can have several conflicting values.
+A put then replaces only one of them: the newest value written in the zone that receives the put.
+To replace all of them, use --overwrite or `kv resolve`. To replace only the values that an earlier
+read returned, use --context.";
 
 pub(super) const GET: &str = "\
 Examples:
@@ -90,7 +91,8 @@ pub(super) const FAILOVER: &str = "\
 Examples:
   kv failover prices --to eu-west
 
-If the home zone of a snapshot keyspace is unreachable, use `kv promote` instead.";
+In snapshot mode, only the home zone accepts writes, and a failover needs that zone to be reachable.
+If it is unreachable, use `kv promote` instead.";
 
 pub(super) const PROMOTE: &str = "\
 Examples:

@@ -38,11 +38,11 @@ pub(crate) struct WriteArgs {
     /// --json`
     #[arg(long, value_name = "TOKEN", group = "intent")]
     pub(crate) if_context: Option<Context>,
-    /// Apply the change only if the key has this value and no other, conflicting value
+    /// Apply the change only if the key has this value. The condition fails if the key has conflicting values
     #[arg(long, value_name = "VALUE", group = "intent")]
     pub(crate) if_value: Option<OsString>,
-    /// How many zones must store the write before it is acknowledged: `zone`, `zones:N` (at least N) or `all`. `zone` waits for one zone,
-    /// or for a Raft quorum in a sync keyspace [default: zone]
+    /// How many zones must store the write before it is acknowledged: `zone` (one), `zones:N` (at least N) or `all`. A sync keyspace
+    /// always waits for at least a Raft quorum [default: zone]
     #[arg(long, value_name = "LEVEL", value_parser = parse::write_level)]
     pub(crate) write_level: Option<WriteLevel>,
     /// Op id (idempotency key) of an earlier write to retry. The write is applied only once, provided that the retry goes to the same zone
@@ -196,8 +196,8 @@ pub(crate) struct ResolveArgs {
     /// removes one trailing newline from the output
     #[arg(long, value_name = "COMMAND", value_parser = parse::name)]
     pub(crate) with: Option<String>,
-    /// Keep one of the conflicting values and discard the others. DOT is the write id of the value to keep, as printed by `kv get` and
-    /// `kv explain`
+    /// Keep the conflicting value that has this write id, and discard the others. `kv get` and `kv explain` print the write id (also
+    /// called a dot) of each value
     #[arg(long, value_name = "DOT", value_parser = parse::name)]
     pub(crate) choose: Option<String>,
     /// Number of merge commands to run concurrently with --all

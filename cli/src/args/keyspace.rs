@@ -16,7 +16,8 @@ pub(crate) enum KeyspaceCommand {
         name: String,
         #[command(flatten)]
         policy: PolicyArgs,
-        /// Number of shards, up to 256. Cannot be changed later [default: 2 for each worker thread of a node, and at least 4]
+        /// Number of shards, up to 256. Cannot be changed later [default: twice the number of worker threads per node, but at least
+        /// 4]
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         shards: u32,
     },
@@ -30,13 +31,14 @@ pub(crate) enum KeyspaceCommand {
     },
     /// List all keyspaces with their settings
     List,
-    /// Resume locking in a keyspace after a disk loss. When a zone loses its disks, the keyspace rejects lock requests until all earlier
-    /// locks have expired. This command skips that wait. Use it only if no client still holds a lock from before the loss
+    /// Let a keyspace grant locks again after a zone has lost its data. Clients may still hold locks that were recorded in the lost
+    /// data, so the keyspace rejects lock requests until those locks have expired. This command skips that wait. Use it only if no
+    /// client still holds such a lock
     Unlock {
         /// Keyspace name
         #[arg(value_parser = parse::name)]
         name: String,
-        /// Zone in which to resume locking. Required if several zones are rejecting lock requests after a disk loss
+        /// Zone that should grant locks again. Required if several zones are rejecting lock requests after a disk loss
         #[arg(long, value_name = "ZONE", value_parser = parse::name)]
         zone: Option<String>,
         #[command(flatten)]

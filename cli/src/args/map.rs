@@ -25,7 +25,7 @@ pub(crate) enum MapCommand {
         /// Write only if none of these fields exists
         #[arg(long)]
         if_absent: bool,
-        /// Replace the whole key with a map of only these fields, even if the key does not hold a map now. A concurrent write that has
+        /// Replace the key's current contents, of any type, with a new map that has only these fields. A concurrent write that has
         /// not yet arrived from another zone is not replaced
         #[arg(long)]
         overwrite: bool,
@@ -76,8 +76,8 @@ pub(crate) struct FieldsArgs {
     /// Expire the entire map after this time, such as 1h [default: keep the current expiry time]
     #[arg(long, value_parser = parse::timeout)]
     pub(crate) ttl: Option<Duration>,
-    /// How many zones must store the write before it is acknowledged: `zone`, `zones:N` (at least N) or `all`. `zone` waits for one zone,
-    /// or for a Raft quorum in a sync keyspace [default: zone]
+    /// How many zones must store the write before it is acknowledged: `zone` (one), `zones:N` (at least N) or `all`. A sync keyspace
+    /// always waits for at least a Raft quorum [default: zone]
     #[arg(long, value_name = "LEVEL", value_parser = parse::write_level)]
     pub(crate) write_level: Option<WriteLevel>,
     /// Op id (idempotency key) of an earlier write to retry. Send the retry to the same zone as the original

@@ -14,7 +14,7 @@ pub(crate) enum MirrorCommand {
         #[arg(value_parser = parse::name)]
         keyspace: String,
     },
-    /// Make a mirror writable after the home zone is lost (same as `kv promote`)
+    /// Make a read-only mirror writable after the home (primary) zone is lost. Same as `kv promote`
     Promote(PromoteArgs),
     /// Take a snapshot now and wait until every mirror serves it
     Now {

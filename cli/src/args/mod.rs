@@ -108,7 +108,7 @@ pub(crate) struct Global {
         short,
         global = true,
         value_name = "NAME",
-        value_parser = parse::given("omit --keyspace to use KV_KEYSPACE, the profile or the keyspace `default`")
+        value_parser = parse::given("omit --keyspace to use KV_KEYSPACE if set, else the profile's keyspace, else `default`")
     )]
     pub(crate) keyspace: Option<String>,
     /// Timeout of each operation, including retries, such as 500ms or 10s [default: 5s] [env: KV_TIMEOUT]
@@ -235,8 +235,8 @@ pub(crate) enum ClusterCommand {
     /// Recover a snapshot keyspace after losing its home (primary) zone. A mirror (read-only copy in another zone) becomes writable and
     /// continues from the last snapshot that it received
     Promote(PromoteArgs),
-    /// List the writes that a mirror was missing when `kv promote` made it the primary. Also shows which of them have since been
-    /// recovered from the previous primary zone
+    /// After `kv promote`, list the writes that the old home (primary) zone had not replicated to the new one, and show which of them
+    /// have been recovered
     Divergence(DivergenceArgs),
     /// Show the state of zones, nodes and keyspaces, and any problems
     Status,

@@ -72,7 +72,7 @@ pub(crate) struct DrainArgs {
     /// Prepare for a restart: transfer Raft leadership to other nodes, but keep the replicas. The drain ends when the node restarts
     #[arg(long)]
     pub(crate) for_restart: bool,
-    /// Maximum time to wait for the drain to finish
+    /// Maximum time to wait for the node to be drained of its replicas, or of its Raft leaders with --for-restart
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = parse::duration)]
     pub(crate) wait: Duration,
     /// Start the drain and return immediately. `kv node list` shows its progress
@@ -92,8 +92,8 @@ pub(crate) enum ZoneCommand {
         #[arg(long)]
         witness: bool,
     },
-    /// Remove a permanently lost zone from the cluster. This cannot be undone. The command waits until all remaining zones have the same
-    /// set of writes from the lost zone
+    /// Remove a permanently lost zone from the cluster. This cannot be undone. Some of the lost zone's writes may have reached only
+    /// some of the remaining zones. The command waits until all remaining zones have those writes
     Retire(RetireArgs),
     /// Remove a zone that has no nodes and is not used by any keyspace
     Remove {

@@ -37,14 +37,14 @@ pub(crate) struct PromoteArgs {
 /// What the report of a divergence takes.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DivergenceArgs {
-    /// Name of a keyspace whose mirror was promoted
+    /// Name of a keyspace that was recovered with `kv promote`
     #[arg(value_parser = parse::name)]
     pub(crate) keyspace: String,
-    /// List at most this many keys per shard. The totals still include all keys
+    /// List at most this many keys per shard. The reported counts of writes and keys are not affected
     #[arg(long, value_name = "KEYS")]
     pub(crate) limit: Option<u64>,
-    /// Stop trying to recover writes from the zone that was the primary before `kv promote`. Any writes not yet recovered are lost
-    /// permanently
+    /// After `kv promote`, stop waiting for the old home (primary) zone to return with its unreplicated writes. Any writes not yet
+    /// recovered are lost permanently
     #[arg(long, conflicts_with = "limit")]
     pub(crate) give_up: bool,
     #[command(flatten)]

@@ -29,8 +29,8 @@ pub(crate) struct ImportArgs {
     /// Import from the beginning instead of resuming an interrupted import
     #[arg(long)]
     pub(crate) restart: bool,
-    /// Stop after this many failed records. With this option, a row that cannot be parsed is reported and skipped. Without it, one such
-    /// row rejects the whole file, and the limit for other failures is 1000
+    /// Stop after this many records have failed, including rows that cannot be parsed. Each such row is reported and skipped
+    /// [default: reject the whole file if a row cannot be parsed, and stop after 1000 other failures]
     #[arg(long, value_name = "N")]
     pub(crate) max_failures: Option<u64>,
 }
@@ -67,7 +67,8 @@ pub(crate) struct ReadingArgs {
     /// Column (name or number) or JSON field that contains the values. `2-` means column 2 and all later columns
     #[arg(long, value_name = "FIELD")]
     pub(crate) value: Option<String>,
-    /// Input fields to ignore. As a special case, `--ignore deleted` also skips the records that are marked as deleted
+    /// Input fields to leave out of the import. `--ignore deleted` is a special case: it skips every record that is marked as
+    /// deleted, for example with `"deleted": true`
     #[arg(long, value_name = "FIELD,...", value_delimiter = ',')]
     pub(crate) ignore: Vec<String>,
     /// Skip a record if one of these fields, such as `deleted_at`, has a value. An empty field, `NULL`, `\N`, `0`, `f`, `false` and `no`
@@ -107,7 +108,7 @@ pub(crate) struct ReadingArgs {
     /// Character encoding, such as windows-1252, or `bytes` for no decoding [default: UTF-8 or UTF-16, detected]
     #[arg(long, value_name = "NAME", value_parser = saved_in)]
     pub(crate) encoding: Option<SavedIn>,
-    /// Which fields to decode from base64. Detected automatically for etcd and Consul exports
+    /// Whether to decode keys, values or both from base64. Detected automatically for etcd and Consul exports
     #[arg(long, value_enum)]
     pub(crate) base64: Option<InBase64>,
     /// Unit of the `ttl` field. Detected automatically for Redis dumps
@@ -132,7 +133,7 @@ pub(crate) struct ReadingArgs {
 pub(crate) enum Format {
     /// One JSON object per line, with `key` and `value` (`key_base64` and `value_base64` for binary data)
     Jsonl,
-    /// One JSON array of the same objects as in jsonl
+    /// One JSON array of objects with `key` and `value` (`key_base64` and `value_base64` for binary data)
     Json,
     /// Tab-separated key and value, with the escape sequences `\t`, `\n`, `\r` and `\\`
     Tsv,

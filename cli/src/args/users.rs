@@ -19,8 +19,8 @@ pub(crate) enum RoleCommand {
     },
     /// Grant permissions to a role, for example `kv role grant shop read,write -k orders --prefix eu/`
     Grant(RightsArgs),
-    /// Revoke a role's permissions on a keyspace, a key prefix or the whole cluster. This includes narrower grants: revoking on a
-    /// keyspace also revokes on every prefix in it
+    /// Revoke a role's permissions on a keyspace, a key prefix or the whole cluster. Grants within that scope are revoked too, such
+    /// as a grant on a prefix in the keyspace
     Revoke(RightsArgs),
     /// List the roles and their permissions
     List,
@@ -40,7 +40,8 @@ pub(crate) struct RightsArgs {
     /// Role name
     #[arg(value_parser = parse::name)]
     pub(crate) role: String,
-    /// Permissions: `read`, `write`, `admin` (alter and delete the keyspace; with --all, administer the cluster) or `metrics`
+    /// Permissions: `read`, `write`, `admin` or `metrics`. `admin` allows altering and deleting the keyspace. With --all, `admin`
+    /// allows administering the cluster, and `metrics` allows reading node metrics
     #[arg(required = true, value_delimiter = ',', value_name = "PERMISSION,...")]
     pub(crate) rights: Vec<String>,
     #[command(flatten)]
@@ -65,7 +66,8 @@ pub(crate) struct OnArgs {
 /// What to do with users.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum UserCommand {
-    /// Create a user. The user's permissions then come only from the assigned roles, even if the user has an operator certificate
+    /// Create a user whose permissions come only from roles. The roles replace the default permissions of the user's certificate,
+    /// even one created with --admin
     Create {
         /// User name, which must match the name in the user's certificate
         #[arg(value_parser = parse::name)]

@@ -27,7 +27,8 @@ pub(crate) struct HoldArgs {
 pub(crate) struct LockArgs {
     #[command(flatten)]
     pub(crate) hold: HoldArgs,
-    /// Exit code to use if the lock was not acquired and the command did not run [default: 4 if another client holds the lock]
+    /// Exit code to use if the lock was not acquired, so the command did not run. By default, kv exits with the code of the error,
+    /// such as 4 if another client holds the lock
     #[arg(short = 'E', long, value_name = "CODE")]
     pub(crate) conflict_exit_code: Option<u8>,
     /// Command to run, with its arguments. KV_LOCK_NAME and KV_LOCK_TOKEN (the fencing token) are set in its environment
@@ -70,7 +71,8 @@ pub(crate) struct WatchArgs {
     /// Watch all keys with this prefix. An empty prefix watches the entire keyspace
     #[arg(long)]
     pub(crate) prefix: Option<OsString>,
-    /// Resume from this revision (position in the change stream), which an earlier watch in the same zone printed [default: start now]
+    /// Resume an earlier watch from the revision (stream position) that it printed. Both watches must use the same zone [default:
+    /// start now]
     #[arg(long, value_name = "REVISION")]
     pub(crate) from: Option<Revision>,
     /// Exit after this many changes [default: no limit]

@@ -118,12 +118,12 @@ fn describe(out: &mut Out, (plan, console): (Plan, Option<String>), environment:
         environment.display()
     ));
     out.hint(
-        "try these commands, row by row from left to right (DOT is a write id that get prints):\n      \
-         put greeting hello        use eu-west      get greeting\n      \
-         block us-east eu-west     block us-east ap-south\n      \
-         put greeting bonjour      use us-east      put greeting howdy\n      \
-         heal                      get greeting     resolve greeting --choose DOT\n      \
-         status   lag   digest     kill n1          start n1      help\n",
+        "try these commands in order, one at a time (replace DOT with a write id that get prints):\n  \
+         replicate a write:   put greeting hello        use eu-west      get greeting\n  \
+         isolate a zone:      block us-east eu-west     block us-east ap-south\n  \
+         cause a conflict:    put greeting bonjour      use us-east      put greeting howdy\n  \
+         resolve it:          heal                      get greeting     resolve greeting --choose DOT\n  \
+         explore:             status   lag   digest     kill n1          start n1      help\n",
     );
 }
 
@@ -166,7 +166,7 @@ async fn detach(nodes: u8, out: &mut Out) -> Outcome {
         out.hint(&format!("console: {link}"));
     }
     name_redis(out, plan);
-    out.hint("the demo cluster is running. Source the file below to connect to it, and stop it with: kv demo --stop");
+    out.hint("the demo cluster is running. To connect, run `source` on the file below. To stop the cluster, run: kv demo --stop");
     out.line(&file.display().to_string())?;
     Ok(Done::AsAsked)
 }

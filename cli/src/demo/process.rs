@@ -131,7 +131,7 @@ impl Process {
             let why = if !self.is_running() {
                 "the process exited"
             } else if Instant::now() >= until {
-                "timed out waiting for it to become ready"
+                "timed out waiting for the process to become ready"
             } else {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;

@@ -204,7 +204,9 @@ impl Shell {
 
     fn demo(&mut self) -> Result<&mut Cluster, Failure> {
         let missing = || {
-            Failure::usage("kill and start work only on a demo cluster. Start one with: kv demo")
+            Failure::usage(
+                "the `kill` and `start` commands need a demo cluster. Start one with: kv demo",
+            )
         };
         self.cluster.as_mut().ok_or_else(missing)
     }
@@ -215,7 +217,7 @@ impl Shell {
             return Ok(After::GoOn);
         }
         Err(Failure::other(format!(
-            "expected {text:?} in the last output"
+            "expected {text:?} in the output of the previous command"
         )))
     }
 
