@@ -125,7 +125,7 @@ fn unpacked(bytes: &[u8]) -> std::io::Result<(Bytes, usize)> {
         .read_to_end(&mut frame)?;
     if u64::try_from(read).unwrap_or(u64::MAX) >= FRAME_BYTES_MAX {
         return Err(std::io::Error::other(
-            "a compressed block (zstd frame) decompresses to more bytes than the backup format allows",
+            "a compressed block is invalid: its uncompressed size exceeds the limit of the backup format",
         ));
     }
     Ok((frame.into(), decoder.finish().len()))

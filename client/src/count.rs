@@ -140,8 +140,8 @@ fn check_plain(options: &WriteOptions) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::invalid(
-        "counter increments (`add`) and TTL changes (`expire`) cannot be conditional or attached to a lease: leave the write options \
-         `intent` (the write condition) and `lease` at their defaults",
+        "`add` and `expire` cannot be conditional or attached to a lease: do not set a condition (option `intent`) or a lease (option \
+         `lease`)",
     ))
 }
 

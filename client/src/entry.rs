@@ -135,8 +135,8 @@ impl Entry {
             _ => Err(Error::new(
                 ErrorKind::Refused,
                 reason::WRONG_TYPE,
-                "cannot read map fields: the key holds a plain value, either instead of a map or in conflict with a concurrently \
-                 written map; read the key with `get`",
+                "cannot read map fields: the key holds a plain value, or concurrent writes left it with both a plain value and a map; \
+                 read the key with `get`",
             )),
         }
     }

@@ -23,14 +23,14 @@ pub enum TokenError {
     /// The message omits the input, because a token may be read from a file, and that file could be a private key given by
     /// mistake.
     #[error(
-        "invalid context token, session token or watch revision ({} characters): expected URL-safe base64",
+        "invalid token: the {} characters given are not URL-safe base64; pass the context token, session token or watch revision \
+         exactly as it was returned",
         .0.chars().count()
     )]
     NotBase64(String),
     /// The string is not an op id of the form `STAMP-ID`.
     #[error(
-        "invalid op id {0:?}: an op id (idempotency key) has the form STAMP-ID, where STAMP is a decimal number and ID is 32 \
-         hexadecimal digits"
+        "invalid op id (idempotency key) {0:?}: expected a Unix timestamp in milliseconds, a hyphen and 32 hexadecimal digits"
     )]
     NotOpId(String),
 }

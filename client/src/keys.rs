@@ -143,8 +143,8 @@ impl Client {
     ) -> Result<Written, Error> {
         if options.ttl.is_none() {
             return Err(Error::invalid(
-                "`put_until` requires the write option `ttl` in addition to the expiry time, because nodes that run an older release \
-                 ignore the expiry time and use the TTL",
+                "`put_until` requires the write option `ttl`: set it as a fallback for nodes that run an older release, which ignore \
+                 `expires_at_ms`",
             ));
         }
         let borne = self.bear(&options.session);

@@ -137,8 +137,8 @@ impl Client {
             };
             let number = write.number.ok_or_else(|| {
                 Error::bad_answer(
-                    "the map update was applied, but the number of changed fields is unknown because the request was retried; do not \
-                     repeat the update",
+                    "the map fields were updated, so do not repeat the update; only the number of changed fields is unknown, because \
+                     the response to the retried request does not include it",
                 )
             })?;
             let written = Written::from_wire(key, write);

@@ -42,8 +42,8 @@ pub(crate) fn open_parts(
             "any" => Moment::Any,
             other => {
                 return Err(PyValueError::new_err(format!(
-                    "invalid value {other:?} for `moment`: expected \"required\", \"preferred\" or \"any\". This argument sets \
-                     whether a parallel read uses one consistent snapshot"
+                    "invalid value {other:?} for the argument `moment`: use \"required\" to read all data from one snapshot, \
+                     \"preferred\" to use a snapshot while it is available, or \"any\" to read without a snapshot"
                 )));
             }
         },

@@ -60,8 +60,8 @@ impl<T> Drop for Own<T> {
 
 fn forked() -> PyErr {
     PyRuntimeError::new_err(
-        "this object (a lock, session, transaction, snapshot view, scan or watch) belongs to the parent process and cannot be \
-         used in a forked process: create a new one in this process",
+        "this object belongs to the parent process and cannot be used in a forked process: create a new one in this process. This \
+         applies to locks, sessions, transactions, snapshot views, scans and watches",
     )
 }
 

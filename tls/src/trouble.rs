@@ -146,7 +146,7 @@ pub(crate) fn unfit(error: &Error) -> &'static str {
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "a node certificate needs both serverAuth and clientAuth in its extended key usage"
         }
-        _ => "other nodes would reject the certificate",
+        _ => "the certificate failed verification, so other nodes would reject it",
     }
 }
 

@@ -45,8 +45,8 @@ pub(super) async fn run(
         }
     }
     Err(Failure::other(format!(
-        "cannot compare restored keyspace {name} with the backup: the comparison was interrupted {VIEWS_MAX} times in a row because \
-         the nodes lost the snapshot that it was reading; nodes may be restarting or failing, so check `kv status`"
+        "cannot compare restored keyspace {name} with the backup: all {VIEWS_MAX} attempts failed because the nodes lost the snapshot \
+         used to read the keyspace. Check `kv status` for nodes that are restarting or failing"
     )))
 }
 
@@ -72,8 +72,7 @@ async fn read(client: &Client, shown: Digest) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::other(format!(
-        "a scan of the restored keyspace does not return the values in the backup: the checksum of the scanned values is {all}, \
-         expected {shown}"
+        "the restored keyspace does not match the backup: the values read by a scan of the keyspace have checksum {all}, expected {shown}"
     )))
 }
 

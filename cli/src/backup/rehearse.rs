@@ -175,7 +175,7 @@ fn tell(
         .line(&human::table(["keyspace", "keys", "restore time"], &rows))?;
     let (age, served_after) = (human::age(age), human::age(served_after));
     app.out.line(&format!(
-        "restore test of backup {} finished: the restore took {served_after}, and the backup's data is {age} old",
+        "restore test of backup {} finished: the restore took {served_after}; the data was backed up {age} ago",
         manifest.id
     ))?;
     Ok(())

@@ -48,8 +48,11 @@ pub(super) fn taken_ms(place: &str) -> Option<u64> {
 
 /// Notes that a place has a backup of that time.
 pub(super) fn note(place: &str, taken_ms: u64) -> std::io::Result<()> {
-    let file =
-        file().ok_or_else(|| std::io::Error::other("neither XDG_STATE_HOME nor HOME is set"))?;
+    let file = file().ok_or_else(|| {
+        std::io::Error::other(
+            "cannot locate the state directory: neither XDG_STATE_HOME nor HOME is set",
+        )
+    })?;
     note_in(&file, name_of(place), taken_ms)
 }
 
@@ -67,8 +70,8 @@ fn note_in(file: &Path, place: String, taken_ms: u64) -> std::io::Result<()> {
 /// What is said of a place whose backups have gone.
 pub(super) fn gone(place: &str) -> Failure {
     Failure::other(format!(
-        "{place}: the latest backup written to this destination is missing; is its disk or network share mounted? If the backups \
-         were removed on purpose, run `kv backup create {place} --anew`"
+        "{place}: the latest backup written to this destination is missing; check that the disk or network share is mounted. If you \
+         deleted the backups on purpose, start a new series of backups with `kv backup create {place} --anew`"
     ))
 }
 

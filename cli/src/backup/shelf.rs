@@ -86,7 +86,7 @@ fn passed_over(dest: &Dest, id: Id, failure: &Failure) -> Failure {
 /// What is said of a place without backups that are whole.
 pub(super) fn empty(dest: &Dest) -> Failure {
     Failure::other(format!(
-        "{0} has no completed backup, or none that matches the given options; to list the backups, run `kv backup list {0}`",
+        "{0} has no completed backup that this command can use; to list the backups, run `kv backup list {0}`",
         dest.name()
     ))
 }

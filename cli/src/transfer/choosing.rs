@@ -100,7 +100,7 @@ fn show(app: &mut App<'_>, failure: &Failure, proposals: &[Proposal]) {
 
 async fn choose(app: &mut App<'_>, proposals: Vec<Proposal>) -> Option<Proposal> {
     app.out
-        .note("\nPress the number of a command to run it, or any other key to cancel.");
+        .note("\nTo run one of these commands, type its number. Any other key cancels.");
     let pressed = tokio::task::spawn_blocking(|| Term::stderr().read_key_raw());
     let Key::Char(digit) = pressed.await.ok()?.ok()? else {
         return None;

@@ -292,8 +292,8 @@ fn lost(format: Format, (conflicts, expiring, maps): (u64, u64, u64)) -> Vec<Str
     }
     if maps > 0 && !is_whole {
         hints.push(format!(
-            "{maps} records are maps (like Redis hashes) and will become plain strings if this file is imported; use --format \
-             jsonl to preserve maps"
+            "{maps} records are maps (like Redis hashes), but this export format stores them as text, so importing the file will \
+             create plain strings; use --format jsonl to preserve maps"
         ));
     }
     hints

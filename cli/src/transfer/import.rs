@@ -98,7 +98,8 @@ impl Import {
         if earlier.last > 0 {
             let (last, left) = (earlier.last, earlier.left.len());
             app.out.hint(&format!(
-                "resuming the import after {place} {last} and retrying {left} earlier records that were not confirmed as imported"
+                "resuming the import after {place} {last} of the input; also retrying {left} earlier records that were not confirmed \
+                 as imported"
             ));
         }
         let is_kept =

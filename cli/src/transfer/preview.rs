@@ -90,14 +90,16 @@ fn notes(findings: &Findings) -> Vec<String> {
     let mut notes = vec![if findings.is_whole {
         format!("{records} records, {bytes} bytes")
     } else {
-        format!("at least {records} records (the input stream has not ended yet)")
+        format!(
+            "at least {records} records (the preview read only the beginning of the input stream)"
+        )
     }];
     if findings.repeated > 0 {
         notes.push(repeated(findings));
     }
     if findings.passed > 0 {
         notes.push(format!(
-            "{} more records would be skipped because of the import options",
+            "{} other records would be skipped because they are marked as deleted or have a null value",
             findings.passed
         ));
     }

@@ -71,7 +71,10 @@ impl Tally {
         for (count, what) in [
             (self.skipped, "skipped (key already exists)"),
             (self.expired, "skipped (expired)"),
-            (self.passed, "skipped (marked as deleted or null)"),
+            (
+                self.passed,
+                "skipped (null value, or marked as deleted in the input)",
+            ),
         ] {
             if count > 0 {
                 line.extend([", ".to_owned(), count.to_string(), format!(" {what}")]);

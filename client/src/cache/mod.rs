@@ -180,9 +180,9 @@ fn check(keyspace: &Keyspace, options: &CacheOptions) -> Result<(), Error> {
         ReadLevel::Session | ReadLevel::Bounded(_) | ReadLevel::Zones(_)
     );
     if spans_zones || !keyspace.client().bear(&read.session).token.is_empty() {
-        let message = "cannot create the cache: a cache tracks changes in one zone only, so it does not support session tokens or the \
-            read levels `session`, `bounded` and `zones`; use the read level `linearizable` or `eventual` without a \
-            session token";
+        let message = "cannot create the cache with these read options: use the read level `linearizable` or `eventual`, and no \
+            session token. Session tokens and the levels `session`, `bounded` and `zones` can depend on writes in other zones, but \
+            the cache tracks changes in one zone only";
         return Err(Error::invalid(message));
     }
     if options.bytes == 0 || options.max_age < Duration::from_millis(1) {

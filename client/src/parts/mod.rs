@@ -58,7 +58,8 @@ impl Keyspace {
     pub async fn parts(&self, query: &PartsQuery) -> Result<Parts, Error> {
         if query.per_shard > PER_SHARD_MAX {
             let message = format!(
-                "per_shard is {}, but a parallel read can split each shard into at most {PER_SHARD_MAX} parts",
+                "invalid value {} for the option `per_shard`: a parallel read can split each shard into at most {PER_SHARD_MAX} key \
+                 ranges",
                 query.per_shard
             );
             return Err(Error::invalid(message));

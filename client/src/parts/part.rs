@@ -76,8 +76,7 @@ impl Part {
         let described = described.filter(|described| described.request.moment.is_some());
         described.map(Self).ok_or_else(|| {
             Error::invalid(
-                "cannot decode the bytes as a `Part` (one key range of a parallel read): pass the \
-                unchanged output of `Part::to_bytes`",
+                "the bytes are not a valid serialized `Part`: pass the unchanged output of `Part::to_bytes`",
             )
         })
     }

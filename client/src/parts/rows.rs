@@ -187,7 +187,7 @@ pub(super) async fn keep(client: Client, of: wire::PartReadRequest) {
         let next = tokio::time::sleep(KEEP_EVERY);
         let kept = unary::until_answered(client.inner(), "", call);
         if let Ok(Err(error)) = tokio::time::timeout(KEEP_EVERY, kept).await {
-            tracing::debug!(%error, "failed to renew the snapshot of a parallel read");
+            tracing::debug!(%error, "failed to extend the lifetime of the snapshot that a parallel read uses; will retry");
         }
         next.await;
     }

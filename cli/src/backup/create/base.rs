@@ -163,8 +163,8 @@ async fn claim(dest: &Dest, mut id: Id, said: &Bytes) -> Result<Id, Failure> {
         id = id.next();
     }
     Err(Failure::other(format!(
-        "{}: cannot choose a backup id: ids are timestamps, and other backups already use all {IDS_MAX} that were tried; try again \
-         later",
+        "{}: cannot choose a backup id: an id is a timestamp in seconds, and {IDS_MAX} consecutive timestamps are already taken by \
+         other backups; try again later",
         dest.name()
     )))
 }

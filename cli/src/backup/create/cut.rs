@@ -111,9 +111,8 @@ impl Cutting<'_> {
         if there != stored.digest {
             let keyspace = &self.keyspace.name;
             return Err(Stop::Failed(Failure::other(format!(
-                "the backup of shard {number} of keyspace {keyspace} does not match the cluster: the checksum of the data is \
-                 {there} in the \
-                 cluster and {} in the backup",
+                "the backup of shard {number} of keyspace {keyspace} does not match the cluster: the cluster's data has checksum \
+                 {there}, but the backup has checksum {}",
                 stored.digest
             ))));
         }

@@ -19,8 +19,8 @@ pub(super) async fn tell(app: &mut App<'_>, admin: &Admin, place: &str) {
     if last_ms > 0 {
         let last = json::time(last_ms);
         app.out.note(&format!(
-            "note: {place} contains no earlier backups, but this cluster was last backed up at time {last}; if you expected earlier \
-             backups here, check that the disk or network share is mounted"
+            "note: {place} contains no earlier backups, but this cluster has been backed up before (most recently at {last}); if you \
+             expected earlier backups here, check that the disk or network share is mounted"
         ));
     }
 }

@@ -107,7 +107,7 @@ async fn finish(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(
         .is_err()
     {
         app.out.hint(
-            "note: the backup is complete, but its marker file running.json could not be deleted",
+            "note: the backup is complete and usable, but its temporary in-progress marker (running.json) could not be deleted",
         );
     }
     Ok(())
@@ -117,8 +117,8 @@ async fn finish(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(
 fn remember(app: &mut App<'_>, place: &str, manifest: &Manifest) {
     if let Err(error) = remembered::note(place, manifest.taken_ms()) {
         app.out.hint(&format!(
-            "note: could not add {place} to this machine's list of backup destinations ({error}); the next backup may not detect an \
-             unmounted destination disk"
+            "note: could not record on this machine that {place} contains a backup: {error}. Without this record, the next backup may \
+             not notice if the destination's disk is not mounted"
         ));
     }
 }

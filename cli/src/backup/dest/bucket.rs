@@ -109,8 +109,8 @@ fn credential(
     let unread = UNREAD.iter().find(|name| environment(name).is_some());
     let unread = unread.map_or_else(String::new, |name| {
         format!(
-            "; {name} is set, but kv ignores it; to get the values for the required variables, run `aws configure export-credentials \
-             --format env`"
+            "; {name} is set, but kv ignores it; to print the AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to use, run `aws configure \
+             export-credentials --format env`"
         )
     });
     Err(Failure::usage(format!(

@@ -28,7 +28,7 @@ impl Place {
         }
         if is_address(text) {
             return Err(Failure::usage(format!(
-                "{text:?} looks like a remote address, but {FORMS}; for a local directory with that name, use ./{text}"
+                "{text:?} looks like an unsupported remote address: {FORMS}. For a local directory with that name, use ./{text}"
             )));
         }
         let folder = text.strip_prefix("file:").unwrap_or(text);

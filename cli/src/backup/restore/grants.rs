@@ -65,8 +65,8 @@ impl Grants {
         if self.has_roles && self.of_roles.is_empty() {
             let keyspace = &self.keyspace;
             app.out.hint(&format!(
-                "note: no role has been granted access specifically to the restored keyspace {keyspace}; to grant access, run `kv \
-                 role grant ROLE read,write -k {keyspace}`"
+                "note: no role has a grant that names the restored keyspace {keyspace}; to grant access, run `kv role grant ROLE \
+                 read,write -k {keyspace}`"
             ));
         }
         lost.is_empty()
@@ -83,8 +83,8 @@ impl Grants {
         let keyspace = &self.keyspace;
         for command in lost {
             app.out.note(&format!(
-                "the restore deleted the existing empty keyspace {keyspace} in order to replace it, which also removed a role's \
-                 grant on it; to add the grant again, run: {command}"
+                "a role lost its permissions on keyspace {keyspace} when the restore replaced the empty keyspace of that name; to \
+                 grant them again, run: {command}"
             ));
         }
     }

@@ -52,7 +52,9 @@ pub(super) async fn backup(
     if let Some(manifest) = found {
         refuse_lacking(&manifest, dest.name(), args)?;
         for newer in passed_over {
-            out.hint(&format!("note: using an earlier backup because {newer}"));
+            out.hint(&format!(
+                "note: using an earlier backup because the newer {newer}"
+            ));
         }
         return Ok(manifest);
     }

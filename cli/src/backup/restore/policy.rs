@@ -63,8 +63,8 @@ pub(super) fn refuse_unfit(
     if policy.mode == "sync" && !zones.is_empty() && zones.len() < SYNC_ZONES_MIN {
         return Err(Failure::usage(format!(
             "cannot restore keyspace {keyspace}: sync mode needs at least {SYNC_ZONES_MIN} zones, but only {} are selected; add \
-             zones with --zones or choose another --mode. To apply such options to this keyspace only, restore it separately with \
-             `-k {keyspace} --as {keyspace}`",
+             zones with --zones or choose another --mode. To change the zones or mode of this keyspace only, restore it separately \
+             under its original name with `-k {keyspace} --as {keyspace}`",
             zones.len()
         )));
     }

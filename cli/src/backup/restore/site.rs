@@ -83,7 +83,8 @@ impl Site {
         if made.shards != request.shards {
             let (made, wanted) = (made.shards, request.shards);
             return Err(Failure::other(format!(
-                "cannot restore: the cluster created the keyspace with {made} shards, but the keyspace in the backup has {wanted} shards"
+                "cannot restore: the new keyspace must have {wanted} shards, as in the backup, but the cluster created it with {made} \
+                 shards"
             )));
         }
         self.wait_until_heard(made.keyspace).await;

@@ -90,8 +90,8 @@ fn left_out(restored: &Restored<'_>) -> Vec<String> {
     }
     if changed.lost > 0 {
         hints.push(format!(
-            "keyspace {name}: skipped {} older conflicting values and restored only the newest value of each key; the cluster cannot \
-             store the older values until its upgrade to the new release is finished",
+            "keyspace {name}: skipped {} older conflicting values and restored only the newest value of each key; restoring all \
+             conflicting values is possible only after the cluster has finished its upgrade to the new release",
             changed.lost
         ));
     }
@@ -103,8 +103,8 @@ fn left_out(restored: &Restored<'_>) -> Vec<String> {
     }
     for (zone, versions) in &changed.strangers {
         hints.push(format!(
-            "keyspace {name}: {versions} restored values were originally written in zone {zone}, which this cluster does not have; \
-             they are now recorded as written in the zone that they were restored to"
+            "keyspace {name}: {versions} values were originally written in zone {zone}, which this cluster does not have. The values \
+             were restored, and their zone of origin was changed to the zone that they were restored to"
         ));
     }
     hints

@@ -124,7 +124,7 @@ fn no_unit(name: &str, number: u64, may_be_moment: bool) -> Doubt {
         )
     };
     let why = format!(
-        "the TTL field {name} is {number}, {say}, or --ignore {name} to import the records without a TTL"
+        "the TTL field {name} has the value {number}, {say}, or --ignore {name} to import the records without a TTL"
     );
     Doubt::new(why)
         .either("--ttl-unit", &units)

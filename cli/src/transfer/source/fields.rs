@@ -92,8 +92,8 @@ impl<'a> Fields<'a> {
             }
             Role::Zero if content.is_no() => Ok(()),
             Role::Zero => Err(Doubt::new(format!(
-                "field {name} is not 0, and Meridian cannot import this etcd or Consul metadata; use --ignore {name} to import the \
-                 records without this field"
+                "field {name} contains etcd or Consul metadata that Meridian cannot import (only the value 0 is accepted); use \
+                 --ignore {name} to import the records without this field"
             )).or(&["--ignore", name])),
             Role::Nothing => Ok(()),
         }
@@ -252,7 +252,7 @@ fn ignorable(name: &str, why: &str) -> Doubt {
 fn once<T>(place: &mut Option<T>, name: &str, content: T) -> Result<(), Doubt> {
     if place.is_some() {
         let why = format!(
-            "the record specifies its key, value or expiry time twice: in field {name} and in an earlier field"
+            "field {name} conflicts with an earlier field: a record can have only one key, one value and one expiry time"
         );
         return Err(ignorable(name, &why));
     }

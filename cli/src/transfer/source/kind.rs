@@ -69,7 +69,8 @@ const BINARY: [Kind; 23] = [
     (
         16,
         b"\xed\xda\x0c\xed",
-        "a bolt database, such as an etcd snapshot; export the keys as JSON with `etcdctl get --prefix '' -w json`",
+        "an etcd snapshot or another BoltDB database, which cannot be imported; export the keys as JSON with `etcdctl get --prefix '' \
+         -w json`",
     ),
     (257, b"ustar", "a tar archive; extract it first"),
     (0, b"%PDF", "a PDF document, not a CSV, TSV or JSON file"),

@@ -44,8 +44,8 @@ impl Shape {
             let rules = Rules::of(&wanted.reading);
             let json = json::judge(opened, told.or(named), rules)?;
             if wanted.reading.until.is_some() && json.place() != "line" {
-                let why =
-                    "--until selects lines, but the file is a single JSON document; omit --until";
+                let why = "--until stops the import at a line number, which is not possible in a file that is a single JSON document; \
+                    omit --until";
                 return Err(Refusal::Unclear(why.into()));
             }
             return Ok(Self::Json(json));

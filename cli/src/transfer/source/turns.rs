@@ -7,8 +7,8 @@ use super::lines::Lines;
 use super::text::Text;
 use crate::transfer::records::Record;
 
-const ODD: &str = "the last key has no value: the file has an odd number of lines, but `--format turns` expects keys and values on \
-    alternating lines. If values contain line breaks, export the data again with `etcdctl get -w json`";
+const ODD: &str = "the last key has no value: the file is read as alternating key and value lines (`--format turns`), but it has an \
+    odd number of lines. If values contain line breaks, export the data again with `etcdctl get -w json`";
 
 pub(super) fn read(mut lines: Lines<Text>, sink: &mut Sink<'_>) -> io::Result<()> {
     loop {

@@ -42,7 +42,7 @@ async fn a_place_whose_backups_are_gone_is_taken_for_one_that_is_not_mounted() {
         }
         let refused = told(&bench.kv(1, "backup create b").await);
         assert!(
-            refused.contains("mounted?") && refused.contains("--anew"),
+            refused.contains("mounted. If") && refused.contains("--anew"),
             "{refused}"
         );
         assert!(bench.files("").is_empty(), "nothing is written there");
@@ -66,7 +66,7 @@ async fn an_older_backup_below_a_share_does_not_pass_for_those_of_the_share() {
     std::fs::remove_dir_all(&place).unwrap();
     std::fs::rename(&below, &place).unwrap();
     let refused = told(&bench.kv(1, "backup create b").await);
-    assert!(refused.contains("mounted?"), "{refused}");
+    assert!(refused.contains("mounted. If"), "{refused}");
     assert_eq!(bench.files("manifest.json").len(), 1);
     assert!(bench.files("running").is_empty());
 }

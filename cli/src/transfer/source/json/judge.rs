@@ -129,7 +129,7 @@ impl Outline {
     fn nested(&self, name: &str) -> Doubt {
         let under = self.listed.as_deref().unwrap_or(name);
         let doubt = Doubt::new(format!(
-            "cannot determine the keys and values because the JSON field {name:?} contains an object or array. To import each \
+            "cannot determine which JSON fields to import, because field {name:?} contains a nested object or array. To import each \
              top-level field as a key with a JSON value, use --json-values. To import the records nested in {under}, use --under \
              {under}. To select the key and value fields yourself, use --key FIELD --value FIELD"
         ));

@@ -138,7 +138,7 @@ impl Json {
         let role = self.rules.role(name, Dialect::Etcd);
         let role = role.filter(|role| matches!(role, Role::Nothing | Role::Zero));
         let role = role.ok_or_else(|| {
-            let why = format!("unknown field {name} next to \"kvs\" in the etcd output; use --ignore {name} to ignore this field");
+            let why = format!("the etcd output has an unknown top-level field {name}; use --ignore {name} to ignore this field");
             Doubt::new(why).or(&["--ignore", name])
         })?;
         let added =

@@ -134,8 +134,8 @@ impl Heading<'_> {
                 .is_some_and(|row| row.fields.get(at).is_none_or(Field::is_blank))
         };
         if !is_chosen && (is_unnamed(key) || is_unnamed(value)) {
-            let why = "the header of the key column or the value column is empty; if the real header is on a later line, use --skip N \
-                to skip the N lines above it; otherwise select the columns with --key 1 --value 2";
+            let why = "the key column or the value column has no name in the header line. If the real header is on a later line, use \
+                --skip N to skip the N lines above it. Otherwise, select the columns with --key 1 --value 2";
             let below = self.row.map_or(0, |row| row.line).to_string();
             let doubt = Doubt::new(why).or(&["--skip", &below]);
             return Err(doubt.or(&["--key", "1"]).and(&["--value", "2"]));

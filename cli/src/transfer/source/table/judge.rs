@@ -132,7 +132,7 @@ fn tables(doubt: Doubt, survey: &Survey) -> Doubt {
     };
     let (until, skip) = ((gap - 1).to_string(), (second - 1).to_string());
     let why = format!(
-        "{}; use --until {until} to import the table above line {gap}, or --skip {skip} to import the table below it",
+        "{}; use --until {until} to import the first table (before line {gap}), or --skip {skip} to import the second table",
         doubt.why
     );
     let mut either = Doubt::new(why)
@@ -196,8 +196,8 @@ fn escapes(look: &Look, reading: &ReadingArgs) -> Result<bool, Doubt> {
     }
     if look.survey.backslashes == Backslashes::Either {
         let why = "cannot determine whether backslashes in the file start escape sequences; use --escapes no to keep them unchanged \
-            (for text such as CORP\\nora), or --escapes yes to decode \\t, \\n, \\r and \\\\ (for files from older releases of \
-            `kv export`)";
+            (as in the Windows path C:\\temp), or --escapes yes to decode \\t, \\n, \\r and \\\\ (for files from older releases of \
+                `kv export`)";
         return Err(Doubt::new(why).either("--escapes", &["no", "yes"]));
     }
     Ok(false)
