@@ -100,7 +100,9 @@ impl Report {
         if let Some(fdatasync) = &self.fdatasync {
             let most = 2.0 * fdatasync.latency.p50_us + PUT_OVERHEAD_US_MAX;
             verdicts.push(Verdict {
-                target: format!("p50 of a single put is at most 2 x fdatasync + {PUT_OVERHEAD_US_MAX:.0} us = {most:.0} us"),
+                target: format!(
+                    "p50 latency of a single put must be at most {most:.0} us (two fdatasync calls plus {PUT_OVERHEAD_US_MAX:.0} us)"
+                ),
                 measured: format!("{:.0} us", self.single_put.latency.p50_us),
                 passed: self.single_put.latency.p50_us <= most,
             });
@@ -136,7 +138,7 @@ impl Report {
             let part = phase.per_second / puts;
             Verdict {
                 target: format!(
-                    "transactions ({}) reach at least {least} x the put rate",
+                    "transaction throughput in phase `{}` must be at least {least} times the put throughput",
                     phase.name
                 ),
                 measured: format!("{part:.2} x {puts:.0} puts/s"),
@@ -187,7 +189,7 @@ impl Report {
                 .collect();
             writeln!(
                 text,
-                "{:24}nodes {:.1}, client {:.1}, {:.2} CPUs busy in total; by node thread: {}",
+                "{:24}nodes {:.1} us, client {:.1} us, {:.2} CPUs busy in total; node time by thread (us): {}",
                 phase.name,
                 cpu.nodes_us_per_op,
                 cpu.client_us_per_op,

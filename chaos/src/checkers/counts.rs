@@ -131,7 +131,7 @@ impl Counts {
                     let told = acts.map(|(id, act)| {
                         let there = self.sight.took_effect(*id);
                         format!(
-                            "counter update {act:?} (op id {id:x}) contributes {:?} to the expected value (applied={there})",
+                            "counter update {act:?} (op id {id:x}, applied={there}) should change the counter by (min, max) = {:?}",
                             self.worth(*id, act)
                         )
                     });

@@ -105,7 +105,7 @@ impl Cuts {
         }
         Some(first.unwrap_or_else(|| {
             format!(
-                "shard {} never took a snapshot with the id that the backup or mirror reports",
+                "the data claims to come from a snapshot that shard {} never took",
                 shard.0
             )
         }))
@@ -135,7 +135,8 @@ impl At<'_> {
         let odd = keys.find(|key| self.live(key) != other.get(key).copied())?;
         let (here, there) = (self.live(odd).is_some(), other.contains_key(odd));
         Some(format!(
-            "key {odd:?} differs between a shard at log index {} and its copy (key exists in the shard: {here}, in the copy: {there})",
+            "key {odd:?} differs between the source shard at log index {} and the data copied from it (exists in the source: {here}, \
+             in the copy: {there})",
             self.index
         ))
     }

@@ -91,7 +91,8 @@ impl Dots {
                 "dots",
                 now,
                 format!(
-                    "log entry {} of group {} produced write id {} on node n{}, but write id {dot} on the replica that applied it first",
+                    "replicas diverged: the write in log entry {} of Raft group {} got id {} on n{}, but id {dot} on the replica that \
+                     applied it first",
                     seen.index,
                     seen.group,
                     seen.dot,

@@ -295,7 +295,7 @@ pub(super) fn describe_key(history: &History, evidence: &Evidence, key: &Bytes) 
         lines.push((
             effect.seen_ns,
             format!(
-                "{:>6}         applied {dot} of op {number:?}",
+                "{:>6}         a replica applied write {dot}, sent by op {number:?}",
                 effect.seen_ns / MS
             ),
         ));
@@ -331,7 +331,7 @@ pub(super) fn describe_action(action: &Action) -> String {
         Action::Visit {
             level, zone, after, ..
         } => format!(
-            "get in zone {} at level {level:?}; the session has seen {after:?}",
+            "get in zone {} at read level {level:?}, in a session that has seen the writes up to {after:?}",
             zone + 1
         ),
     }

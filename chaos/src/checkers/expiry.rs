@@ -67,7 +67,7 @@ pub(super) fn check_judged(
     };
     let late_ms = agreed_ms - ends_ms;
     let message = format!(
-        "a write to key {key:?} on n{} treated the old value as live, although it had expired {late_ms} ms earlier",
+        "key {key:?} had been expired for {late_ms} ms, but n{} evaluated a write as if the expired value still existed",
         node + 1
     );
     Err(Violation::new("expiry", now, message))

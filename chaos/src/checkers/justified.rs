@@ -57,7 +57,7 @@ fn check_blind(key: &KeyHistory<'_>, write: &WriteFact<'_>) -> Checked {
         "justified",
         write.seen_ns,
         format!(
-            "write {} (op {}) to key {:?} replaced the conflicting writes {}, but was not based on a read that returned them",
+            "write {} (op {}) to key {:?} overwrote the conflicting writes {} without reading them first",
             write.dot,
             write.number,
             key.name,
@@ -78,8 +78,8 @@ fn check_reads(key: &KeyHistory<'_>) -> Checked {
                 "justified",
                 read.return_ns,
                 format!(
-                    "op {} read key {:?} and did not return write {}, which was still current; yet the response marks that \
-                     write as already read",
+                    "op {} read key {:?}, and the response omits the current write {} but includes it in the context token; a put \
+                     with that token would overwrite a value that the client never saw",
                     read.number,
                     key.name,
                     key.show(place)

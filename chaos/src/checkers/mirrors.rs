@@ -40,7 +40,8 @@ pub(super) fn check_promoted(cuts: &Cuts, now: u64, shards: u16, promoted: &Prom
         });
         if let Some(wrong) = wrong {
             let message = format!(
-                "promoting a mirror changed its data: new keyspace {} differs from snapshot {view} of source keyspace {}: {wrong}",
+                "a failover to a read-only mirror changed the data: the new keyspace {} should equal snapshot {view} of the old \
+                 keyspace {}: {wrong}",
                 promoted.keyspace.0, promoted.before.0
             );
             return Err(Violation::new("promotion", now, message));
@@ -92,8 +93,8 @@ impl Mirrors {
             None => Ok(()),
             Some(wrong) => {
                 let message = format!(
-                    "the mirror in zone {} returned data that does not match the snapshot it serves (generation {}, snapshot \
-                     id {}): {wrong}; request: {action:?}",
+                    "the read-only mirror in zone {} returned wrong data: its version {} should equal snapshot {} of the source \
+                     keyspace: {wrong}; request: {action:?}",
                     zone + 1,
                     stamp.generation,
                     stamp.view

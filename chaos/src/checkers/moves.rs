@@ -40,7 +40,8 @@ pub(super) fn check_opened(
         return Ok(());
     }
     let message = format!(
-        "write {} to key {:?} was applied to keyspace {}, the target of a mode change, before clients were switched to it",
+        "write {} to key {:?} was applied too early: the new keyspace {} must not accept client writes until the replication mode \
+         change switches clients to it",
         seen.dot, seen.key, keyspace.0
     );
     Err(Violation::new("moves", now, message))
@@ -71,7 +72,8 @@ pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
                 (None, None) => continue,
             };
             let message = format!(
-                "stale read after a replication mode change: op {} read key {:?} in keyspace {} and {} {} from before the change",
+                "stale read after a replication mode change: op {} read key {:?} in keyspace {} and {} {}, which was made before the \
+                 change",
                 read.number,
                 key.name,
                 keyspace.0,
@@ -103,8 +105,8 @@ pub(super) fn check_times(history: &History, lineage: &Lineage, at_ns: u64) -> C
         let overtaken = later.find(|(_, (at, _))| *at < operation.attempt_ns);
         if let Some((keyspace, (at, first))) = overtaken {
             let message = format!(
-                "a keyspace kept serving after a mode change replaced it: op {number} (sent at {} ms) was served by old \
-                 keyspace {}, but new keyspace {} had already served op {first} at {} ms",
+                "a replication mode change moved the data to a new keyspace, but the old one kept serving: op {number}, sent at {} \
+                 ms, was served by old keyspace {} after new keyspace {} had served op {first} at {} ms",
                 operation.attempt_ns / MS,
                 operation.keyspace.0,
                 keyspace.0,

@@ -56,7 +56,7 @@ pub fn misplaced(catalog: &Catalog) -> Option<String> {
     uneven_in(&loads).or_else(|| {
         let found = uneven_in(&mirrored)?;
         Some(format!(
-            "the replicas of mirrors are not spread evenly over the nodes: {found}"
+            "read-only mirrors are not spread evenly over the nodes: {found}"
         ))
     })
 }

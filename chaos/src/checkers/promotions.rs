@@ -68,8 +68,8 @@ pub(super) fn check_fence(history: &History, lineage: &Lineage, at_ns: u64) -> C
         let late = ended.filter(|ended| *ended < operation.attempt_ns);
         if let Some(ended) = late.filter(|_| is_linearizable(operation)) {
             let message = format!(
-                "op {number}, sent at {} ms, was served by old keyspace {}, which should have stopped serving at {} ms because a \
-                 mirror was promoted",
+                "the old keyspace kept serving after a failover: op {number}, sent at {} ms, was served by keyspace {}, which should \
+                 have stopped at {} ms",
                 operation.attempt_ns / MS,
                 operation.keyspace.0,
                 ended / MS
@@ -102,8 +102,8 @@ pub(super) fn check_listed(key: &KeyHistory<'_>, state: &FinalState) -> Checked 
             write.origin >= serving || came(state, write, serving) == Came::Surely
         }) {
             let message = format!(
-                "write {} to key {:?} is reported as recovered from the failed zone ({}), but the failover did not lose it: \
-                 either the new keyspace {} already had the write, or it never existed",
+                "write {} to key {:?} is wrongly listed as recovered after the failover (status: {}); only writes that the old \
+                 keyspace had and the new keyspace {} lacked should be listed",
                 row.dot,
                 key.name,
                 name(row.became),
@@ -124,8 +124,8 @@ pub(super) fn check_listed(key: &KeyHistory<'_>, state: &FinalState) -> Checked 
             || rows.iter().any(|row| row.dot == write.dot);
         if is_lacked && !may_be_missing {
             let message = format!(
-                "the report of writes recovered after a failover omits write {} to key {:?}, which existed only in the \
-                 failed keyspace {}",
+                "write {} to key {:?} existed only in the old keyspace {} at the failover, so it should be listed as recovered, but \
+                 it is not",
                 key.show(place),
                 key.name,
                 promoted.before.0

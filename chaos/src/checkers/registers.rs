@@ -188,7 +188,7 @@ fn check_spans(key: &Bytes, spans: &[Span<'_>]) -> Checked {
                     "registers",
                     other.from,
                     format!(
-                        "register {key:?} is not linearizable: ops {:?} can be ordered neither before nor after ops {:?}",
+                        "register {key:?} is not linearizable: ops {:?} would have to take effect both before and after ops {:?}",
                         span.cluster.operations, other.cluster.operations
                     ),
                 ));

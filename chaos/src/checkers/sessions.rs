@@ -286,7 +286,7 @@ fn missing(history: &History, visit: &Visit<'_>, (number, dot): (usize, Dot)) ->
     let details = concerned.filter_map(|number| {
         let operation = history.operations.get(number)?;
         Some(format!(
-            "{number}: at {} ms client {} {} -> {}",
+            "op {number}: at {} ms, client {} sent {}; result: {}",
             operation.attempt_ns / MS,
             operation.client,
             describe_action(&operation.action),

@@ -38,7 +38,7 @@ pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
                 "tombstones",
                 read.return_ns,
                 format!(
-                    "op {} returned write {} of key {:?} together with the write that replaced it",
+                    "an overwritten value is still visible: op {} read both write {} of key {:?} and the later write that replaced it",
                     read.number,
                     key.show(place),
                     key.name

@@ -201,7 +201,7 @@ fn pairs(items: Vec<Edn>) -> Result<Edn, String> {
     let mut items = items.into_iter();
     let mut entries = Vec::new();
     while let Some(key) = items.next() {
-        let value = items.next().ok_or("a map key has no value")?;
+        let value = items.next().ok_or("an EDN map has a key without a value")?;
         entries.push((key, value));
     }
     Ok(Edn::Map(entries))

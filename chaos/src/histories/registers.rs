@@ -226,11 +226,12 @@ mod tests {
             writes[1].clone(),
             record(Verb::Get, (4, 5), Some("a")),
         ]);
-        let message = "not linearizable: no order of the operations on key \"k\" explains the get of a, called at 4 ns, returned at 5 ns";
+        let message = "not linearizable: no order of the operations on key \"k\" explains this operation: get of a, called at 4 ns, \
+            returned at 5 ns";
         assert_eq!(found.findings[0].message, message);
         assert_eq!(
             found.findings[0].details,
-            ["value the key could have had during that operation: b"]
+            ["possible value of the key during the non-linearizable operation: b"]
         );
     }
 }

@@ -232,7 +232,7 @@ impl Fault {
             }
             Deed::Alter(mode) => format!("mode changed to {}", mode.name()),
             Deed::Promote(zone) => format!(
-                "mirror in zone {} promoted to home zone",
+                "failover to the read-only mirror in zone {}",
                 place.zones.get(*zone).map_or("", String::as_str)
             ),
         }

@@ -99,7 +99,7 @@ impl Promise {
             }
             (Self::Staleness, _) => "Bounded-staleness reads are no older than their bound.",
             (Self::Mirrors, _) => {
-                "A mirror serves one complete, consistent snapshot of the home zone."
+                "A read-only mirror serves one complete, consistent snapshot of its source keyspace."
             }
             (Self::Once, _) => "A retried write takes effect only once.",
             (Self::Receipts, _) => "A write is durable in every zone listed in its acknowledgment.",
@@ -123,11 +123,13 @@ impl Promise {
             Self::Serializable => "transactions were not serializable",
             Self::Sessions => "a session missed its own earlier reads or writes",
             Self::Staleness => "bounded-staleness reads were older than their bound",
-            Self::Mirrors => "a mirror served an inconsistent snapshot",
+            Self::Mirrors => "a read-only mirror served an inconsistent snapshot",
             Self::Once => "a write took effect twice",
             Self::Receipts => "a write was missing in a zone listed in its acknowledgment",
             Self::Deleted => "a deleted or expired value reappeared",
-            Self::Moves => "writes were missing after a change of mode or home zone",
+            Self::Moves => {
+                "writes were missing after the keyspace's replication mode or home zone changed"
+            }
             Self::Equal => "replicas did not converge after the faults ended",
             Self::Recovers => "the cluster did not recover after the faults ended",
         }

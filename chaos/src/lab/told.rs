@@ -83,8 +83,8 @@ fn say_untried(run: &Run) {
     if !missing.is_empty() {
         let missing = missing.join(", ");
         eprintln!(
-            "{}: the run did not exercise these required guarantees: {missing}; change the load, or list only the other \
-             guarantees in `hold`",
+            "{}: no operation of the run tested these required guarantees: {missing}; change the experiment's `load` settings, or \
+             list only the other guarantees in its `hold` setting",
             run.label
         );
     } else if run.verdict() == Held::NotTried {

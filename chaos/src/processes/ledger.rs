@@ -189,7 +189,7 @@ impl KeyRecord {
         let lost = self.writes.values().filter(is_lost);
         lost.map(|attempt| {
             format!(
-                "acknowledged value {} is neither readable nor replaced (current values: {readable:?})",
+                "lost write: acknowledged value {} is neither readable nor replaced by a later write (current values: {readable:?})",
                 attempt.value
             )
         })

@@ -37,7 +37,7 @@ fn check_group(mut reads: Vec<&GroupRead>) -> Option<Finding> {
             return Some(finding(
                 smaller,
                 greater,
-                "each saw a write that the other did not",
+                "each read saw a write that the other read missed",
             ));
         }
     }

@@ -177,12 +177,12 @@ impl<'a> Search<'a> {
             return Verdict::Undecided;
         };
         let message = format!(
-            "not linearizable: no order of the operations on key {key:?} explains the {}",
+            "not linearizable: no order of the operations on key {key:?} explains this operation: {}",
             returned.show(name)
         );
         let states = self.configurations.iter().map(|found| {
             format!(
-                "value the key could have had during that operation: {}",
+                "possible value of the key during the non-linearizable operation: {}",
                 show_state(found.state, name)
             )
         });

@@ -156,7 +156,7 @@ fn check_read(key: u64, access: &Access, known: &Known<'_>) -> Vec<Finding> {
         wrong.push(known.finding(Anomaly::G1a, &both, message));
         if let Some(written) = access.written {
             let message = format!(
-                "T{number} replaced {value} in key {key} with {written}, but the writer of the old value, T{}, aborted",
+                "T{number} updated key {key} from {value} to {written}, but {value} came from the aborted transaction T{}",
                 source.txn
             );
             wrong.push(known.finding(Anomaly::DirtyUpdate, &both, message));

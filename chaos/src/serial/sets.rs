@@ -36,7 +36,7 @@ pub fn findings(adds: &[Add], last_read: &BTreeSet<u64>, at_ns: u64) -> Vec<Find
         (
             Anomaly::UnexpectedElement,
             strange,
-            "are present but were never added",
+            "are in the set, although no client added them",
         ),
     ];
     let wrong = wrong

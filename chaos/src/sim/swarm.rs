@@ -198,7 +198,7 @@ impl Stats {
     fn alters_line(&self) -> String {
         let alters = &self.alters;
         format!(
-            "alters: begun={} moved={} promoted={} cancelled={} rounds-given-up={}",
+            "replication mode changes: started={} completed={} completed-by-failover={} canceled={} switchover-timeouts={}",
             alters.begun, alters.moved, alters.promoted, alters.cancelled, alters.given_up
         )
     }
@@ -206,7 +206,7 @@ impl Stats {
     fn backups_line(&self) -> String {
         let backups = &self.backups;
         format!(
-            "backups: whole={} shards-in-full={} increments={} views-lost={} restored={}",
+            "backups: completed={} full-shard-copies={} incremental-shard-copies={} snapshots-lost-while-copying={} restored={}",
             backups.whole, backups.full, backups.increments, backups.views_lost, backups.restored
         )
     }
@@ -220,7 +220,7 @@ impl Stats {
             .filter_map(|kind| Some(format!("{}={}", kind.name(), self.faults.get(kind)?)));
         vec![
             format!(
-                "ops: ok={} fail={} info={} ({per_second} answered per simulated second)",
+                "ops: ok={} fail={} unknown-outcome={} ({per_second} successful per simulated second)",
                 self.ok, self.fail, self.info
             ),
             format!("faults: {}", faults.collect::<Vec<_>>().join(" ")),
@@ -230,8 +230,9 @@ impl Stats {
             self.alters_line(),
             self.backups_line(),
             format!(
-                "events={} messages={} leaders={} comparisons={} snapshots={} damaged={} damage-found={} mirrored={} generations={} batches-lost={} simulated={seconds}s \
-                 longest-settling={}ms",
+                "events={} messages={} leaders-elected={} anti-entropy-rounds={} raft-snapshots-installed={} values-corrupted={} \
+                 corruption-detections={} mirror-reads-checked={} mirror-snapshots-checked={} write-batches-lost-in-crashes={} \
+                 simulated={seconds}s longest-recovery={}ms",
                 self.events,
                 self.messages,
                 self.leaders,

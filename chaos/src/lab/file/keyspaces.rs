@@ -155,7 +155,7 @@ fn promises(
             Mistake::at(
                 hold,
                 format!(
-                    "hold: cannot check the unknown guarantee {name:?}, expected one of {names}"
+                    "hold: unknown guarantee {name:?} in this setting, expected one of {names}"
                 ),
             )
         })

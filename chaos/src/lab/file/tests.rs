@@ -95,7 +95,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "mode = \"sync\"",
         "mode = \"sync\"\nhold = [\"fast\"]",
-        "line 7: hold: cannot check the unknown guarantee \"fast\", expected one of durable",
+        "line 7: hold: unknown guarantee \"fast\" in this setting, expected one of durable",
     ),
     (
         "of = \"bank\"",

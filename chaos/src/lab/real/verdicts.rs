@@ -65,7 +65,7 @@ pub(super) fn verdicts(
             Some(Judged { shown, wrong }) if wrong.is_empty() => Said::held(during, &shown),
             Some(Judged { shown, wrong }) => {
                 let why = format!(
-                    "violation found while checking {} {}",
+                    "the guarantee was violated (checked: {} {})",
                     shown.count, shown.what
                 );
                 Said::broken(why, proof(wrong.iter().take(PROOF_MAX), begin_ns))
@@ -78,9 +78,9 @@ pub(super) fn verdicts(
 
 const fn elsewhere(promise: Promise) -> &'static str {
     if matches!(promise, Promise::Mirrors) {
-        "not checked on real nodes; use --on sim or `kv-chaos mirrors`"
+        "this guarantee can be checked only in the simulator (--on sim) or with `kv-chaos mirrors`"
     } else {
-        "not checked on real nodes; use --on sim"
+        "this guarantee can be checked only in the simulator; use --on sim"
     }
 }
 

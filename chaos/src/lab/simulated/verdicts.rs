@@ -72,7 +72,7 @@ impl Seen<'_> {
         match self.findings.first() {
             Some(finding) if promise == Promise::Linearizable => {
                 let lines = std::iter::once(&finding.message).chain(&finding.details);
-                let why = "detected by the linearizability check of a single key".to_owned();
+                let why = "the operations on one key are not linearizable".to_owned();
                 Said::broken(why, proof(lines, FOUNDED_NS))
             }
             Some(_) | None => Said::held(self.during, &self.shown(promise)),
@@ -91,7 +91,7 @@ impl Seen<'_> {
             Promise::Serializable => (self.transactions(), "committed transactions"),
             Promise::Sessions => (
                 self.reads(is_of_session),
-                "session reads that followed an earlier operation",
+                "reads in a session that had already read or written data",
             ),
             Promise::Staleness => (self.reads(is_bounded), "bounded-staleness reads"),
             Promise::Mirrors => (
@@ -100,9 +100,10 @@ impl Seen<'_> {
             ),
             Promise::Once => (self.writes(|one| one.attempts > 1), "retried writes"),
             Promise::Deleted => (self.writes(is_delete), "acknowledged deletes"),
-            Promise::Moves if self.report.stats.alters.moved == 0 => {
-                (0, "completed change of mode or home zone")
-            }
+            Promise::Moves if self.report.stats.alters.moved == 0 => (
+                0,
+                "completed change of the keyspace's replication mode or home zone",
+            ),
             Promise::Moves | Promise::Equal => (self.ended(true), "acknowledged writes"),
             Promise::Recovers => (
                 self.ended(true) + self.ended(false),

@@ -101,7 +101,7 @@ fn exposed(run: &Run) -> Vec<String> {
 fn untried(run: &Run) -> Vec<String> {
     if is_any(run, Held::Broken) && !is_any(run, Held::Held) {
         // The simulator ends at the first broken promise.
-        return vec!["the other guarantees were not tried".to_owned()];
+        return vec!["checks of the other guarantees were not tried".to_owned()];
     }
     let mut parts = Vec::new();
     if durable(run) == Held::NotTried {
@@ -117,7 +117,10 @@ fn untried(run: &Run) -> Vec<String> {
     let readers = run.zones.iter().filter(|zone| is_only_read(zone));
     let readers: Vec<&str> = readers.map(|zone| zone.zone.as_str()).collect();
     if !readers.is_empty() {
-        parts.push(format!("writes were not tried in {}", zone_list(&readers)));
+        parts.push(format!(
+            "writes were not tried in {}, which received only reads",
+            zone_list(&readers)
+        ));
     }
     parts
 }
@@ -218,7 +221,7 @@ mod tests {
         };
         assert_eq!(
             of(&run),
-            "BROKEN: acknowledged writes were lost; the other guarantees were not tried."
+            "BROKEN: acknowledged writes were lost; checks of the other guarantees were not tried."
         );
     }
 
@@ -228,7 +231,7 @@ mod tests {
         let said = of(&run(vec![zone("a", &ALL, &[]), mirror], Held::Held));
         assert_eq!(
             said,
-            "no zone had an outage, no acknowledged write was lost; writes were not tried in zone b."
+            "no zone had an outage, no acknowledged write was lost; writes were not tried in zone b, which received only reads."
         );
     }
 }

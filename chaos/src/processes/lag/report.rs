@@ -142,9 +142,9 @@ fn pair((from, to): (usize, usize), delay_ms: f64, runs: &[Run]) -> Pair {
 fn judge(pair: &Pair, wrong: &mut Wrong) {
     let Pair { from, to, .. } = pair;
     if pair.samples == 0 {
-        wrong
-            .broken
-            .push(format!("{from} to {to}: no put was acknowledged"));
+        wrong.broken.push(format!(
+            "cannot measure the lag from zone {from} to zone {to}: no put was acknowledged"
+        ));
     }
     if pair.lost > 0 {
         let (lost, samples) = (pair.lost, pair.samples);

@@ -150,8 +150,8 @@ fn judge_cut(number: usize, cut: &Cut, wrong: &mut Wrong) {
     }
     if cut.asked.eventual.is_empty() || cut.asked.refused.is_empty() {
         broken(
-            "incomplete test: on the minority side of the partition, either no request was rejected or no eventually \
-             consistent get succeeded".to_owned(),
+            "incomplete test: expected at least one rejected request and one successful eventually consistent get on the minority \
+             side of the partition".to_owned(),
         );
     }
     for lost in &cut.lost {

@@ -235,7 +235,9 @@ impl Contenders {
                     Ok(None) => running = true,
                     Ok(Some(status)) if status.success() => {}
                     Ok(Some(status)) => {
-                        return Err(format!("a contender process failed with {status}"));
+                        return Err(format!(
+                            "a client process of the lock test failed with {status}"
+                        ));
                     }
                     Err(error) => return Err(error.to_string()),
                 }

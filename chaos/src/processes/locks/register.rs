@@ -153,7 +153,7 @@ impl Register {
                 Ok("ok\n")
             }
             _ => Err(io::Error::other(format!(
-                "invalid request from a contender process: {question:?}"
+                "invalid request from a client process of the lock test: {question:?}"
             ))),
         }
     }

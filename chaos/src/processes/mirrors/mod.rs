@@ -147,7 +147,9 @@ async fn measure(args: &MirrorsArgs, folder: &Path) -> Result<Report, String> {
     let clients = zones.clients(KEYSPACE).await?;
     let writers = Writers::begin(
         args,
-        clients.get(HOME).ok_or("the cluster has no home zone")?,
+        clients
+            .get(HOME)
+            .ok_or("internal error: there is no client for the zone that accepts writes")?,
     );
     let sizes = (args.keys.max(1), shards);
     let readers = Readers::begin(&zones.names, &clients, (HOME, sizes));
@@ -174,7 +176,7 @@ async fn disturb(args: &MirrorsArgs, zones: &mut Zones) -> Result<Kills, String>
     let name = zones.name(KILLED)?;
     let nodes = zones.cluster.plan.nodes();
     let node = nodes.into_iter().find(|node| node.zone == name);
-    let node = node.ok_or("the mirror's zone has no nodes")?;
+    let node = node.ok_or("cannot kill a node of the read-only mirror: its zone has no nodes")?;
     let mut rng = SmallRng::seed_from_u64(args.seed);
     let mut kills = Kills::default();
     for _ in 0..args.kills {
@@ -267,7 +269,7 @@ async fn shows_all(zones: &Zones, readers: &Readers, written: &Written) -> Resul
     while !readers.show(&written.last) {
         if Instant::now() >= until {
             return Err(
-                "a mirror did not catch up with the home zone after the writes stopped".to_owned(),
+                "timed out waiting for the read-only mirrors to serve the final writes".to_owned(),
             );
         }
         tokio::time::sleep(POLL).await;

@@ -39,9 +39,10 @@ impl Report {
         let mut mirrors = Vec::new();
         for seen in read {
             if seen.reads == 0 {
-                wrong
-                    .broken
-                    .push(format!("no read of the mirror in {} succeeded", seen.zone));
+                wrong.broken.push(format!(
+                    "no read from the read-only mirror in zone {} succeeded",
+                    seen.zone
+                ));
             }
             wrong.broken.extend(seen.found);
             mirrors.push(Mirror {

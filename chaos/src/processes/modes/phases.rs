@@ -238,7 +238,7 @@ impl Bench {
         }
         let head = [
             "keyspace",
-            "writes acknowledged by the failed zone",
+            "writes that the zone acknowledged before it failed",
             "writes lost with that zone",
             "missing writes",
         ];

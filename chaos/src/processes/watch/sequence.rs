@@ -77,7 +77,7 @@ impl Sequence {
         invented
             .map(|(key, of)| {
                 format!(
-                    "{key}: the watch delivered values up to {}, but no value above {} was written",
+                    "{key}: the watch delivered the value {}, but the highest value written was at most {}",
                     of.seen,
                     most(of)
                 )

@@ -190,7 +190,7 @@ impl World {
             let next = mirror.next.as_ref()?;
             let from = &mirror.nodes;
             Some(format!(
-                "the mirror of keyspace {keyspace} in zone {zone} is still moving from {from:?} to {next:?}"
+                "the read-only mirror of keyspace {keyspace} in zone {zone} is still moving from nodes {from:?} to nodes {next:?}"
             ))
         });
         let moving = moving.or(mirror);

@@ -47,8 +47,8 @@ impl World {
             let has = part.is_some_and(|part| part.have.iter().any(|one| one.generation == shown));
             if !has {
                 let message = format!(
-                    "a mirror moved to other nodes without its data: node {node} lacks shard {} of the current snapshot \
-                     (version {shown}, keyspace {keyspace}, zone {zone})",
+                    "the read-only mirror of keyspace {keyspace} in zone {zone} was reassigned to node {node}, but that node lacks \
+                     shard {} of the current snapshot (version {shown})",
                     shard.0
                 );
                 return Err(Violation::new("mirrors", self.queue.now(), message));

@@ -345,7 +345,7 @@ impl World {
         ));
         for node in &self.nodes {
             violation.details.push(format!(
-                "node {} zone {} up={} boot={} unsynced={}",
+                "node {} zone {} up={} boot-number={} unsynced-write-batches={}",
                 node.id,
                 node.zone,
                 node.is_up(),

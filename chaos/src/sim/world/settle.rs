@@ -66,9 +66,16 @@ impl std::fmt::Display for Question {
                     zone + 1
                 )
             }
-            Self::Read { zone, shard } => write!(f, "a read in zone {} shard {shard}", zone + 1),
+            Self::Read { zone, shard } => {
+                write!(f, "the final test read in zone {}, shard {shard}", zone + 1)
+            }
             Self::Write { place, .. } => {
-                write!(f, "a write in zone {} shard {}", place.0 + 1, place.1)
+                write!(
+                    f,
+                    "the final test write in zone {}, shard {}",
+                    place.0 + 1,
+                    place.1
+                )
             }
         }
     }
@@ -189,7 +196,7 @@ impl World {
             return Some(format!("client {} has an open transaction", client.index));
         }
         if self.counting.is_under_way() {
-            return Some("a counter client has a pending request".to_owned());
+            return Some("a counter workload client awaits a response".to_owned());
         }
         if self.locking.is_under_way() {
             return Some("a client is still waiting for a lock".to_owned());
@@ -262,7 +269,8 @@ impl World {
             return Some(format!("a mode change is still in progress: {alter:?}"));
         }
         if let Some((deposed, alter)) = self.observer.lineage().deposed() {
-            let told = "still exists, although a failover to its mirror replaced it";
+            let told =
+                "has not been deleted yet, although a failover replaced it with a new keyspace";
             return Some(format!("keyspace {} {told}: {alter:?}", deposed.0));
         }
         let serving = self.observer.lineage().serving();
@@ -325,7 +333,8 @@ impl World {
                 None
             }
             (answer, home) => Some(format!(
-                "the mirror in zone {} shard {shard} returns {answer:?}, but the home zone returns {home:?}",
+                "the read-only mirror in zone {} differs from its source: shard {shard} returns {answer:?} on the mirror, but \
+                 {home:?} on the source",
                 zone + 1
             )),
         }
