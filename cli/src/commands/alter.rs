@@ -162,8 +162,9 @@ async fn completed(
 
 fn given_up(name: &str) -> Failure {
     Failure::Other(format!(
-        "keyspace {name} was not changed. Either the change was canceled, or the new home (primary) zone has no snapshot of the \
-         keyspace yet. To see which zones have a snapshot, run: kv mirror status {name}"
+        "keyspace {name} was not changed. Unless the change was canceled, the cause is that the new home (primary) zone \
+         has no snapshot of the keyspace to start from yet. To see which zones have a \
+         snapshot, run: kv mirror status {name}"
     ))
 }
 

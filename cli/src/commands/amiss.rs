@@ -95,12 +95,15 @@ fn in_words(reason: &str) -> String {
         "DISK_FULL" => {
             "too few replicas have free disk space; deletes are still accepted while some space remains"
         }
-        "KEYSPACE_MOVING" => "kv keyspace alter is moving the keyspace to new replicas",
+        "KEYSPACE_MOVING" => {
+            "the keyspace is being moved to new replicas, as requested with `kv keyspace alter`"
+        }
         "DISK_LOST" => {
             "this node's zone lost its disks and has not yet recovered the data from another zone"
         }
         "QUARANTINED" => {
-            "the shard was restored from an outdated copy of its data directory and is waiting to rejoin replication"
+            "the shard was started from an outdated copy of its data. Writes resume automatically once the cluster has \
+             assigned it new write ids"
         }
         "ZONES_SHORT" => {
             "writes must be acknowledged by all zones, and at least one zone is unreachable"
@@ -149,7 +152,7 @@ pub(super) fn wrong_clocks<'a>(all: impl Iterator<Item = &'a wire::StatusRespons
     let line = |(node, ahead_ms): (&str, i64)| {
         let by = human::age(Duration::from_millis(ahead_ms.unsigned_abs()));
         let way = if ahead_ms < 0 { "behind" } else { "ahead of" };
-        format!("\n{node}: its clock is {by} {way} the other nodes' clocks")
+        format!("\n{node}: clock skew: its clock is {by} {way} the other nodes' clocks")
     };
     by_node.into_iter().map(line).collect()
 }
@@ -185,11 +188,11 @@ pub(super) fn warnings((node, zone): (&str, &str), status: &wire::KeyspaceStatus
                  --zone ZONE --force"
             )
         } else {
-            "The lost data is copied back automatically once all other zones are reachable. If another zone is permanently down, \
-             remove that zone with: kv zone retire ZONE".to_owned()
+            "These replicas are rebuilt automatically from the other zones, once all of those zones are reachable. If one \
+             of them is permanently down, remove it with: kv zone retire ZONE".to_owned()
         };
         warnings.push(format!(
-            "\n{node}: zone {zones} lost its disks, so its replicas of keyspace {name} are gone. {way}"
+            "\n{node}: zone {zones} lost its disks, and with them that zone's replicas of keyspace {name}. {way}"
         ));
     }
     if status.locks_from_ms > 0 {
@@ -202,8 +205,9 @@ pub(super) fn warnings((node, zone): (&str, &str), status: &wire::KeyspaceStatus
             format!(" --zone {zone}")
         };
         warnings.push(format!(
-            "\n{node}: keyspace {name} grants no locks until {until}. Its record of held locks was lost with a zone's disks, and a \
-             client may still hold one. If you are sure that no client holds a lock, run: kv keyspace unlock {name}{of_zone}"
+            "\n{node}: keyspace {name} grants no locks until {until}. After a disk loss in a zone, the keyspace no longer \
+             knows which locks are held, so it waits for them to expire. If you are sure that no client holds a lock, end \
+             the wait with: kv keyspace unlock {name}{of_zone}"
         ));
     }
     warnings
@@ -261,10 +265,12 @@ mod tests {
         let lines = wrong_clocks(all.iter());
         assert_eq!(lines.len(), 2, "{lines:?}");
         assert!(
-            lines[0].contains("n2: its clock is") && lines[0].contains("ahead of the other nodes")
+            lines[0].contains("n2: clock skew: its clock is")
+                && lines[0].contains("ahead of the other nodes")
         );
         assert!(
-            lines[1].contains("n3: its clock is") && lines[1].contains("behind the other nodes")
+            lines[1].contains("n3: clock skew: its clock is")
+                && lines[1].contains("behind the other nodes")
         );
         assert_eq!(
             clocks_apart(&all[0]),

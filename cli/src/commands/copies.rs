@@ -123,8 +123,9 @@ impl Copies {
         let count = self.fragile;
         (count > 0).then(|| {
             format!(
-                "shards that would be permanently unavailable after one more disk loss: {count}. This risk lasts until the cluster \
-                 upgrade is complete, so run `kv upgrade finish` before you replace any disk"
+                "do not replace any disk yet. Some shards ({count} in total) would be permanently unavailable after one \
+                 more disk loss. They cannot regain their fault tolerance until the cluster upgrade is complete. Run `kv \
+                 upgrade finish` first"
             )
         })
     }
@@ -195,8 +196,9 @@ impl Copies {
         let nodes = self.untold.join(", ");
         (!nodes.is_empty()).then(|| {
             format!(
-                "{nodes}: cannot verify that the shard replicas are complete. Either the node's release is too old to report the \
-                 state of its replicas, or one of the threads that serve its shards did not respond"
+                "cannot verify that these nodes have all their shard data, because they did not report the state of their \
+                 replicas: {nodes}. Either they run a release that is too old to report it, or one of their shard threads \
+                 did not respond"
             )
         })
     }
@@ -319,7 +321,11 @@ mod tests {
         let old = Some(wire::StatusResponse::default());
         let copies = judge(&[Some(status(7, 2, &[])), old]);
         assert!(copies.are_there());
-        assert!(copies.untold().is_some_and(|line| line.starts_with("n2: ")));
+        assert!(
+            copies
+                .untold()
+                .is_some_and(|line| line.contains("replicas: n2. "))
+        );
     }
 
     #[test]

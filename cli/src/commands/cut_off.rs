@@ -178,7 +178,9 @@ impl Silence<'_> {
         };
         let (listeners, silent) = (self.listeners.join(", "), self.silent.join(", "));
         let age = human::age(Duration::from_millis(self.ms));
-        format!("\n{what}{ending} {listeners} {has} received no messages from {silent} for {age}")
+        format!(
+            "\nlost contact: {what}{ending} {listeners} {has} received no messages from {silent} for {age}"
+        )
     }
 }
 
@@ -197,8 +199,8 @@ fn waiting(nodes: &[Seen<'_>], are_cut: impl Fn(&str, &str) -> bool) -> Vec<Stri
         let untold: u32 = waits.iter().map(|waiting| waiting.untold_shards).sum();
         if untold > 0 {
             lines.push(format!(
-                "\nthe replication backlog from {from} to {to} is unknown for {untold} of the shards: zone {to} has not yet reported \
-                 its replication progress for them"
+                "\nzone {to} has not yet reported its replication progress for {untold} of the shards, so their backlog \
+                 from zone {from} is unknown"
             ));
         }
         if entries > 0 && (are_cut(from, to) || lag_ms > LONG_MS) {
@@ -318,8 +320,8 @@ mod tests {
         ]);
         let expected = [
             "",
-            "zones a, b have received no messages from c for 2 min",
-            "zone c has received no messages from a, b for 2 min",
+            "lost contact: zones a, b have received no messages from c for 2 min",
+            "lost contact: zone c has received no messages from a, b for 2 min",
             "replication backlog from a to c: 7 entries (200 bytes), oldest written 0 ms ago",
             "replication backlog from c to a: 1 entry (100 bytes), oldest written 0 ms ago",
         ];
@@ -334,8 +336,7 @@ mod tests {
         let said = told(&all);
         assert_eq!(
             said,
-            "\nthe replication backlog from a to b is unknown for 4 of the shards: zone b has not yet reported its replication \
-             progress for them"
+            "\nzone b has not yet reported its replication progress for 4 of the shards, so their backlog from zone a is unknown"
         );
     }
 
@@ -347,7 +348,10 @@ mod tests {
             Some(status("b", &["n1", "n2"], &[])),
             Some(status("c", &[], &[])),
         ]);
-        assert_eq!(said, "\nzone b has received no messages from a for 2 min");
+        assert_eq!(
+            said,
+            "\nlost contact: zone b has received no messages from a for 2 min"
+        );
     }
 
     #[test]
@@ -358,7 +362,7 @@ mod tests {
         for (zone, place) in others {
             all[place] = Some(status(zone, &["n2"], &[]));
         }
-        let missed = "\nnodes n1, n3, n4 have received no messages from n2 for 2 min";
+        let missed = "\nlost contact: nodes n1, n3, n4 have received no messages from n2 for 2 min";
         assert_eq!(told(&all), missed);
         all[1] = Some(status("a", &deaf, &[]));
         let said = told(&all);

@@ -33,7 +33,9 @@ pub(super) async fn run(app: &mut App<'_>, args: &DeleteArgs) -> Outcome {
             None => String::new(),
         };
         let keyspace = app.settings.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
-        let what = format!("This deletes all keys{begin} from keyspace {keyspace} ({count})");
+        let what = format!(
+            "This deletes all keys{begin} from keyspace {keyspace} (to be deleted: {count})"
+        );
         ask::agree(app, &what).await?;
     }
     let scan = client.scan(ScanQuery {

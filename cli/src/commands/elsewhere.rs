@@ -141,8 +141,9 @@ fn names(of: &[&Alone]) -> String {
 
 fn unfinished(left: &[&Alone], wait: Duration) -> Failure {
     Failure::Other(format!(
-        "timed out after {wait:?}: the latest writes to {} are stored on a single disk and have not reached another zone. Check \
-         replication with `kv lag`, or with `kv mirror status KEYSPACE` for a snapshot keyspace",
+        "timed out after {wait:?}: recent writes have not reached another zone and are still stored on a single disk. This \
+         affects {}. Check replication with `kv lag`, or with `kv mirror status KEYSPACE` if the keyspace uses --mode \
+         snapshot",
         names(left)
     ))
 }
@@ -154,9 +155,9 @@ fn note(all: &[Alone]) -> Option<String> {
     zones.dedup();
     (!zones.is_empty()).then(|| {
         format!(
-            "each shard has only one replica in {}, so a disk failure loses the writes that have not yet reached another zone. Before \
-             you replace a disk in such a zone, move the zone's clients to another zone. Then run `kv node settle` again to wait \
-             until their last writes are replicated",
+            "each shard has only one replica in {}, so replacing a disk there loses the writes that have not yet reached \
+             another zone. To avoid that, first stop new writes to the zone by moving its clients to another zone. Then run \
+             `kv node settle` again, which waits until the last writes are replicated",
             zones.join(", ")
         )
     })

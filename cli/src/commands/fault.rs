@@ -106,7 +106,7 @@ fn check(admin: &Admin, pair: &PairArgs) -> Result<(), Failure> {
     }
     if pair.a == pair.b {
         return Err(Failure::usage(
-            "a fault applies to the link between two zones: specify two different zones",
+            "specify two different zones: network faults are simulated on the link between two zones",
         ));
     }
     Ok(())
@@ -121,7 +121,7 @@ fn report(app: &mut App<'_>, answers: &Answers) -> Outcome {
             Ok(()) => told += 1,
             Err(error) if is_down(error) => {
                 app.out.hint(&format!(
-                    "note: the fault settings of node {} were not changed, because it is unreachable: {}",
+                    "note: the network fault simulation was not updated on node {}, because the node is unreachable: {}",
                     node.node,
                     error.message()
                 ));
@@ -132,8 +132,9 @@ fn report(app: &mut App<'_>, answers: &Answers) -> Outcome {
     if told == 0 {
         return Err(Failure::incomplete());
     }
-    app.out
-        .hint(&format!("ok, fault settings applied on {told} nodes"));
+    app.out.hint(&format!(
+        "ok, network fault simulation updated on {told} nodes"
+    ));
     Ok(Done::AsAsked)
 }
 

@@ -60,8 +60,10 @@ fn explain(out: &mut Out, entry: &Entry, raw: bool, keyspace: Option<&str>) -> i
         let key = key.as_deref().unwrap_or("KEY");
         let option = keyspace.map_or_else(String::new, |name| format!(" -k {name}"));
         out.hint(&format!(
-            "to keep one of the conflicting values, run `kv resolve {key}{option} --choose DOT`. Replace DOT with the write id shown \
-             in brackets next to that value. To merge the values with a shell command, use --with COMMAND instead of --choose"
+            "to keep one of the conflicting values, find its write id (called a dot) in the brackets next to it. Then run \
+             `kv resolve {key}{option} --choose DOT` with that id. \
+             To merge the values with a shell command, use --with COMMAND instead of \
+             --choose"
         ));
     }
     Ok(())

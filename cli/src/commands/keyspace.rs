@@ -218,8 +218,9 @@ fn details(keyspace: &wire::Keyspace) -> String {
     if let Some(altering) = &keyspace.altering {
         let to = altering.to.clone().unwrap_or_default().mode;
         said.push(format!(
-            "(changing to {to} by moving the data to new Raft groups. New groups with the initial copy: {} of {}. Old groups that \
-             have stopped writes: {} of {}. New groups with all data: {}. Still waiting for {})",
+            "(changing to {to} mode, which moves the data to new Raft groups. Step 1, initial copy: {} of {} new groups \
+             done. Step 2, stop writes: {} of {} old groups done. Step 3, final copy: {} new groups done. Still waiting for \
+             {})",
             altering.filled,
             altering.successor_groups,
             altering.sealed,

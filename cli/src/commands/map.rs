@@ -152,8 +152,8 @@ fn shown(app: &mut App<'_>, map: &Map, is_one: bool) -> std::io::Result<()> {
     }
     if !map.lost.is_empty() {
         app.out
-            .hint("some fields were written concurrently in several zones, and the newest value is shown. Add --lost to print the \
-                older values");
+            .hint("some fields were written concurrently in several zones, and only the newest value of each is shown. To \
+             print the values that lost these conflicts, add --lost");
     }
     Ok(())
 }

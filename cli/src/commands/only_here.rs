@@ -21,8 +21,9 @@ pub(super) fn lines(node: &str, status: &wire::StatusResponse) -> Vec<String> {
             setting => setting,
         };
         format!(
-            "\n{node}: other machines cannot reach {setting} = {address}. On the node's machine, that host name resolves to the \
-             loopback address {found}. To listen on all interfaces, set {other} = \"0.0.0.0:{port}\" in node.toml"
+            "\n{node}: other machines cannot connect to {address} (the {setting} setting), because on the node's machine \
+             that host name resolves to the loopback address {found}. To listen on all interfaces, set {other} = \
+             \"0.0.0.0:{port}\" in node.toml"
         )
     });
     lines.collect()
@@ -52,7 +53,9 @@ mod tests {
             ..wire::StatusResponse::default()
         };
         let said = lines("n1", &status);
-        assert!(said[0].starts_with("\nn1: other machines cannot reach redis_addr = host1:6379"));
+        assert!(said[0].starts_with(
+            "\nn1: other machines cannot connect to host1:6379 (the redis_addr setting)"
+        ));
         assert!(
             said[0].contains("redis_addr = \"0.0.0.0:6379\""),
             "{said:?}"

@@ -16,8 +16,9 @@ pub(super) async fn promote(app: &mut App<'_>, args: PromoteArgs) -> Outcome {
     if let Some(zone) = args.zone.as_ref().filter(|_| ask::is_due(app, args.ask)) {
         let name = &args.keyspace;
         let what = format!(
-            "This makes {zone} the home zone of keyspace {name}, starting from the last snapshot mirrored there. Later writes are \
-             missing until the old home zone returns, and are lost if it never does"
+            "This makes {zone} the home (primary) zone of keyspace {name}. The keyspace continues from the last snapshot \
+             that was copied to {zone}. Writes that the old home zone accepted after that snapshot are missing until it \
+             returns, and are lost if it never does"
         );
         ask::agree(app, &what).await?;
     }
@@ -46,8 +47,8 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
         if ask::is_due(app, args.ask) {
             let name = &args.keyspace;
             let what = format!(
-                "This abandons the recovery of missing writes from the former home (primary) zone of keyspace {name}. Writes that \
-                 exist only in that zone are permanently lost"
+                "Keyspace {name} was failed over, and some writes may exist only in its former home (primary) zone. This \
+                 stops waiting for that zone to return, so those writes are permanently lost"
             );
             ask::agree(app, &what).await?;
         }
@@ -63,7 +64,8 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
     let keyspace = alter::keyspace_by(&survey, &admin, &args.keyspace).await?;
     let Some(divergence) = keyspace.divergence else {
         app.out.hint(
-            "there are no missing writes to report: this keyspace has not been failed over to another zone with kv promote",
+            "nothing to report: this command shows the writes that a failover with `kv promote` left behind, and this \
+             keyspace has had no such failover",
         );
         return Ok(Done::AsAsked);
     };

@@ -92,7 +92,7 @@ pub(super) fn progress(zone: &wire::Zone) -> Option<String> {
         _ => "the remaining zones are removing the retired zone from the cluster",
     };
     Some(format!(
-        "zone {} is being retired: {does}, waiting for {}",
+        "zone {} is being retired. Current step: {does}. Waiting for this step to finish in: {}",
         zone.name,
         retiring.waits_for.join(", ")
     ))

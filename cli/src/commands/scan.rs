@@ -57,13 +57,13 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> Outcome {
     }
     if in_conflict > 0 {
         let shown = if args.null {
-            "value left empty"
+            "printed with its value left empty"
         } else {
-            "marked CONFLICT"
+            "marked CONFLICT in the output"
         };
         app.out.hint(&format!(
-            "found {} with conflicting values ({shown} in the output). List conflicts with `kv conflicts`, and merge them with `kv \
-             resolve --all --with COMMAND`",
+            "found {} with conflicting values (each such key is {shown}). List conflicts with `kv conflicts`, and merge \
+             them with `kv resolve --all --with COMMAND`",
             human::keys(in_conflict)
         ));
     }

@@ -66,7 +66,7 @@ pub(super) fn progress<'a>(
             .to_owned()
     };
     Some(format!(
-        "upgrade from feature level {level} to {known} is in progress (the feature level is the cluster-wide version): {next}"
+        "the cluster's feature level (cluster version) is being upgraded from {level} to {known}. Status: {next}"
     ))
 }
 

@@ -27,7 +27,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> Outcome {
     let revision = query.from.clone();
     if revision.is_empty() && args.from.is_some() {
         app.out
-            .hint("note: --from is empty, so the watch starts with the next change");
+            .hint("note: --from was given an empty string instead of a revision, so the watch starts with the next change");
     }
     let client = tokio::select! {
         client = app.client() => client?,
@@ -54,7 +54,7 @@ fn tell(out: &mut Out, revision: &Revision) {
         out.note(&json!({"revision": revision.to_string()}).to_string());
     } else if revision.is_empty() {
         out.hint(
-            "the watch ended before it had started on the server, so there is no revision to resume from with --from",
+            "the watch was never established, so there is no revision to resume from with --from",
         );
     } else {
         out.hint(&format!("to resume this watch, add --from {revision}"));

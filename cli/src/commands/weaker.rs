@@ -42,10 +42,10 @@ const HANDOVER_LEVEL: u32 = 11;
 pub(super) fn without_handover(level: Option<u32>) -> Option<String> {
     let level = level.filter(|level| *level < HANDOVER_LEVEL)?;
     Some(format!(
-        "this change discards the keyspace's record of held locks and committed transactions, because the cluster is still at feature \
-         level {level} (the cluster-wide version). A lock that is held during the change can be granted a second time, and a \
-         transaction that is retried after the change can commit twice. To prevent that, upgrade all nodes and run `kv upgrade \
-         finish` first"
+        "this change discards the keyspace's record of held locks and committed transactions. As a result, a held lock can \
+         be granted a second time, and a retried transaction can commit twice. Keeping the record requires feature level \
+         (cluster version) {HANDOVER_LEVEL}, but the cluster is still at feature level {level}. To keep the record, first \
+         upgrade all nodes and run `kv upgrade finish`"
     ))
 }
 

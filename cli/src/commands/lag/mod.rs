@@ -48,7 +48,7 @@ pub(crate) async fn lag(app: &mut App<'_>, args: WaitArgs) -> Outcome {
 fn timeout_message(wait: Duration, pending: &[&wire::LagRow]) -> String {
     let streams = pending.iter().map(|row| {
         format!(
-            "keyspace {} from zone {} to zone {}",
+            "keyspace {} has a backlog from zone {} to zone {}",
             row.keyspace, row.from, row.to
         )
     });
@@ -159,7 +159,7 @@ mod tests {
         let message = timeout_message(Duration::from_secs(30), &[&row("a", "k", 5)]);
         assert!(
             message.starts_with("timed out after 30s")
-                && message.contains("k from zone a to zone b")
+                && message.contains("k has a backlog from zone a to zone b")
         );
         assert!(timeout_message(Duration::ZERO, &[]).contains("not every zone"));
     }

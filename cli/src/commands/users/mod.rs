@@ -154,8 +154,9 @@ fn tell_life(app: &mut App<'_>, name: &str, answer: &wire::AccessResponse) {
     if answer.life > 0 {
         let life = answer.life;
         app.out.hint(&format!(
-            "all existing certificates for user {name} are revoked. A new certificate must carry the user's revocation number, \
-             {life}. To issue one, run `kv certs user {name} --life {life}`. Add --admin for an operator certificate"
+            "all existing certificates for user {name} are revoked. To issue a valid one, run `kv certs user {name} --life \
+             {life}`. The --life value must match the user's revocation number, which increases with each revocation. Add \
+             --admin for an operator certificate"
         ));
     }
 }
@@ -208,7 +209,7 @@ async fn users(app: &mut App<'_>, admin: &Admin) -> Outcome {
         let password = if user.has_password { "yes" } else { "no" };
         let life = match user.life {
             0 => "none revoked".to_owned(),
-            life => format!("older ones revoked; issue new ones with --life {life}"),
+            life => format!("earlier certificates revoked; issue new ones with `kv certs user NAME --life {life}`"),
         };
         [user.name.clone(), roles, password.to_owned(), life]
     });
@@ -238,8 +239,8 @@ async fn check(app: &mut App<'_>, admin: &Admin, request: wire::CheckRequest) ->
     } else if found.allowed {
         let granted = may(grant.map(std::slice::from_ref).unwrap_or_default());
         app.out.line(&match found.role.as_str() {
-            "" => "yes: no user with this name has been created, so no roles apply and the type of the certificate (user or operator) \
-             determines the permissions".to_owned(),
+            "" => "yes, allowed by default. No user with this name has been created, so the permissions depend only on \
+             whether the client has a user certificate or an operator certificate".to_owned(),
             role => format!("yes, through role {role}: {granted}"),
         })?;
     } else {

@@ -56,7 +56,7 @@ async fn a_scan_marks_a_key_in_conflict_as_no_value_can_look() {
     assert!(lines[1][2].starts_with("2 siblings: \"1\""), "{lines:?}");
     assert!(
         said.messages
-            .contains("1 key with conflicting values (marked")
+            .contains("1 key with conflicting values (each such key is marked")
     );
     let null = bench.kv(&["scan", "--null"]).await;
     assert_eq!(null.output, "a\0x\ty\0k\0\0");

@@ -71,7 +71,10 @@ async fn keys_that_begin_alike_are_counted_before_they_are_deleted() {
     let delete = ["delete", "--prefix", "a/"];
     let (code, shown) = at_terminal(&bench, &delete, "\n").await;
     assert_eq!(code, Some(1), "{shown}");
-    assert!(shown.contains("from keyspace default (2 keys)"), "{shown}");
+    assert!(
+        shown.contains("from keyspace default (to be deleted: 2 keys)"),
+        "{shown}"
+    );
     at_terminal(&bench, &delete, "yes\n").await;
     assert_eq!(bench.keys(), ["b"]);
 }
