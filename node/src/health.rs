@@ -69,7 +69,7 @@ impl Health {
     pub(crate) fn reason(&self, catalog: &Catalog) -> String {
         let Some(refusal) = self.refusals.first() else {
             let stuck = if self.is_stuck {
-                "a core thread is not responding"
+                "one of the node's worker threads is not responding"
             } else {
                 ""
             };

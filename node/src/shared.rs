@@ -341,8 +341,8 @@ impl Shared {
                     .to_owned(),
             ),
             Clearance::Denied(Denial::Replaced) => Some(format!(
-                "{data} is an outdated data directory of node {node}: the node has since run with a newer directory. Stop {node}, then \
-                 restore the newer directory or start with an empty one"
+                "{data} is an outdated data directory of node {node}: the cluster has seen this node run with a newer one. Stop \
+                 {node}, then restore the newer directory or start with an empty one"
             )),
             Clearance::Denied(Denial::Removed) => Some(format!(
                 "node {node} was removed from the cluster. To add it again, run kv node add {node} --in ZONE --addr HOST:PORT \

@@ -201,7 +201,7 @@ impl CausalContext {
         let dots = reader.count(1)?;
         if end == 0 && dots == 0 {
             return Err(DecodeError::Malformed(
-                "an entry of the causal context is empty (it lists no writes)",
+                "the causal context (the set of writes already seen) has an entry that lists no writes",
             ));
         }
         self.vector.advance(incarnation, end);

@@ -122,7 +122,7 @@ impl SessionVector {
             let seen = VersionVector::decode(reader.take(len)?)?;
             if previous.replace(shard) >= Some(shard) || seen.is_empty() {
                 return Err(DecodeError::Malformed(
-                    "the session token has a shard entry that is empty or out of order",
+                    "the session token is malformed: its list of shards is out of order or has an empty entry",
                 ));
             }
             shards.insert(shard, seen);

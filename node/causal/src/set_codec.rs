@@ -110,7 +110,7 @@ fn read_sibling(reader: &mut Reader<'_>, context: &CausalContext) -> Result<Sibl
         .incarnations()
         .nth(place)
         .ok_or(DecodeError::Malformed(
-            "a version of a key refers to a writer that is not in the key's version vector",
+            "a version of a key has a writer id that is missing from the key's version vector",
         ))?;
     let counter = reader.varint()?;
     if counter == 0 {

@@ -113,8 +113,8 @@ pub enum Error {
     NotAdmitted,
     /// The shard's store is an old copy: it takes no writes until it has a new incarnation (protocol rule 5).
     #[error(
-        "the shard temporarily rejects writes: its data is an outdated copy, so it must first get a new writer id from the cluster; \
-         retry later"
+        "the shard temporarily rejects writes: it was started from an outdated copy of its data, so new writes could reuse the ids \
+         of lost writes. The cluster must assign it new ids first; retry later"
     )]
     Quarantined,
     /// The zone has lost its disks, and does not have back what the keyspace had acknowledged. Another zone may serve; of a

@@ -35,7 +35,7 @@ pub const SIBLINGS_MAX: usize = 32;
 pub const SIBLINGS_BYTES_MAX: usize = 3 << 20;
 const _: () = assert!(
     SIBLINGS_BYTES_MAX >= 2 * VALUE_SIZE_BYTES_MAX,
-    "SIBLINGS_BYTES_MAX must have room for two values of the maximum size"
+    "the size limit for all versions of a key (SIBLINGS_BYTES_MAX) must be at least twice the size limit for one value"
 );
 
 /// Bytes of operations that one log entry gathers: bounds the time one entry takes to apply and to resend.

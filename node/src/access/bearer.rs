@@ -143,7 +143,8 @@ impl People {
         if self.grants_required && identity.role() != Role::Node && !is_first {
             let name = identity.name();
             let why = format!(
-                "this cluster requires every user to have a role; to assign one: kv user create {name} --role ROLE"
+                "this cluster requires every user to have a role; to register {name} as a user with a role: kv user create {name} \
+                 --role ROLE"
             );
             return self.refused(caller, &why);
         }

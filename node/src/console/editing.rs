@@ -126,7 +126,7 @@ fn ttl_ms(visitor: &Visitor<'_>, expires_at_ms: u64) -> Result<u64, Status> {
     let left_ms = expires_at_ms.saturating_sub(visitor.console.calls.shared.clock.times().wall_ms);
     if expires_at_ms > 0 && left_ms == 0 {
         return Err(Status::aborted(
-            "the value's TTL has already expired, so the key was not modified",
+            "the key was not modified, because its TTL has already expired",
         ));
     }
     Ok(left_ms)
@@ -151,7 +151,8 @@ async fn make_count(
     });
     let partly = |status: Status| {
         Status::aborted(format!(
-            "the number was written, but as a plain value; the key becomes a counter again at its next increment. Cause: {}",
+            "the counter's new number was saved, but the key is now a plain value instead of a counter. Its next increment makes it \
+             a counter again. Cause: {}",
             status.message()
         ))
     };

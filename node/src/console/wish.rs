@@ -52,7 +52,7 @@ impl Wish {
                 // A count that has grown would keep what was added since, and have it beside.
                 let kept = kept.filter(|version| dots(version).all(is_shown));
                 let kept = kept
-                    .ok_or_else(|| changed("the selected version has changed or was replaced"))?;
+                    .ok_or_else(|| changed("the version that you chose to keep was changed or replaced by another write"))?;
                 Ok(Left {
                     value: (!kept.deleted).then(|| kept.value.clone()),
                     fields: fields_of(kept),
@@ -63,7 +63,7 @@ impl Wish {
                 let replaced = found.iter().filter(|version| dots(version).any(is_shown));
                 if replaced.clone().next().is_none() {
                     return Err(changed(
-                        "all displayed versions have been replaced by another write",
+                        "another write has replaced all the versions of the key that the console displayed",
                     ));
                 }
                 let mut live = replaced.filter(|version| !version.deleted);

@@ -168,7 +168,7 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, Failure> {
     };
     if !version.fields.is_empty() {
         return Err(invalid(
-            "invalid restore request: a version contains map fields; a map must be restored one field at a time".to_owned(),
+            "invalid restore request: a version has `fields` set, but each field of a map must be restored separately".to_owned(),
         ));
     }
     Ok(Effect {

@@ -244,7 +244,9 @@ impl Failure {
 
     /// A caller without a certificate of this cluster.
     pub(crate) fn certificate_required(needed: &str) -> Self {
-        let message = format!("this request requires {needed}, but the client did not present one");
+        let message = format!(
+            "this request requires {needed}, but the client presented no certificate of this cluster"
+        );
         Self::refused("CERTIFICATE_REQUIRED", Code::Unauthenticated, message)
     }
 

@@ -92,7 +92,8 @@ impl Scope<'_> {
         let expires_at_ms = self.end_ms(put.expires_at_ms, put.ttl_ms);
         let lease = put.lease.map(leases::lease_from_wire).transpose()?;
         if lease.is_some() && self.zones_of(put.level)?.is_some() {
-            let level = "zones:N and all cannot be used for a write that is attached to a lease";
+            let level =
+                "a write that is attached to a lease cannot use the write level `zones:N` or `all`";
             return Err(Failure::level_unsupported(level));
         }
         let prepared = self.write(

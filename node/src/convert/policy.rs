@@ -136,8 +136,8 @@ pub(crate) fn ask_from_wire(
     ];
     if asked.into_iter().filter(|asked| *asked).count() > 1 || (request.force && !promote) {
         return Err(invalid(
-            "a request to alter a keyspace can contain only one of: new settings, `cancel`, `promote`, `give_up_return`; `force` is \
-             valid only with `promote`"
+            "a request to alter a keyspace can do only one of the following: change settings, cancel a change (`cancel`), promote a \
+             mirror (`promote`), or stop waiting for the former home zone (`give_up_return`). `force` is valid only with `promote`"
                 .to_owned(),
         ));
     }

@@ -83,7 +83,8 @@ pub(crate) fn open(
     let found: Option<Positions> = shards.into_iter().map(of).collect();
     found.ok_or_else(|| {
         bad_token(
-            "cannot resume the watch: the revision (resume token) comes from another watch that did not cover all the requested keys",
+            "cannot resume the watch: the revision (resume token) was issued for a watch on other keys and does not cover all the \
+             keys of this watch",
         )
     })
 }

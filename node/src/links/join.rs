@@ -73,7 +73,8 @@ impl Incoming {
         match tokio::time::timeout(TIMEOUT, here).await {
             Ok(Ok(catalog)) => Ok(cluster_of(&self.shared.cluster, &catalog)),
             Ok(Err(_)) | Err(_) => Err(Status::unavailable(
-                "the node was added, but the member that handled the join request has not applied the change yet; retry the join",
+                "the new node was added to the cluster, but the node that it contacted has not applied that change yet; retry the \
+                 join to complete it",
             )),
         }
     }

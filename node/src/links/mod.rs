@@ -227,7 +227,7 @@ impl Links {
         let mut refusals = links.filter_map(|link| Some((link.place().name, link.refusal()?.1)));
         let yet = "the node has not joined the cluster yet";
         if let Some((node, refusal)) = refusals.next() {
-            return format!("{yet}: {node} rejected its connection: {refusal}");
+            return format!("{yet}: node {node} rejected the connection from this node: {refusal}");
         }
         let silent = outgoing.values().filter(|link| !link.is_connected());
         let silent: Vec<String> = silent.map(|link| link.place().name).collect();

@@ -307,15 +307,15 @@ impl Metrics {
         );
         all.register(
             "damaged_records",
-            "Stored records that are known to refer to a damaged value",
+            "Stored records whose value is known to be corrupt",
             self.damaged_records.clone(),
         );
     }
 
     fn register_groups(&mut self) {
         let all = &mut self.registry;
-        let silence = "How long this node's core (worker) threads have been unresponsive to scrapes, normally 0. The group, replica, \
-            mirror and lag metrics are out of date by this amount";
+        let silence = "How out of date this node's group, replica, mirror and lag metrics are. Normally 0; it grows while the worker \
+         threads that report these metrics do not respond";
         all.register_with_unit(
             "cores_silent",
             silence,
@@ -364,8 +364,8 @@ impl Metrics {
         let age = "Age of the snapshot that a mirror zone serves. Exported by the leader of the keyspace's first shard";
         let ages = self.mirror_age_seconds.clone();
         all.register_with_unit("mirror_age", age, Unit::Seconds, ages);
-        let bytes = "Bytes sent to a mirror (a read-only copy in another zone) for its current snapshot. Exported by the leader of \
-            the keyspace's first shard";
+        let bytes = "Bytes that were transferred to build the snapshot that a mirror zone now serves. Exported by the leader of the \
+         keyspace's first shard";
         let shipped = self.mirror_bytes.clone();
         all.register_with_unit("mirror_generation", bytes, Unit::Bytes, shipped);
         let backups = "Age of the data in a keyspace's last complete backup. Exported by the leader of the keyspace's first shard";

@@ -101,8 +101,9 @@ pub enum RunError {
 const fn advice(error: &StorageError) -> &'static str {
     match error {
         StorageError::Torn { .. } => {
-            ". To recover, first check that this node's zone accepts writes while the node is down. That proves that the other nodes \
-             have every acknowledged write. If so, start this node once with --accept-torn-log to discard the incomplete end of the WAL"
+            ". To recover, leave this node stopped and check that its zone still accepts writes. If it does, the other nodes have \
+             every acknowledged write, and you can start this node once with --accept-torn-log to discard the incomplete end of the \
+             WAL"
         }
         StorageError::MissingValueFiles { .. } => {
             ". No record was changed. Restore the missing files to store/values in the data directory. If you cannot, move the data \

@@ -260,6 +260,6 @@ fn server(access: &Access) -> Server<Stack<Access, Identity>> {
 
 fn report(what: &'static str, error: Option<impl std::error::Error>) {
     if let Some(error) = error {
-        tracing::error!(what, %error, "a server stopped with an error");
+        tracing::error!(what, %error, "one of the node's network servers stopped with an error");
     }
 }

@@ -130,7 +130,7 @@ impl AdminService {
         self.conditioner()?;
         if from == to {
             let message = format!(
-                "a fault applies to the link between two different zones, but both zones are {from:?}"
+                "cannot inject a network fault between zone {from:?} and itself; specify two different zones"
             );
             return Err(Failure::invalid("INVALID_ARGUMENT", message));
         }

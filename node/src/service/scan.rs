@@ -91,8 +91,8 @@ impl Source {
             return Ok(Self::Level(level));
         }
         if scan.keys_only || scan.conflicts_only {
-            let message =
-                "`stamped` cannot be combined with `keys_only` or `conflicts_only` in a scan";
+            let message = "a scan that requests version stamps for a transaction (`stamped`) cannot also set `keys_only` \
+                           or `conflicts_only`";
             return Err(Failure::invalid("INVALID_ARGUMENT", message));
         }
         Ok(Self::Stamped)

@@ -65,7 +65,9 @@ fn after_all(catalog: &Catalog, users: &Users, asks: &[UsersAsk]) -> Result<User
 fn lost(name: &str, asks: &[UsersAsk]) -> String {
     let or_stay = match asks {
         [UsersAsk::UserCreate { roles, .. }, ..] if !roles.contains("operator") => {
-            format!(", or keep the operator role: kv user create {name} --role operator")
+            format!(
+                ", or create the user with the operator role: kv user create {name} --role operator"
+            )
         }
         _ => String::new(),
     };

@@ -43,7 +43,7 @@ fn check_change(change: &MapChange) -> Result<(), Error> {
     let mut names = BTreeSet::new();
     for (name, _) in &change.fields {
         within(
-            "the field name length in bytes",
+            "the length of a field name in bytes",
             name.len(),
             FIELD_SIZE_BYTES_MAX,
         )?;

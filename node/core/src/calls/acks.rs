@@ -219,8 +219,8 @@ impl Group {
         let policy = &keyspace.ok_or(Error::KeyspaceNotFound)?.policy;
         if policy.mode == Mode::Snapshot && zones > 1 {
             let level = format!(
-                "zones:{zones} for writes to a snapshot keyspace (other zones receive its writes only in periodic snapshots; to send \
-                 a snapshot now and wait for it, run: kv mirror now KEYSPACE)"
+                "a write to a snapshot keyspace cannot wait for zones:{zones}, because other zones receive writes only in periodic \
+                 snapshots. To send a snapshot now and wait for it, run: kv mirror now KEYSPACE"
             );
             return Err(Error::LevelUnsupported { level });
         }

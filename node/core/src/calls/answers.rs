@@ -177,7 +177,7 @@ pub(crate) fn written(op_id: OpId, outcome: WriteOutcome) -> Result<Response, Er
         WriteOutcome::OutcomeUnknown => Err(Error::OutcomeUnknown { op_id }),
         WriteOutcome::OpIdReused => Err(Error::OpIdReused { op_id }),
         WriteOutcome::Locked => Err(Error::Overloaded {
-            what: "a transaction has locked the key, and the queue of waiting writes".to_owned(),
+            what: "the queue of writes waiting for a transaction to unlock the key".to_owned(),
         }),
         WriteOutcome::LeaseNotFound => Err(Error::LeaseNotFound),
         WriteOutcome::Moving => Err(Error::KeyspaceMoving),

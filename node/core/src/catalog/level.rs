@@ -97,8 +97,8 @@ impl Level {
         }
         Err(Error::Corruption {
             detail: format!(
-                "the data was written by a newer release: its format version is feature level {self}, but this release supports \
-                 levels up to {}; run the newer release",
+                "the data was written by a newer release: it has feature level {self} (the cluster-wide format version), but this \
+                 release supports levels up to {}; run the newer release",
                 Self::NEWEST
             ),
         })

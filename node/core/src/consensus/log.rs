@@ -178,7 +178,8 @@ impl GroupLog {
             return Ok(());
         };
         if index > applied.min(self.hard.commit) {
-            let problem = format!("entry {index} contains a damaged value and is not applied yet");
+            let problem =
+                format!("Raft log entry {index} contains a damaged value and is not applied yet");
             return Err(damaged(self.group, &problem));
         }
         self.undeleted = self.cut_in_memory(index);

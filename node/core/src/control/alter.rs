@@ -115,8 +115,8 @@ pub(super) fn succeed(
 ) -> Result<KeyspaceId, Error> {
     if catalog.keyspaces.len() >= KEYSPACES_MAX {
         return Err(refused(format!(
-            "this change needs a temporary second keyspace, but the cluster has reached its limit of {KEYSPACES_MAX} keyspaces; \
-             delete an unused one first"
+            "altering the keyspace this way needs a temporary second keyspace, but the cluster has reached its limit of \
+             {KEYSPACES_MAX} keyspaces; delete an unused keyspace first"
         )));
     }
     let id = catalog.next_keyspace;

@@ -47,8 +47,8 @@ pub(super) fn free(
         let found = catalog.keyspaces.get(&keyspace);
         let name = found.map_or("KEYSPACE", |found| found.name.as_str());
         return Err(refused(format!(
-            "several zones lost their lock records and are not granting locks: {}. Check that no client still holds a lock in a zone, \
-             then let that zone grant locks again: kv keyspace unlock {name} --zone ZONE",
+            "these zones are not granting locks, because they lost track of which locks are held: {}. For each zone, check that no \
+             client still holds a lock there, then run: kv keyspace unlock {name} --zone ZONE",
             names.join(", ")
         )));
     }

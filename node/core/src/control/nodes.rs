@@ -61,7 +61,7 @@ pub(super) fn change(catalog: &mut Catalog, ask: NodeAsk) -> Result<Response, Er
         NodeAsk::ZoneRemove { name } => zones::remove(catalog, &name),
         // It needs chance, and is an operation of its own.
         NodeAsk::Admit { .. } => Err(refused(
-            "this request is internal and cannot be sent by a client: nodes use it at startup to register their data directory",
+            "clients cannot send this request: only a starting node sends it, to register its data directory",
         )),
     }
 }

@@ -72,9 +72,8 @@ fn obstacle(
         let heir = heirs.find(|heir| heir.lineage == keyspace.lineage);
         let heir = heir.map_or("NAME", |heir| heir.name.as_str());
         return Some(format!(
-            "keyspace {heir} is waiting for unreplicated writes from {lost}, its former home zone. To abandon those writes: kv \
-             divergence \
-             {heir} --give-up"
+            "keyspace {heir} is waiting for its former home zone, {lost}, to send the writes that were not replicated before the \
+             promotion. To stop waiting and lose those writes: kv divergence {heir} --give-up"
         ));
     }
     if let Some(name) = keyspace.restores() {
@@ -124,8 +123,8 @@ fn sync_obstacle(catalog: &Catalog, keyspace: &Keyspace, (zone, lost): (ZoneId, 
         )
     };
     format!(
-        "keyspace {name} is in sync mode and needs three zones. Instead of retiring {lost}, restart that zone's nodes with empty \
-         disks (on the same or other machines),\n    \
+        "keyspace {name} is in sync mode and needs three zones, so it cannot lose {lost}. Either restart that zone's nodes \
+         with empty disks (on the same or other machines),\n    \
          {alter}\n    \
          (do not use --mode async if the keyspace has locks or conditional writes: each zone would grant locks and check conditions \
          on its own)"

@@ -88,9 +88,8 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Erro
         let names: Vec<&str> = names.into_iter().filter(|name| !name.is_empty()).collect();
         if names.is_empty() {
             return Err(refused(format!(
-                "a keyspace was moved out of zone {name}, but the cluster metadata still refers to the zone; to remove the zone, \
-                 run: kv zone \
-                 retire {name}"
+                "the cluster metadata still lists zone {name} as the former location of a keyspace that was moved. To remove the \
+                 zone, retire it: kv zone retire {name}"
             )));
         }
         return Err(refused(format!(

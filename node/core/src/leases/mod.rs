@@ -357,7 +357,7 @@ fn check_name(name: &Bytes) -> Result<(), Error> {
     }
     if name.len() > LEASE_NAME_BYTES_MAX {
         return Err(Error::TooLarge {
-            what: "the lease name length in bytes".to_owned(),
+            what: "the length of the lease name in bytes".to_owned(),
             found: u64::try_from(name.len()).unwrap_or(u64::MAX),
             limit: u64::try_from(LEASE_NAME_BYTES_MAX).unwrap_or(u64::MAX),
         });

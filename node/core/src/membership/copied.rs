@@ -141,8 +141,8 @@ impl Members {
         admission.progress.went_back(earlier, node.now);
         if self.copy_since.is_none() {
             let detail = format!(
-                "this node was started from an outdated copy of its store: the copy ends at change number {own}, but other nodes know \
-                 that this node had already reached number {earlier}"
+                "this node was started from an outdated copy of its store: the copy's progress counter is {own}, but other nodes \
+                 have already seen this node at {earlier}"
             );
             desk.out.notices.push(Notice::Damaged { detail });
         }

@@ -26,7 +26,7 @@ fn refusal(catalog: &Catalog, old: &Keyspace, (lost, silent_ms): (ZoneId, u64)) 
             catalog.promote_hint(old)
         )
     } else {
-        format!("retire it: kv zone retire {zone}")
+        format!("retire the zone: kv zone retire {zone}")
     };
     Error::InvalidArgument {
         message: format!(
@@ -123,7 +123,9 @@ impl Members {
                 let seconds = RECENT_MS / 1_000;
                 format!("was in contact with {} in the last {seconds} s", peer.name)
             }
-            Some(_) | None => "is the leader of the control group".to_owned(),
+            Some(_) | None => {
+                "is the leader of the Raft group that stores the cluster metadata".to_owned()
+            }
         };
         Err(Error::InvalidArgument {
             message: format!(

@@ -311,7 +311,8 @@ impl Mirrors {
         let keyspace = routed.group.keyspace;
         let asked = self.cuts.get(&keyspace).map_or(0, |cuts| cuts.asked.len());
         if asked >= MIRROR_ASKED_MAX {
-            let what = "the queue of requests waiting for a mirror update".to_owned();
+            let what =
+                "the queue of requests waiting for a new snapshot to reach the mirrors".to_owned();
             desk.answer(routed.origin, Err(Error::Overloaded { what }));
             return;
         }

@@ -51,8 +51,8 @@ impl Group {
             return true;
         }
         let detail = format!(
-            "group {} was started from an outdated copy of its store: the last sent write in this copy is number {given}, but zone {} \
-             has already received later writes from the group",
+            "group {} was started from an outdated copy of its store: the copy shows writes sent up to sequence number {given}, but \
+             zone {} has already received later writes from the group",
             self.id, arrived.from.zone
         );
         context.out.notices.push(Notice::Damaged { detail });

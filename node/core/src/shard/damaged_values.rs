@@ -43,7 +43,7 @@ impl DamagedValues {
                 .ok_or_else(|| {
                     keys::corrupt(
                         stored,
-                        "part of the record is marked as damaged, but no value is stored at that position",
+                        "the byte range that is marked as damaged does not match any value in the record",
                     )
                 })?;
             damaged.0.push((dot, value.clone()));
@@ -95,7 +95,8 @@ impl DamagedValues {
             let range = range.ok_or_else(|| {
                 keys::corrupt(
                     stored,
-                    "cannot rewrite a record that contains a damaged value: the value is missing from the new record or has changed size",
+                    "cannot update a record that has a damaged value: the update must keep that value, but removes it or changes its \
+                     size",
                 )
             })?;
             damaged.push(old.moved_to(range.start));

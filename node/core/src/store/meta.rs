@@ -219,7 +219,7 @@ impl ShardMeta {
         }
         assert!(
             self.received.includes(&self.dropped),
-            "internal error: a shard's list of discarded writes includes writes that the shard never received"
+            "internal error: a shard recorded a write as deleted, but never received that write"
         );
     }
 }

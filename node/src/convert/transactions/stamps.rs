@@ -74,8 +74,8 @@ fn bad_stamp(what: &str) -> Failure {
     Failure::invalid(
         "BAD_TOKEN",
         format!(
-            "a comparison in the transaction has an invalid {what} stamp (version token); read with the `stamped` option, and pass \
-             the returned stamp unchanged"
+            "a comparison in the transaction has an invalid {what} stamp. A stamp identifies the version that was read: to get one, \
+             read with the `stamped` option, then pass it unchanged"
         ),
     )
 }

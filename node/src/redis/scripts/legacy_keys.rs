@@ -97,7 +97,7 @@ impl Redis {
                     tracing::debug!(
                         ?error,
                         database.keyspace,
-                        "cannot move Lua scripts from the keyspace, where an earlier release stored them, to script files; will retry"
+                        "cannot convert Lua scripts that an earlier release stored as keys into script files; will retry"
                     );
                     is_complete = false;
                 }

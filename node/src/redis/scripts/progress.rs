@@ -99,7 +99,7 @@ impl Run {
         }
         if view.unread() > REDIS_SCRIPT_AHEAD_KEYS || view.missing_listing.is_some() {
             self.end(|| {
-                "the script was stopped because it reads keys that have not been loaded yet"
+                "this run of the script was stopped so that the node can first load the keys that the script reads"
                     .to_owned()
             });
         }

@@ -36,8 +36,8 @@ impl Redis {
             } else if let Ok(Err(error)) = timeout(STORE_WAIT, self.put_script_key(text)).await {
                 tracing::debug!(
                     ?error,
-                    "cannot save a Lua script in the keyspace, where earlier releases look for scripts; nodes that are not upgraded \
-                     may not find it"
+                    "cannot save a Lua script as a key; nodes that run an earlier release read scripts from keys and may not find \
+                     this one"
                 );
             }
         };

@@ -148,8 +148,8 @@ pub(super) fn level_of(
         moment.lineage == keyspace.lineage.0 && moment.shards == u32::from(keyspace.shards);
     if !is_alike || shard.0 >= keyspace.shards {
         let message = format!(
-            "this parallel read was started on a different keyspace or shard layout than the current keyspace {}; start the parallel \
-             read again",
+            "this parallel read (a scan split into parts) does not match keyspace {}: it was started on another keyspace or with a \
+             different number of shards. Start the read again",
             keyspace.name
         );
         return Err(Failure::invalid("BAD_TOKEN", message));

@@ -101,13 +101,13 @@ fn ask(
 fn failure(scope: &Scope<'_>, level: ReadLevel, error: Error) -> Failure {
     if error == Error::ViewLost {
         Failure::moment_lost(
-            "the snapshot was closed or not renewed for 30 s, or one of its nodes restarted or is low on disk space",
+            "it was closed, it was not renewed for 30 s, or a node that held it restarted or is low on disk space",
         )
     } else if matches!(
         (level, &error),
         (ReadLevel::Mirror { .. }, Error::Stale { .. })
     ) {
-        Failure::moment_lost("a mirror keeps only its two latest snapshots")
+        Failure::moment_lost("the mirror has replaced it, and keeps only its two latest snapshots")
     } else {
         Failure::named(error, scope.catalog)
     }

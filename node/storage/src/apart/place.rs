@@ -89,7 +89,9 @@ pub(super) fn without(record: &[u8], parts: &[Part]) -> Bytes {
 
 /// The parts of a marked record that lie elsewhere, and the rest of it.
 pub(super) fn parts(record: &[u8]) -> Result<(Vec<Part>, &[u8]), StorageError> {
-    let damaged = || corrupt("cannot decode the value file pointers of a record");
+    let damaged = || {
+        corrupt("a stored record is corrupt: cannot decode its references to values in value files")
+    };
     let (head, mut rest) = record.split_at_checked(HEAD_BYTES).ok_or_else(damaged)?;
     let &[MARK, FORMAT, high, low] = head else {
         return Err(damaged());
@@ -117,7 +119,11 @@ pub(super) fn whole(
     mut read: impl FnMut(Part, &mut [u8]) -> Result<(), StorageError>,
 ) -> Result<Vec<u8>, StorageError> {
     let (parts, mut rest) = parts(record)?;
-    let damaged = || corrupt("the value file pointers of a record overlap");
+    let damaged = || {
+        corrupt(
+            "a stored record is corrupt: two of its references to values in value files overlap",
+        )
+    };
     let value_bytes: usize = parts
         .iter()
         .map(|part| part.range().map_or(0, |range| range.len()))

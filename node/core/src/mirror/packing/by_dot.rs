@@ -210,7 +210,7 @@ impl DotReader {
         };
         let unknown = || {
             RecordError::body(
-                "a batch of mirror data refers to a client that is missing from its client list",
+                "invalid batch of mirror data: a record refers to a client id that the batch does not define",
             )
         };
         let known = self.before.clients.get_mut(place).ok_or_else(unknown)?;

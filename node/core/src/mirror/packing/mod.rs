@@ -98,7 +98,7 @@ impl Incarnations {
     fn at(&self, place: usize) -> Result<(Incarnation, u64), RecordError> {
         let unknown = || {
             RecordError::body(
-                "a batch of mirror data refers to a writer that is missing from its writer list",
+                "invalid batch of mirror data: a record refers to a writer id that the batch does not define",
             )
         };
         self.0.get(place).copied().ok_or_else(unknown)

@@ -232,7 +232,8 @@ impl Node {
         let keyspace = self.catalog.keyspaces.get(&read.keyspace);
         let policy = &keyspace.ok_or(Error::KeyspaceNotFound)?.policy;
         let Query::Get { key } = &read.query else {
-            let level = format!("zones:{count} can be used only to read a single key");
+            let level =
+                format!("the read level zones:{count} can be used only to read a single key");
             return Err(Error::LevelUnsupported { level });
         };
         let asked = match policy.mode {

@@ -265,7 +265,7 @@ impl Group {
         if !anti_entropy::states_are_valid(&states) {
             self.replication.receiver.comparing = None;
             let detail = format!(
-                "cannot decode the keys and versions that Raft group {} received from another zone during anti-entropy repair",
+                "anti-entropy repair of Raft group {} failed: cannot decode the keys and versions received from another zone",
                 self.id
             );
             context.out.notices.push(Notice::Damaged { detail });

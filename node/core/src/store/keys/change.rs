@@ -35,7 +35,8 @@ impl ChangeKey {
         rest(stored)?
             .try_into()
             .map(u64::from_be_bytes)
-            .map_err(|_length| corrupt(stored, "the key has the wrong length for its record type"))
+            .map_err(|_length| corrupt(stored, "the record's storage key has the wrong length: it must end in an 8-byte change \
+             number"))
     }
 
     /// Changes with numbers from `first` to `last`, both included.

@@ -67,7 +67,7 @@ impl MirrorVersionKey {
         let damaged = || {
             corrupt(
                 stored,
-                "the record's storage key does not end in a mirror snapshot number",
+                "the storage key of a mirrored record is too short to end in the 8-byte number of its snapshot",
             )
         };
         let (escaped, generation) = rest(stored)?.split_last_chunk::<8>().ok_or_else(damaged)?;
@@ -114,7 +114,7 @@ impl MirrorChangeKey {
         let (generation, user_key) = rest(stored)?.split_first_chunk::<8>().ok_or_else(|| {
             corrupt(
                 stored,
-                "the record's storage key is too short to contain a mirror snapshot number",
+                "the storage key of a mirrored record is too short to start with the 8-byte number of its snapshot",
             )
         })?;
         Ok((u64::from_be_bytes(*generation), user_key))

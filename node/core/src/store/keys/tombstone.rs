@@ -61,9 +61,12 @@ pub(super) fn read_dot(stored: &[u8]) -> Result<Dot, Error> {
 
 /// The rest of a key, which is sixteen bytes.
 pub(super) fn read_sixteen(stored: &[u8]) -> Result<[u8; 16], Error> {
-    rest(stored)?
-        .try_into()
-        .map_err(|_length| corrupt(stored, "the key has the wrong length for its record type"))
+    rest(stored)?.try_into().map_err(|_length| {
+        corrupt(
+            stored,
+            "the record's storage key has the wrong length: it must end in a 16-byte id",
+        )
+    })
 }
 
 /// Such keys of `incarnation` with counters in `[first, last]`.

@@ -162,7 +162,7 @@ impl Views {
     ) -> Result<(), Error> {
         let now = node.now;
         if self.held.len() >= READ_VIEWS_MAX {
-            let what = "the table of open read views".to_owned();
+            let what = "the table of open read-only transactions".to_owned();
             return Err(Error::Overloaded { what });
         }
         let mut held = HeldView {

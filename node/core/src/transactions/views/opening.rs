@@ -60,7 +60,7 @@ impl Views {
             return Vec::new();
         };
         if self.openings.len() >= READ_VIEWS_MAX {
-            let what = "the table of open read views".to_owned();
+            let what = "the table of open read-only transactions".to_owned();
             desk.answer(origin, Err(Error::Overloaded { what }));
             return Vec::new();
         }
