@@ -325,8 +325,8 @@ mod tests {
         let meant = "kv certs node n1 --host n1.example.com";
         assert!(told("node n1.example.com").contains(meant));
         assert!(told("node 10.0.0.1").contains("kv certs node NODE --host 10.0.0.1"));
-        assert!(told("node n1 --host https://n1:7400").contains("write n1"));
-        assert!(told("node n1 --host n1:7400").contains("write n1"));
+        assert!(told("node n1 --host https://n1:7400").contains("use n1"));
+        assert!(told("node n1 --host n1:7400").contains("use n1"));
         assert!(told("init demo.example").contains("cluster file"));
         certs(folder.path(), "user alice.smith").unwrap();
     }

@@ -206,7 +206,7 @@ pub(crate) enum ClusterCommand {
     Backup(Box<BackupCommand>),
     /// Restore keyspaces from a backup. Restore one keyspace under a new name, or all of them into a new cluster
     Restore(Box<RestoreArgs>),
-    /// Show each stored version of a key, where it was written, and which zones have received it
+    /// Show each stored version of a key. The output includes where it was written and which zones have received it
     Explain(KeyArgs),
     /// List keys with conflicting values from concurrent writes
     Conflicts(ConflictsArgs),
@@ -235,8 +235,8 @@ pub(crate) enum ClusterCommand {
     /// Recover a snapshot keyspace after losing its home (primary) zone. A mirror (read-only copy in another zone) becomes writable and
     /// continues from the last snapshot that it received
     Promote(PromoteArgs),
-    /// After `kv promote`, list the writes that the old home (primary) zone had not replicated to the new one, and show which of them
-    /// have been recovered
+    /// List the writes that are missing after `kv promote`. These are the writes that the old home (primary) zone had not replicated
+    /// to the new one. The list shows which of them have been recovered
     Divergence(DivergenceArgs),
     /// Show the state of zones, nodes and keyspaces, and any problems
     Status,

@@ -196,14 +196,14 @@ mod tests {
                     zone: "us".into(),
                     ..good()
                 },
-                "zone \"us\" but is registered in zone \"eu\"",
+                "its zone as \"us\" but is registered in zone \"eu\"",
             ),
             (
                 Handshake {
                     name: "n4".into(),
                     ..good()
                 },
-                "with the name \"n4\" but is registered as \"n2\"",
+                "its name as \"n4\" but is registered as \"n2\"",
             ),
             (Handshake::default(), "protocol version 0"),
         ];

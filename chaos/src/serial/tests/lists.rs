@@ -54,8 +54,8 @@ fn a_cycle_is_told_with_keys_and_values() {
         [
             "T1 = process 1001 ok [[:r 1 [1]] [:r 2 []]]",
             "T0 = process 1000 ok [[:append 1 1] [:append 2 1]]",
-            "T1 < T0: T1 read nothing of key 2, without 1, which T0 wrote",
-            "T0 < T1: T1 read 1 of key 1, which T0 wrote",
+            "T1 < T0: T1 read nothing from key 2 and missed 1, which T0 wrote",
+            "T0 < T1: T1 read 1 from key 1, which T0 wrote",
         ]
     );
 }

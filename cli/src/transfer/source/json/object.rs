@@ -181,7 +181,7 @@ mod tests {
             (r#"{"key":"a","fields_base64":{"b":"1"}}"#, "base64"),
             (r#"{"key":"a","value":{"b":1}}"#, "--json-values"),
             (r#"{"key":"a","value":null}"#, "--nulls"),
-            (r#"{"key":"a","key":"b","value":"1"}"#, "duplicates"),
+            (r#"{"key":"a","key":"b","value":"1"}"#, "an earlier field"),
             (r#"{"key":"a"}"#, "--value"),
             (r#"{"id":1,"name":"x"}"#, "--key"),
             ("{}", "--key"),
