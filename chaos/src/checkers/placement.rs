@@ -169,7 +169,11 @@ mod tests {
         catalog.members.mirrors.insert(place, mirror(&[1, 2, 1]));
         assert_eq!(misplaced(&catalog), None);
         catalog.members.mirrors.insert(place, mirror(&[1, 1, 1]));
-        assert!(misplaced(&catalog).unwrap().contains("of mirrors"));
+        assert!(
+            misplaced(&catalog)
+                .unwrap()
+                .contains("mirrors are not spread")
+        );
     }
 
     #[test]

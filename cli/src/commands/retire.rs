@@ -134,7 +134,7 @@ mod tests {
         });
         let told = progress(&zone).unwrap();
         assert!(
-            told.contains("compare") && told.ends_with("waiting for a, b"),
+            told.contains("compare") && told.ends_with("to finish in: a, b"),
             "{told}"
         );
     }
