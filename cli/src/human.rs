@@ -64,8 +64,22 @@ fn quoted(bytes: &[u8], chars_max: usize) -> String {
 
 /// So many keys.
 pub(crate) fn keys<N: std::fmt::Display + PartialEq + From<u8>>(count: N) -> String {
-    let noun = if count == N::from(1) { "key" } else { "keys" };
-    format!("{count} {noun}")
+    counted(count, "key", "keys")
+}
+
+/// So many records.
+pub(crate) fn records<N: std::fmt::Display + PartialEq + From<u8>>(count: N) -> String {
+    counted(count, "record", "records")
+}
+
+/// A count with the words that fit it: `1 key has`, `2 keys have`.
+pub(crate) fn counted<N: std::fmt::Display + PartialEq + From<u8>>(
+    count: N,
+    one: &str,
+    several: &str,
+) -> String {
+    let words = if count == N::from(1) { one } else { several };
+    format!("{count} {words}")
 }
 
 /// Milliseconds as a flag takes them; nothing for none.
@@ -74,6 +88,17 @@ pub(crate) fn millis(ms: u64) -> String {
         0 => String::new(),
         ms if ms.is_multiple_of(1000) => format!("{}s", ms / 1000),
         ms => format!("{ms}ms"),
+    }
+}
+
+/// Like [`millis`], in the largest exact unit: `7d`. A read level does not use it, because it also appears in `--json` output.
+pub(crate) fn duration(ms: u64) -> String {
+    match ms {
+        0 => String::new(),
+        ms if ms.is_multiple_of(86_400_000) => format!("{}d", ms / 86_400_000),
+        ms if ms.is_multiple_of(3_600_000) => format!("{}h", ms / 3_600_000),
+        ms if ms.is_multiple_of(60_000) => format!("{}m", ms / 60_000),
+        ms => millis(ms),
     }
 }
 
@@ -247,6 +272,10 @@ fn way_out(error: &Error) -> &'static str {
     if error.reason() == reason::NOT_HOME_ZONE {
         "\nto read this zone's read-only copy, which may be a few seconds old, add --level eventual. \
          To send reads and writes to the home (primary) zone, add --forward"
+    } else if error.reason() == reason::CORRUPTION {
+        "\nto find the node with the damage, run: kv health\n\
+         That node's log lists the affected keys. Overwrite or delete them, or replace the node's disk \
+         (see \"Damaged values\" in docs/operations/disaster-recovery.md)"
     } else {
         ""
     }
@@ -298,8 +327,10 @@ pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
         (0, false) => "mirror state unknown".to_owned(),
         (0, true) => "no snapshot received yet".to_owned(),
         (generation, _) => format!(
-            "snapshot number {generation}, {} ms old, {} keys and {} bytes transferred",
-            zone.age_ms, zone.keys, zone.bytes
+            "snapshot number {generation}, {} ms old, {} and {} bytes transferred",
+            zone.age_ms,
+            keys(zone.keys),
+            zone.bytes
         ),
     };
     let receiving = if zone.receiving {
@@ -329,9 +360,10 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Stri
     };
     let lacking = match divergence.lacking_keys {
         0 => String::new(),
-        keys => {
+        count => {
             format!(
-                " The transfer of a newer snapshot did not finish, so the mirror lacked the latest changes to at least {keys} keys."
+                " The transfer of a newer snapshot did not finish, so the mirror lacked the latest changes to at least {}.",
+                keys(count)
             )
         }
     };
@@ -356,8 +388,10 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Stri
 /// How much has come back to a shard.
 pub(crate) fn returned_counts(shard: u32, page: &admin::ReturnedResponse) -> String {
     format!(
-        "shard {shard}: the old home zone accepted {} writes after the snapshot; {} key versions were recovered, across {} keys",
-        page.writes, page.versions, page.keys
+        "shard {shard}: the old home zone accepted {} after the snapshot; {} recovered, across {}",
+        counted(page.writes, "write", "writes"),
+        counted(page.versions, "key version was", "key versions were"),
+        keys(page.keys)
     )
 }
 
@@ -382,6 +416,28 @@ mod tests {
         assert_eq!(age(Duration::from_millis(3_400)), "3.4 s");
         assert_eq!(age(Duration::from_mins(5)), "5 min");
         assert_eq!(age(Duration::from_hours(72)), "3 d");
+    }
+
+    #[test]
+    fn durations_have_the_largest_exact_unit_and_parse_back() {
+        for (ms, text) in [
+            (604_800_000, "7d"),
+            (7_200_000, "2h"),
+            (300_000, "5m"),
+            (90_000, "90s"),
+            (1_500, "1500ms"),
+        ] {
+            assert_eq!(duration(ms), text);
+            assert_eq!(crate::parse::duration(text), Ok(Duration::from_millis(ms)));
+        }
+    }
+
+    #[test]
+    fn only_one_is_singular() {
+        assert_eq!(
+            [0_u64, 1, 2].map(records),
+            ["0 records", "1 record", "2 records"]
+        );
     }
 
     #[test]
@@ -429,6 +485,7 @@ mod tests {
         let told = refused(reason::NOT_HOME_ZONE);
         assert!(told.contains("--level eventual") && told.contains("--forward"));
         assert!(!refused(reason::NO_QUORUM).contains("--level"));
+        assert!(refused(reason::CORRUPTION).contains("run: kv health\n"));
     }
 
     #[test]

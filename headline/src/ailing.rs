@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use meridian_proto::admin::v1 as pb;
 
 use crate::finding::Finding;
+use crate::remedy::RETIRE_NEEDS_QUORUM;
 use crate::survey::Survey;
 use crate::words::{DAY_MS, listed, moment};
 
@@ -15,7 +16,12 @@ const LAG_MS: u64 = 5_000;
 const CERTIFICATE_MS: u64 = 14 * DAY_MS;
 
 pub(crate) fn findings(survey: &Survey<'_>) -> Vec<Finding> {
-    let mut found: Vec<Finding> = survey.topology.zones.iter().filter_map(retiring).collect();
+    let mut found: Vec<Finding> = survey
+        .topology
+        .zones
+        .iter()
+        .filter_map(|zone| retiring(survey, zone))
+        .collect();
     for status in survey.statuses() {
         found.extend(
             [
@@ -37,7 +43,7 @@ pub(crate) fn findings(survey: &Survey<'_>) -> Vec<Finding> {
             status
                 .keyspaces
                 .iter()
-                .filter_map(|one| keyspace(one, &status.zone, survey.now_ms)),
+                .filter_map(|one| keyspace(survey, one, &status.zone)),
         );
     }
     found.extend(
@@ -72,14 +78,15 @@ pub(crate) fn not_serving(survey: &Survey<'_>) -> Option<Finding> {
     )
 }
 
-fn retiring(zone: &pb::Zone) -> Option<Finding> {
+fn retiring(survey: &Survey<'_>, zone: &pb::Zone) -> Option<Finding> {
     let name = zone.retiring.as_ref().map(|_| &zone.name)?;
+    let what = format!("Zone {name} is being retired");
+    if survey.lacks_quorum() {
+        return Some(Finding::warn(what, &format!("{RETIRE_NEEDS_QUORUM}.")));
+    }
     let advice =
         "The removal of the zone from the cluster continues automatically. To follow its progress:";
-    Some(
-        Finding::warn(format!("Zone {name} is being retired"), advice)
-            .by(format!("kv zone retire {name}")),
-    )
+    Some(Finding::warn(what, advice).by(format!("kv zone retire {name}")))
 }
 
 fn disk(status: &pb::StatusResponse) -> Option<Finding> {
@@ -144,7 +151,7 @@ fn unreachable(status: &pb::StatusResponse, only: &pb::OnlyHere) -> Finding {
     )
 }
 
-fn keyspace(status: &pb::KeyspaceStatus, zone: &str, now_ms: u64) -> Option<Finding> {
+fn keyspace(survey: &Survey<'_>, status: &pb::KeyspaceStatus, zone: &str) -> Option<Finding> {
     let pb::Keyspace { name, mode, .. } = status.keyspace.as_ref()?;
     if let Some(lost) = status.disk_lost_zones.first() {
         if mode != "snapshot" {
@@ -165,7 +172,7 @@ fn keyspace(status: &pb::KeyspaceStatus, zone: &str, now_ms: u64) -> Option<Find
                 what,
                 "To accept writes again, promote a zone that has a mirror (read-only copy) of the keyspace:",
             )
-            .by(format!("kv promote {name} --zone ZONE --force"))
+            .by(survey.promotion(name))
             .at(lost),
         );
     }
@@ -188,7 +195,10 @@ fn keyspace(status: &pb::KeyspaceStatus, zone: &str, now_ms: u64) -> Option<Find
             .by("kv lag"),
         );
     }
-    let until = moment(Some(status.locks_from_ms).filter(|ms| *ms > 0)?, now_ms);
+    let until = moment(
+        Some(status.locks_from_ms).filter(|ms| *ms > 0)?,
+        survey.now_ms,
+    );
     let of_zone = if mode == "sync" {
         String::new()
     } else {

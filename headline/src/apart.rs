@@ -1,6 +1,7 @@
 //! Zones and nodes that are not heard. What is said of a zone is not said of its nodes again.
 
 use crate::finding::Finding;
+use crate::remedy::RETIRE_NEEDS_QUORUM;
 use crate::survey::{Node, Survey};
 use crate::words::listed;
 
@@ -44,13 +45,13 @@ fn isolated(survey: &Survey<'_>, zone: &str, ms: u64) -> Finding {
             MEND,
         );
     }
+    let what = format!("Zone {zone} has been down or partitioned {since}");
+    if survey.lacks_quorum() {
+        return Finding::bad(what, &format!("{RETIRE_NEEDS_QUORUM}."));
+    }
     let advice = "If the zone will come back, wait: its unreplicated writes are safe on its disks. If it is permanently lost, read \
         docs/operations/disaster-recovery.md first. Then remove the zone from the cluster:";
-    Finding::bad(
-        format!("Zone {zone} has been down or partitioned {since}"),
-        advice,
-    )
-    .by(format!("kv zone retire {zone}"))
+    Finding::bad(what, advice).by(format!("kv zone retire {zone}"))
 }
 
 fn pair(survey: &Survey<'_>, (one, other): (&str, &str)) -> Option<Finding> {

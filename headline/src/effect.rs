@@ -149,7 +149,7 @@ fn mirrored(survey: &Survey<'_>, gone: &[&str]) -> impl Iterator<Item = String> 
             stale.push(name);
         }
     }
-    let homeless = (!homeless.is_empty()).then(|| promotion_needed(&homeless));
+    let homeless = (!homeless.is_empty()).then(|| promotion_needed(survey, &homeless));
     let stale = (!stale.is_empty()).then(|| {
         let subject = keyspaces_doing(&stale, "serves", "serve");
         format!("{subject} stale data in zones that cannot reach the home (primary) zone")
@@ -158,18 +158,16 @@ fn mirrored(survey: &Survey<'_>, gone: &[&str]) -> impl Iterator<Item = String> 
 }
 
 /// The sentence for snapshot keyspaces whose home zone is unreachable.
-fn promotion_needed(names: &[&str]) -> String {
+fn promotion_needed(survey: &Survey<'_>, names: &[&str]) -> String {
     let subject = keyspaces_doing(
         names,
         "has an unreachable home (primary) zone",
         "have unreachable home (primary) zones",
     );
-    let name = match names {
-        [only] => *only,
-        _ => "KEYSPACE",
-    };
+    let example = if names.len() > 1 { "for example, " } else { "" };
+    let command = survey.promotion(names.first().copied().unwrap_or("KEYSPACE"));
     format!(
-        "{subject}. To accept writes in another zone, promote that zone's read-only mirror (kv promote {name} --zone ZONE --force)"
+        "{subject}. To accept writes in another zone, promote that zone's read-only mirror ({example}{command})"
     )
 }
 

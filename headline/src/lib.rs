@@ -4,6 +4,7 @@
 //! ```text
 //! survey   who has answered, and who hears whom      apart    zones and nodes that are not heard
 //! effect   what is refused where, and what waits     ailing   what else is amiss: disks, clocks, copies
+//! remedy   what a suggested command needs to know
 //! ```
 //!
 //! What it is not: it asks nobody, and has no clock.
@@ -14,6 +15,7 @@ mod ailing;
 mod apart;
 mod effect;
 mod finding;
+mod remedy;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -23,6 +25,7 @@ use meridian_proto::admin::v1 as pb;
 use serde::Serialize;
 
 pub use finding::{Finding, Severity};
+pub use remedy::{RETIRE_NEEDS_QUORUM, lacks_quorum, mirror_to_promote};
 use survey::Survey;
 use words::counted;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use meridian_proto::admin::v1 as pb;
 
+use crate::remedy;
 use crate::words::moment;
 
 /// A member of the cluster, and what it says if it answers.
@@ -79,6 +80,18 @@ impl<'a> Survey<'a> {
 
     pub(crate) fn statuses(&self) -> impl Iterator<Item = &'a pb::StatusResponse> {
         self.nodes.iter().filter_map(|node| node.status)
+    }
+
+    pub(crate) fn lacks_quorum(&self) -> bool {
+        let answers: Vec<_> = self.statuses().collect();
+        remedy::lacks_quorum(&answers)
+    }
+
+    /// The command that promotes a mirror of the keyspace. It has a placeholder if no mirror responds.
+    pub(crate) fn promotion(&self, keyspace: &str) -> String {
+        let answers: Vec<_> = self.statuses().collect();
+        let zone = remedy::mirror_to_promote(self.topology, &answers, keyspace).unwrap_or("ZONE");
+        format!("kv promote {keyspace} --zone {zone} --force")
     }
 
     pub(crate) fn answers(&self, zone: &str) -> bool {

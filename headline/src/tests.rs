@@ -21,6 +21,7 @@ impl Cluster {
             node: node.into(),
             zone: zone_of(node),
             serving: true,
+            control_leader: "c1".into(),
             peers: NODES
                 .into_iter()
                 .filter(|other| *other != node)
@@ -163,6 +164,26 @@ fn a_zone_that_nobody_reaches_may_be_lost() {
     assert_eq!(
         headline.findings[0].command.as_deref(),
         Some("kv zone retire a")
+    );
+}
+
+#[test]
+fn no_zone_is_retired_without_a_control_quorum() {
+    let cluster = a_is_cut_off()
+        .without("a")
+        .with("c1", |one| one.control_leader.clear());
+    let headline = cluster.says("Zone a has been down or partitioned since 14:02 UTC. Keyspace orders rejects \
+        writes in a. Other requests are served normally. At least 1 write is waiting to be replicated.");
+    assert_eq!(headline.findings[0].command, None);
+    assert!(headline.findings[0].advice.contains("has no quorum"));
+}
+
+#[test]
+fn the_promotion_names_a_mirror_that_responds() {
+    Cluster::well().cut("b", &["a", "c"]).without("b").says(
+        "Zone b has been down or partitioned since 14:02 UTC. Keyspace orders rejects writes in b. Keyspace prices has an \
+        unreachable home (primary) zone. To accept writes in another zone, promote that zone's read-only mirror (kv promote \
+        prices --zone a --force). Other requests are served normally.",
     );
 }
 

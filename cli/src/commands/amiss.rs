@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use meridian_client::proto::admin::v1 as wire;
+use meridian_headline::{RETIRE_NEEDS_QUORUM, lacks_quorum, mirror_to_promote};
 use serde_json::{Value, json};
 
 use crate::human;
@@ -162,8 +163,45 @@ pub(super) fn unconnected(status: &wire::StatusResponse) -> Vec<&str> {
     peers.map(|peer| peer.node.as_str()).collect()
 }
 
+/// What to do about a keyspace of which a zone has lost its replicas.
+fn after_disk_loss(
+    keyspace: &wire::Keyspace,
+    topology: &wire::TopologyResponse,
+    answers: &[&wire::StatusResponse],
+) -> String {
+    let name = &keyspace.name;
+    if keyspace.mode == "snapshot" {
+        let mirror = mirror_to_promote(topology, answers, name).unwrap_or("ZONE");
+        return format!(
+            "To accept writes again, promote a zone that has a mirror (read-only copy) of the keyspace: kv promote {name} \
+             --zone {mirror} --force"
+        );
+    }
+    let rebuilt = "These replicas are rebuilt automatically from the other zones, once all of those zones are reachable";
+    let silent = topology.zones.iter().find(|zone| {
+        !zone.witness
+            && topology
+                .nodes
+                .iter()
+                .any(|node| node.zone == zone.name && !node.awaited)
+            && answers.iter().all(|status| status.zone != zone.name)
+    });
+    match silent.map(|zone| &zone.name) {
+        None => rebuilt.to_owned(),
+        Some(_) if lacks_quorum(answers) => format!("{rebuilt}. {RETIRE_NEEDS_QUORUM}"),
+        Some(zone) => format!(
+            "{rebuilt}. If zone {zone} is permanently down, remove it with: kv zone retire {zone}"
+        ),
+    }
+}
+
 /// What a node of a zone says of a keyspace that is not as it should be, a line each.
-pub(super) fn warnings((node, zone): (&str, &str), status: &wire::KeyspaceStatus) -> Vec<String> {
+pub(super) fn warnings(
+    (node, zone): (&str, &str),
+    status: &wire::KeyspaceStatus,
+    topology: &wire::TopologyResponse,
+    answers: &[&wire::StatusResponse],
+) -> Vec<String> {
     let Some(keyspace) = &status.keyspace else {
         return Vec::new();
     };
@@ -182,15 +220,7 @@ pub(super) fn warnings((node, zone): (&str, &str), status: &wire::KeyspaceStatus
     }
     if !status.disk_lost_zones.is_empty() {
         let zones = status.disk_lost_zones.join(", ");
-        let way = if keyspace.mode == "snapshot" {
-            format!(
-                "To accept writes again, promote a zone that has a mirror (read-only copy) of the keyspace: kv promote {name} \
-                 --zone ZONE --force"
-            )
-        } else {
-            "These replicas are rebuilt automatically from the other zones, once all of those zones are reachable. If one \
-             of them is permanently down, remove it with: kv zone retire ZONE".to_owned()
-        };
+        let way = after_disk_loss(keyspace, topology, answers);
         warnings.push(format!(
             "\n{node}: zone {zones} lost its disks, and with them that zone's replicas of keyspace {name}. {way}"
         ));
@@ -287,7 +317,8 @@ mod tests {
             }),
             ..wire::KeyspaceStatus::default()
         };
-        assert!(warnings(("n1", "b"), &well).is_empty());
+        let topology = wire::TopologyResponse::default();
+        assert!(warnings(("n1", "b"), &well, &topology, &[]).is_empty());
         let ill = wire::KeyspaceStatus {
             degraded_zones: vec!["a".to_owned()],
             breach_lag_ms: 7_000,
@@ -295,7 +326,7 @@ mod tests {
             locks_from_ms: 1_800_000_000_000,
             ..well
         };
-        let said = warnings(("n1", "b"), &ill).concat();
+        let said = warnings(("n1", "b"), &ill, &topology, &[]).concat();
         assert!(
             said.contains("k is degraded: it acknowledges writes without waiting for a"),
             "{said}"

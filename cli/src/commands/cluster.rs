@@ -163,7 +163,8 @@ fn as_text(topology: &wire::TopologyResponse, nodes: &[Answered]) -> String {
                 level if level == "linearizable" => String::new(),
                 level => format!(", read level {level}"),
             };
-            format!("  {name} ({mode}, {shards} shards{read_level})")
+            let shards = human::counted(shards, "shard", "shards");
+            format!("  {name} ({mode}, {shards}{read_level})")
         })
         .collect();
     let level = level(nodes).map_or_else(String::new, |level| format!(", feature level {level}"));
@@ -182,6 +183,7 @@ fn as_text(topology: &wire::TopologyResponse, nodes: &[Answered]) -> String {
     let retiring = topology.zones.iter().filter_map(retire::progress);
     text.extend(retiring.flat_map(|line| ["\n".to_owned(), line]));
     text.extend(cut_off::lines(&seen));
+    let statuses: Vec<_> = seen.iter().filter_map(|node| node.status).collect();
     for (node, answer) in nodes {
         if let Ok(status) = answer {
             text.extend(refusals(&node.node, status));
@@ -193,7 +195,12 @@ fn as_text(topology: &wire::TopologyResponse, nodes: &[Answered]) -> String {
                 .flat_map(|status| tls::warnings(&node.node, status, SystemTime::now())),
         );
         for keyspace in answer.iter().flat_map(|status| &status.keyspaces) {
-            text.extend(warnings((&node.node, &node.zone), keyspace));
+            text.extend(warnings(
+                (&node.node, &node.zone),
+                keyspace,
+                topology,
+                &statuses,
+            ));
         }
         for difference in answer.iter().flat_map(|status| &status.differences) {
             text.extend(["\n", &node.node, ": ", difference]);

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meridian_client::proto::admin::v1 as wire;
+use meridian_headline::{RETIRE_NEEDS_QUORUM, lacks_quorum};
 use serde_json::{Value, json};
 
 use crate::human;
@@ -73,7 +74,9 @@ pub(super) fn lines(nodes: &[Seen<'_>]) -> Vec<String> {
         .into_iter()
         .map(|silence| silence.line("node"));
     let waits = waiting(&nodes, |from, to| is_cut(from, to) || is_cut(to, from));
-    let lost = lost_zones(&nodes, &cuts).map(way_out);
+    let answers: Vec<_> = nodes.iter().filter_map(|node| node.status).collect();
+    let is_leaderless = lacks_quorum(&answers);
+    let lost = lost_zones(&nodes, &cuts).map(|zone| way_out(zone, is_leaderless));
     zones.chain(alone).chain(waits).chain(lost).collect()
 }
 
@@ -96,7 +99,10 @@ fn lost_zones<'a>(nodes: &[Seen<'a>], cuts: &[Pair<'a>]) -> impl Iterator<Item =
     lost.into_iter()
 }
 
-fn way_out(zone: &str) -> String {
+fn way_out(zone: &str, is_leaderless: bool) -> String {
+    if is_leaderless {
+        return format!("\nzone {zone} is unreachable and may be lost. {RETIRE_NEEDS_QUORUM}");
+    }
     format!(
         "\nzone {zone} is unreachable and may be lost. If the outage is temporary, wait: the zone's unreplicated writes are safe on \
          its disks. If the zone is permanently lost, remove it from the cluster with: kv zone retire {zone}"
@@ -275,6 +281,7 @@ mod tests {
         };
         wire::StatusResponse {
             zone: zone.to_owned(),
+            control_leader: "n1".to_owned(),
             peers: NODES.iter().map(peer).collect(),
             waiting: waits.iter().map(waiting).collect(),
             ..wire::StatusResponse::default()
@@ -304,6 +311,15 @@ mod tests {
                 "If the zone is permanently lost, remove it from the cluster with: kv zone retire c"
             ),
             "{lost}"
+        );
+        let leaderless = wire::StatusResponse {
+            control_leader: String::new(),
+            ..status("a", &["n3", "n4"], &[])
+        };
+        let stuck = told(&[Some(leaderless.clone()), Some(leaderless), None, None]);
+        assert!(
+            stuck.contains("has no quorum") && !stuck.contains("kv zone retire"),
+            "{stuck}"
         );
         // A zone that hears it will pass on what it has.
         let heard = told(&[misses("a"), misses("a"), Some(status("b", &[], &[])), None]);

@@ -95,7 +95,7 @@ impl Deleted {
         if out.json {
             out.object(&json!({"deleted": deleted, "failed": failed}))?;
         } else {
-            out.line(&format!("deleted {deleted} keys"))?;
+            out.line(&format!("deleted {}", human::keys(deleted)))?;
         }
         if failed > 0 || !is_whole {
             return Err(Failure::some_failed());

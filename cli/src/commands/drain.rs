@@ -15,6 +15,7 @@ use super::topology::topology;
 use crate::app::App;
 use crate::args::DrainArgs;
 use crate::exit::{Done, Failure, Outcome};
+use crate::human;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -134,7 +135,8 @@ async fn rest(app: &mut App<'_>, admin: &Admin, (name, wait): (&str, Duration)) 
             "node {name} has transferred leadership of all its shards and will not lead any until it restarts. Restart it now"
         ),
         _ => format!(
-            "node {name} still leads {led} shards, because no other node can take over their leadership"
+            "node {name} still leads {}, because no other node can take over the leadership",
+            human::counted(led, "shard", "shards")
         ),
     };
     if app.out.json {

@@ -115,7 +115,7 @@ fn check(admin: &Admin, pair: &PairArgs) -> Result<(), Failure> {
 /// Nodes that are down are named, and need not be told: they keep no faults over a restart. A refusal fails the
 /// command, and so does nobody's answer.
 fn report(app: &mut App<'_>, answers: &Answers) -> Outcome {
-    let mut told = 0;
+    let mut told = 0_u32;
     for (node, answer) in answers {
         match answer {
             Ok(()) => told += 1,
@@ -133,7 +133,8 @@ fn report(app: &mut App<'_>, answers: &Answers) -> Outcome {
         return Err(Failure::incomplete());
     }
     app.out.hint(&format!(
-        "ok, network fault simulation updated on {told} nodes"
+        "ok, network fault simulation updated on {}",
+        human::counted(told, "node", "nodes")
     ));
     Ok(Done::AsAsked)
 }

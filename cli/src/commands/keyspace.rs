@@ -196,7 +196,7 @@ pub(crate) async fn failover(
 /// What its policy says beyond the mode, as the flags that would say it.
 fn details(keyspace: &wire::Keyspace) -> String {
     let policy = keyspace.policy.clone().unwrap_or_default();
-    let millis = human::millis;
+    let duration = human::duration;
     let read_level = Some(human::read_level(&policy)).filter(|level| level != "linearizable");
     let conflicts = Some(policy.conflicts.clone()).filter(|word| word != "siblings");
     let flags = [
@@ -204,12 +204,12 @@ fn details(keyspace: &wire::Keyspace) -> String {
         ("ack", policy.ack),
         ("on-zone-loss", policy.on_zone_loss),
         ("home", policy.home),
-        ("interval", millis(policy.interval_ms)),
-        ("max-lag", millis(policy.max_lag_ms)),
+        ("interval", duration(policy.interval_ms)),
+        ("max-lag", duration(policy.max_lag_ms)),
         ("on-breach", policy.on_breach),
         ("read-level", read_level.unwrap_or_default()),
         ("conflicts", conflicts.unwrap_or_default()),
-        ("keep-losers", millis(policy.keep_losers_ms.unwrap_or(0))),
+        ("keep-losers", duration(policy.keep_losers_ms.unwrap_or(0))),
     ];
     let said = flags.iter().filter(|(_, value)| !value.is_empty());
     let mut said: Vec<_> = said

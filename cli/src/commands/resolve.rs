@@ -116,7 +116,7 @@ async fn resolve_all(app: &mut App<'_>, way: &Way, jobs: usize) -> Outcome {
         }
     }
     app.out
-        .hint(&format!("{done} keys resolved, {failed} failed"));
+        .hint(&format!("{} resolved, {failed} failed", human::keys(done)));
     if failed == 0 {
         Ok(Done::AsAsked)
     } else {

@@ -20,6 +20,7 @@ use super::target::{Target, part_of};
 use crate::app::{App, Session};
 use crate::args::{ExportArgs, Format};
 use crate::exit::{Done, Failure, Outcome};
+use crate::human;
 
 const PAGE_KEYS: u32 = 1000;
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
@@ -50,8 +51,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> Outcome {
     if let Some(kept) = earlier(resume.as_ref(), &progress, &args) {
         query.from = after(&kept.last_key)?;
         app.out.hint(&format!(
-            "resuming the export after {} records",
-            kept.exported
+            "resuming the export after {}",
+            human::records(kept.exported)
         ));
         progress = kept;
     }
@@ -196,8 +197,7 @@ impl Export {
         if let Some(key) = last_key {
             self.progress.last_key = BASE64.encode(key);
         }
-        self.bar
-            .set_message(format!("{} records", self.progress.exported));
+        self.bar.set_message(human::records(self.progress.exported));
         self.bar.tick();
         if self.saved.elapsed() >= SAVE_INTERVAL {
             self.save()?;
@@ -253,7 +253,8 @@ impl Export {
             app.out.hint(&hint);
         }
         if is_output {
-            app.out.hint(&format!("exported {exported} records"));
+            app.out
+                .hint(&format!("exported {}", human::records(exported)));
         } else if app.out.json {
             app.out.object(&json!({
                 "exported": exported,
@@ -262,8 +263,10 @@ impl Export {
                 "seconds": seconds,
             }))?;
         } else {
-            app.out
-                .line(&format!("exported {exported} records in {seconds:.1} s"))?;
+            app.out.line(&format!(
+                "exported {} in {seconds:.1} s",
+                human::records(exported)
+            ))?;
         }
         Ok(Done::AsAsked)
     }
@@ -281,19 +284,26 @@ fn lost(format: Format, (conflicts, expiring, maps): (u64, u64, u64)) -> Vec<Str
              (use --format jsonl to preserve all conflicting values)"
         };
         hints.push(format!(
-            "{conflicts} keys have conflicting values (siblings), and each value was exported as a separate record{lost}"
+            "{} conflicting values (siblings), and each value was exported as a separate record{lost}",
+            human::counted(conflicts, "key has", "keys have")
         ));
     }
     if expiring > 0 && !is_whole {
         hints.push(format!(
-            "{expiring} records were exported without their TTL and will not expire if this file is imported; use \
-             --format jsonl to preserve TTLs"
+            "{} TTL and will not expire if this file is imported; use \
+             --format jsonl to preserve TTLs",
+            human::counted(
+                expiring,
+                "record was exported without its",
+                "records were exported without their"
+            )
         ));
     }
     if maps > 0 && !is_whole {
         hints.push(format!(
-            "{maps} records are maps (like Redis hashes), but this export format stores them as text, so importing the file will \
-             create plain strings; use --format jsonl to preserve maps"
+            "{} (like Redis hashes), but this export format stores maps as text, so importing the file will \
+             create plain strings; use --format jsonl to preserve maps",
+            human::counted(maps, "record is a map", "records are maps")
         ));
     }
     hints

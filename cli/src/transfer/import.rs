@@ -98,8 +98,9 @@ impl Import {
         if earlier.last > 0 {
             let (last, left) = (earlier.last, earlier.left.len());
             app.out.hint(&format!(
-                "resuming the import after {place} {last} of the input; also retrying {left} earlier records that were not confirmed \
-                 as imported"
+                "resuming the import after {place} {last} of the input; also retrying {} not confirmed \
+                 as imported",
+                human::counted(left, "earlier record that was", "earlier records that were")
             ));
         }
         let is_kept =
@@ -286,8 +287,7 @@ impl Import {
 
     fn tick(&self) -> Result<(), Failure> {
         self.bar.set_position(self.entries.read_bytes());
-        self.bar
-            .set_message(format!("{} records", self.tally.imported));
+        self.bar.set_message(human::records(self.tally.imported));
         self.save()
     }
 
@@ -313,7 +313,8 @@ impl Import {
         if !finished && self.resume.is_some() {
             let left = self.unfinished.len();
             out.hint(&if end == End::Complete {
-                format!("run the same command again to retry only the {left} records that were not imported")
+                let left = human::counted(left, "record that was", "records that were");
+                format!("run the same command again to retry only the {left} not imported")
             } else {
                 "run the same command again to resume the import".to_owned()
             });

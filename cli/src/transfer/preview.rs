@@ -86,37 +86,33 @@ pub(super) fn announce(app: &mut App<'_>, source: &Source) {
 }
 
 fn notes(findings: &Findings) -> Vec<String> {
-    let (records, bytes) = (findings.records, findings.bytes);
+    let (records, bytes) = (human::records(findings.records), findings.bytes);
     let mut notes = vec![if findings.is_whole {
-        format!("{records} records, {bytes} bytes")
+        format!("{records}, {bytes} bytes")
     } else {
-        format!(
-            "at least {records} records (the preview read only the beginning of the input stream)"
-        )
+        format!("at least {records} (the preview read only the beginning of the input stream)")
     }];
     if findings.repeated > 0 {
         notes.push(repeated(findings));
     }
     if findings.passed > 0 {
         notes.push(format!(
-            "{} other records would be skipped because they are marked as deleted or have a null value",
-            findings.passed
+            "{} would be skipped (marked as deleted, or with a null value)",
+            human::counted(findings.passed, "other record", "other records")
         ));
     }
     if findings.broken > 0 {
         notes.push(format!(
-            "{} records cannot be read and would be reported as failed",
-            findings.broken
+            "{} cannot be read and would be reported as failed",
+            human::records(findings.broken)
         ));
     }
     notes
 }
 
 fn repeated(findings: &Findings) -> String {
-    let repeated = findings.repeated;
-    format!(
-        "{repeated} records repeat the key of an earlier record; the last value of each key is kept"
-    )
+    let repeated = human::counted(findings.repeated, "record repeats", "records repeat");
+    format!("{repeated} the key of an earlier record; the last value of each key is kept")
 }
 
 fn table(records: &[Record]) -> Vec<String> {

@@ -5,6 +5,7 @@ use std::time::Instant;
 use serde_json::json;
 
 use crate::exit::Failure;
+use crate::human;
 use crate::out::Out;
 
 /// How the reading ended.
@@ -66,8 +67,10 @@ impl Tally {
         }
         let rate = records_per_second(imported, seconds);
         let failed = self.failed;
-        let mut line =
-            format!("imported {imported} records in {seconds:.1} s ({rate:.0}/s), {failed} failed");
+        let mut line = format!(
+            "imported {} in {seconds:.1} s ({rate:.0}/s), {failed} failed",
+            human::records(imported)
+        );
         for (count, what) in [
             (self.skipped, "skipped (key already exists)"),
             (self.expired, "skipped (expired)"),

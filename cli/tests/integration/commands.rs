@@ -186,7 +186,7 @@ async fn a_time_to_live_is_shown_and_survives_a_copy_and_a_choice() {
     let table = bench.kv(&["export", "all.csv"]).await;
     let told = String::from_utf8(table.stderr).unwrap();
     assert!(
-        told.contains("1 keys have conflicting values")
+        told.contains("1 key has conflicting values")
             && told.contains("2 records were exported without their TTL"),
         "{told}"
     );

@@ -123,7 +123,14 @@ pub(crate) fn restored_from_wire(
     let shard = shard.filter(|shard| shard.0 < shards);
     let shard = shard.ok_or_else(|| {
         let asked = request.shard;
-        Failure::keyspace_not_found(&format!("{keyspace} (restore target, shard {asked})"))
+        let failure = Failure::keyspace_not_found(&format!("{keyspace} (restore target, shard {asked})"));
+        match shards.checked_sub(1) {
+            Some(last) => failure.with_message(format!(
+                "cannot restore shard {asked}: it is out of range, because the last shard of the target keyspace (id {keyspace}) \
+                 is shard {last}"
+            )),
+            None => failure,
+        }
     })?;
     let zone = match request.zone.as_str() {
         "" => ZoneId::GLOBAL,

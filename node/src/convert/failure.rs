@@ -71,6 +71,12 @@ impl Failure {
         self
     }
 
+    /// The same failure with a more precise message.
+    pub(crate) fn with_message(mut self, message: String) -> Self {
+        self.0.message = message;
+        self
+    }
+
     /// Names the operation, so that the client may ask again with it.
     pub(crate) fn of_operation(mut self, op_id: Option<OpId>) -> Self {
         self.0.op_id = self.0.op_id.or(op_id);

@@ -109,8 +109,11 @@ const fn advice(error: &StorageError) -> &'static str {
             ". No record was changed. Restore the missing files to store/values in the data directory. If you cannot, move the data \
              directory aside and start the node with an empty one, as you would after a disk failure"
         }
+        StorageError::Corruption { .. } => {
+            ". The node cannot repair this damage. Move the data directory aside, and follow \"Lost disk or machine\" in \
+             docs/operations/disaster-recovery.md"
+        }
         StorageError::Io { .. }
-        | StorageError::Corruption { .. }
         | StorageError::DiskFull { .. }
         | StorageError::Poisoned
         | StorageError::Locked { .. }

@@ -83,7 +83,10 @@ impl<'a> Row<'a> {
         let copied = match (self.full, self.grown) {
             (_, 0) => "full".to_owned(),
             (0, _) => "incremental".to_owned(),
-            (full, _) => format!("incremental ({full} shards full)"),
+            (full, _) => format!(
+                "incremental ({} full)",
+                human::counted(full, "shard", "shards")
+            ),
         };
         [
             self.keyspace.name.clone(),

@@ -12,6 +12,7 @@ use super::change;
 use super::kept::{Kept, Role};
 use crate::app::App;
 use crate::exit::{Done, Failure, Outcome};
+use crate::human;
 
 async fn all(admin: &Admin) -> Result<Kept, Error> {
     let ask = |node: NodeAdmin| async move { node.user_export(wire::UserExportRequest {}).await };
@@ -34,10 +35,19 @@ pub(super) async fn export(app: &mut App<'_>, admin: &Admin, file: Option<&Path>
     } else {
         let file = file.display();
         app.out.line(&format!(
-            "exported {users} users and {roles} roles to {file}"
+            "exported {} to {file}",
+            users_and_roles(users, roles)
         ))?;
     }
     Ok(Done::AsAsked)
+}
+
+fn users_and_roles(users: usize, roles: usize) -> String {
+    format!(
+        "{} and {}",
+        human::counted(users, "user", "users"),
+        human::counted(roles, "role", "roles")
+    )
 }
 
 /// As a whole, or not at all.
@@ -91,7 +101,7 @@ pub(super) async fn import(app: &mut App<'_>, admin: &Admin, file: &Path) -> Out
             .object(&json!({ "users": users, "roles": roles, "behind": behind }))?;
     } else {
         app.out
-            .line(&format!("imported {users} users and {roles} roles"))?;
+            .line(&format!("imported {}", users_and_roles(users, roles)))?;
     }
     if behind.is_empty() {
         return Ok(Done::AsAsked);

@@ -1,0 +1,56 @@
+//! What a suggested command needs to know: which zone to name, and whether the command can work.
+
+use meridian_proto::admin::v1 as pb;
+
+/// Replaces the advice to retire a zone while [`lacks_quorum`] holds.
+pub const RETIRE_NEEDS_QUORUM: &str = "No zone can be retired now, because the control group (the Raft group that stores the \
+    cluster metadata) has no quorum. Restart the unreachable nodes with their existing data, or repair the network. If they are \
+    permanently lost, see \"Loss of the control quorum\" in docs/operations/disaster-recovery.md";
+
+/// Whether nodes have reported their state and none of them reaches a leader of the control group.
+pub fn lacks_quorum(answers: &[&pb::StatusResponse]) -> bool {
+    // A node whose cores did not respond names no leader, even if there is one.
+    let known = || answers.iter().filter(|status| !status.cores_silent);
+    let reaches_leader = |status: &pb::StatusResponse| {
+        let leader = &status.control_leader;
+        let is_silent = status
+            .peers
+            .iter()
+            .any(|peer| peer.node == *leader && peer.silent_ms > 0);
+        // A learner keeps believing in a leader that has stepped down, so that leader's own state counts.
+        let has_stepped_down =
+            known().any(|own| own.node == *leader && own.control_leader != *leader);
+        !(leader.is_empty() || is_silent || has_stepped_down)
+    };
+    known().next().is_some() && !known().copied().any(reaches_leader)
+}
+
+/// The first zone that responds and has an intact mirror of the keyspace. It need not have the newest snapshot.
+pub fn mirror_to_promote<'a>(
+    topology: &'a pb::TopologyResponse,
+    answers: &[&pb::StatusResponse],
+    keyspace: &str,
+) -> Option<&'a str> {
+    let found = topology.keyspaces.iter().find(|one| one.name == keyspace)?;
+    let policy = found.policy.as_ref()?;
+    let has_lost_disks = |zone: &pb::Zone| {
+        answers
+            .iter()
+            .flat_map(|status| &status.keyspaces)
+            .filter(|one| {
+                one.keyspace
+                    .as_ref()
+                    .is_some_and(|own| own.name == keyspace)
+            })
+            .any(|one| one.disk_lost_zones.contains(&zone.name))
+    };
+    let mirror = topology.zones.iter().find(|zone| {
+        !zone.witness
+            && zone.retiring.is_none()
+            && zone.name != policy.home
+            && (policy.zones.is_empty() || policy.zones.contains(&zone.name))
+            && answers.iter().any(|status| status.zone == zone.name)
+            && !has_lost_disks(zone)
+    })?;
+    Some(&mirror.name)
+}
