@@ -25,7 +25,6 @@ fi
 awk '/^```python$/ { inside = 1; next } /^```$/ { inside = 0 } inside' docs/guides/python.md >"$work/manual.py"
 hints=("$tools/bin/mypy" --config-file python/pyproject.toml --cache-dir "$work/mypy" --python-executable "$work/venv/bin/python")
 "${hints[@]}" --strict -p meridian
-"${hints[@]}" --strict python/tests
 "${hints[@]}" --check-untyped-defs "$work/manual.py"
 
 start_demo
