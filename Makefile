@@ -27,6 +27,9 @@ SETUP = deploy/prerequisites.sh; \
 	ROCKSDB_LIB_DIR=$${ROCKSDB_LIB_DIR:-$$(deploy/rocksdb.sh)}; \
 	export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1;
 
+# The prefix of the commands that compile tests. A RUSTC_WRAPPER from the environment takes precedence.
+TEST_SETUP = $(SETUP) export RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/.cargo/unoptimized-tests.sh};
+
 # Builds the binaries that are named after it. PREBUILT=1 skips the build.
 BUILD = $(if $(PREBUILT),true,$(SETUP) KV_COMMIT=$$(git rev-parse --short=12 HEAD 2>/dev/null || true) \
 	cargo build --workspace --profile $(PROFILE) $(FEATURES) $(AS_TESTS))
@@ -54,10 +57,10 @@ bench-binaries: ## Build kv, kv-node, kv-bench and kv-chaos for benchmarks, in t
 	@$(BUILD) --bins
 
 build-tests: ## Compile the tests without running them
-	@$(SETUP) cargo test --workspace $(FEATURES) --no-run
+	@$(TEST_SETUP) cargo test --workspace $(FEATURES) --no-run
 
 test: ## Run all tests of the workspace
-	@$(SETUP) if command -v cargo-nextest >/dev/null; then \
+	@$(TEST_SETUP) if command -v cargo-nextest >/dev/null; then \
 		cargo nextest run --workspace $(FEATURES) --test-threads $$(($$(nproc) + 2)); \
 		cargo test --workspace $(FEATURES) --doc; \
 	else \
@@ -130,11 +133,12 @@ swarm: ## Simulate a range of seeds (FROM=1 SEEDS=200 MODE=async ALTERS=by-seed)
 
 swarm-long: SEEDS = 1000
 swarm-long: FROM := $(shell date +%s)
-swarm-long: ## Simulate new seeds of every mode (SEEDS=1000, about 45 minutes on two cores); run it after changing the core
+swarm-long: ## Simulate new seeds of every mode and run the experiments (SEEDS=1000, about an hour on two cores); run it after changing the core
 	@for mode in async sync snapshot; do $(MAKE) swarm PROFILE=sim FROM=$(FROM) SEEDS=$(SEEDS) MODE=$$mode; done
 	@$(MAKE) swarm PROFILE=sim FROM=$$(($(FROM) + $(SEEDS))) SEEDS=$$(($(SEEDS) / 2)) ALTERS=always
+	@$(MAKE) experiments SEEDS=3
 
-experiments: binaries ## Run the built-in experiments: all on the simulator, some on real processes
+experiments: binaries ## Run the built-in experiments: all on the simulator (SEEDS=3), some on real processes
 	@$(BUILD) --bin kv-chaos
 	@deploy/experiments.sh "$(BIN_DIR)"
 
