@@ -16,10 +16,9 @@ use crate::api::output::{Input, Outputs};
 use crate::catalog::Catalog;
 use crate::catalog::users::Users;
 use crate::config::CoreConfig;
-use crate::consensus::Group;
-use crate::consensus::groups::Groups;
 use crate::consensus::snapshots::Snapshots;
 use crate::consensus::telling::Untold;
+use crate::consensus::{Group, Proposer};
 use crate::desk::Desk;
 use crate::error::{Error, OpenError};
 use crate::ids::{GroupId, NodeId, ShardId, Side};
@@ -30,8 +29,9 @@ use crate::membership::fitness::{is_merged, is_stored};
 use crate::mirror::Mirrors;
 use crate::node::Node;
 use crate::reads::levels::ZoneReads;
+use crate::replica::groups::Groups;
 use crate::replication::rhythm::Rhythm;
-use crate::replication::{Arrived, ReplicationContext};
+use crate::replication::{Arrived, ReplicationContext, Replicator};
 use crate::store::record_cache::RecordCache;
 use crate::time::Now;
 use crate::time::clocks::TimeTold;
@@ -243,9 +243,11 @@ impl Core {
                 self.replicated((shard, to, passed), arrived);
             }
             PeerMessage::RaftSnapshot { group, body } => {
-                let lent = (&self.node, &mut self.desk);
-                let of = (from, group);
-                self.snapshots.take(lent, &mut self.groups, (of, body));
+                let (node, desk, local) =
+                    (&self.node, &mut self.desk, self.groups.group_mut(group));
+                if self.snapshots.take(node, desk, local, from, group, body) {
+                    self.groups.active.insert(group);
+                }
             }
             PeerMessage::Admission(message) => self.admission_message(from, message),
             PeerMessage::Detour(detour) => {
@@ -265,7 +267,7 @@ impl Core {
             return;
         };
         let group = record.id;
-        if self.groups.get(&group).is_some_and(Group::established) {
+        if self.groups.group(group).is_some_and(Group::established) {
             if !(self.members.is_full(&self.node) && is_merged(&arrived.body)) {
                 self.replication_arrived(group, arrived);
             }
@@ -286,7 +288,7 @@ impl Core {
     }
 
     fn raft_message(&mut self, id: GroupId, message: raft::eraftpb::Message) {
-        let Some(group) = self.groups.get_mut(&id) else {
+        let Some(group) = self.groups.group_mut(id) else {
             return;
         };
         if message.to != group.replica.0 {
@@ -306,15 +308,16 @@ impl Core {
 
     /// What must follow every call into a group's Raft.
     pub(crate) fn after_raft(&mut self, id: GroupId) {
-        let Some(group) = self.groups.all.get_mut(&id) else {
+        let Some(replica) = self.groups.all.get_mut(&id) else {
             return;
         };
+        let group = &mut replica.group;
         if group.has_work() || group.has_pages() {
             self.groups.active.insert(id);
         }
         self.snapshots.note(group);
         let change = group.note_role(self.node.config.observe, &mut self.desk);
-        group.say_held((&self.node, &mut self.desk));
+        replica.say_held(&self.node, &mut self.desk);
         if let Some(change) = change {
             self.lead_changed(id, change);
         }
@@ -322,11 +325,11 @@ impl Core {
 
     fn replication_arrived(&mut self, id: GroupId, arrived: Arrived) {
         let views_left = self.views_left_for(&arrived.body);
-        self.with_replication(id, |group, context| {
+        self.with_replication(id, |replication, proposer, context| {
             context.views_left = views_left;
-            group.replication_receive(arrived, context);
+            replication.replication_receive(proposer, arrived, context);
         });
-        self.in_group(id, Group::say_held);
+        self.in_group(id, |replica, (node, desk)| replica.say_held(node, desk));
     }
 
     /// Views that may still be opened, where one is asked for: all groups are counted for that.
@@ -334,7 +337,10 @@ impl Core {
         if !matches!(asked, Replication::CompareOpen { .. }) {
             return 0;
         }
-        let open = self.groups.values().map(|group| group.replication.views());
+        let open = self
+            .groups
+            .values()
+            .map(|replica| replica.replication.views());
         let open = open.sum::<usize>().saturating_add(self.snapshots.len());
         VIEWS_MAX.saturating_sub(open)
     }
@@ -343,16 +349,17 @@ impl Core {
     pub(crate) fn with_replication(
         &mut self,
         id: GroupId,
-        act: impl FnOnce(&mut Group, &mut ReplicationContext<'_>),
+        act: impl FnOnce(&mut Replicator, &mut Proposer<'_>, &mut ReplicationContext<'_>),
     ) {
-        let Some(group) = self.groups.all.get_mut(&id) else {
+        let Some(replica) = self.groups.all.get_mut(&id) else {
             return;
         };
+        let group = &mut replica.group;
         let mut context = ReplicationContext {
             now: self.node.now,
             is_certain: self.node.time_told.is_certain,
             stamped: self.node.stamped(),
-            tombstones_through: group.mirrors_passed(&self.node.catalog),
+            tombstones_through: replica.mirrored.mirrors_passed(group, &self.node.catalog),
             config: &self.node.config,
             catalog: &self.node.catalog,
             engine: &*self.node.engine,
@@ -361,7 +368,11 @@ impl Core {
             views_left: 0,
             clears_left: self.clears_left,
         };
-        act(group, &mut context);
+        act(
+            &mut replica.replication,
+            &mut group.proposer(),
+            &mut context,
+        );
         self.clears_left = context.clears_left;
         if group.queued() > 0 || !group.merges.is_empty() {
             self.groups.active.insert(id);

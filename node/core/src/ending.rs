@@ -4,29 +4,29 @@
 //! Invariant: nobody waits for what is gone. Who waits has a ticket that names the group (`What::group`), or is handed back by its `Lead`.
 
 use crate::api::origin::Origin;
-use crate::consensus::{Group, RoleChange};
+use crate::consensus::RoleChange;
 use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
 use crate::node::Node;
+use crate::replica::Replica;
 
 impl Core {
     /// The lead of a group came to this node or went. What waits for the replica here alone goes on waiting.
     pub(crate) fn lead_changed(&mut self, id: GroupId, change: RoleChange) {
-        let Some(group) = self.groups.get_mut(&id) else {
+        let Some(replica) = self.groups.get_mut(&id) else {
             return;
         };
-        let leader = group.leader();
-        group.replication_role();
-        for origin in group.lead.end() {
+        let leader = replica.group.leader();
+        for origin in replica.reset_leader_state() {
             let elsewhere = Err(Error::NotLeader { leader });
             self.desk.answer(origin, elsewhere);
         }
         if change == RoleChange::Gained {
             return;
         }
-        group.drop_undecided();
-        let reads = group.fail_reads();
+        replica.group.drop_undecided();
+        let reads = replica.group.fail_reads();
         self.drop_coordinations(id, leader);
         for waiter in self.desk.waiting.writes_in(id) {
             let unseen = self.unseen(&waiter);
@@ -41,8 +41,8 @@ impl Core {
     }
 
     /// A group is no longer placed here, or its keyspace is gone.
-    pub(crate) fn group_ended(&mut self, mut group: Group) {
-        let id = group.id;
+    pub(crate) fn group_ended(&mut self, mut replica: Replica) {
+        let id = replica.group.id;
         self.drop_coordinations(id, None);
         self.views.drop_of(id);
         for waiter in self.desk.waiting.in_group(id) {
@@ -54,7 +54,7 @@ impl Core {
             self.conclude(waiter, Err(error));
         }
         let others = self.zone_reads.give_up(id);
-        for origin in group.lead.give_up().into_iter().chain(others) {
+        for origin in replica.lead.give_up().into_iter().chain(others) {
             let gone = self.node.gone(id, origin, None);
             self.desk.answer(origin, Err(gone));
         }
@@ -76,7 +76,7 @@ impl Core {
     /// Takes out everybody who waits without a ticket: for a lease, for other zones to be less far behind, for answers of several zones.
     pub(crate) fn without_ticket(&mut self) -> Vec<Origin> {
         let groups = self.groups.values_mut();
-        let in_groups = groups.flat_map(|group| group.lead.give_up());
+        let in_groups = groups.flat_map(|replica| replica.lead.give_up());
         self.zone_reads.give_up_all().chain(in_groups).collect()
     }
 }

@@ -41,6 +41,7 @@ mod membership;
 pub mod mirror;
 mod node;
 pub mod reads;
+mod replica;
 mod replication;
 pub mod shard;
 pub mod store;

@@ -7,7 +7,7 @@ use meridian_causal::ZoneId;
 use meridian_storage::Engine;
 
 use crate::api::request::{Read, Request};
-use crate::api::write::Waiter as Proposer;
+use crate::api::write::Waiter as ProposalWaiter;
 use crate::catalog::level::Level;
 use crate::catalog::users::Users;
 use crate::catalog::{Catalog, GroupRecord, shard_of};
@@ -146,8 +146,8 @@ impl Node {
         found.map_or(1, |keyspace| keyspace.shards)
     }
 
-    pub(crate) const fn proposer(&self, ticket: RequestId) -> Proposer {
-        Proposer {
+    pub(crate) const fn proposer(&self, ticket: RequestId) -> ProposalWaiter {
+        ProposalWaiter {
             node: self.config.node,
             boot: self.boot,
             ticket,

@@ -3,12 +3,14 @@
 use rand::Rng;
 
 use crate::api::output::Notice;
-use crate::consensus::Group;
-use crate::control::{self, ControlCommand, ControlOp};
+use crate::control;
+use crate::control::{ControlCommand, ControlOp};
 use crate::core::Core;
 use crate::ids::{GroupId, RequestId};
 use crate::limits::CLEARED_PER_TICK;
-use crate::membership::moving::wanted_members;
+use crate::membership::fenced::{misses_zone, tend_retired};
+use crate::membership::moving::{voter_correction, wanted_members};
+use crate::replication::Replicator;
 
 /// Ticket of commands nobody waits for.
 const NOBODY: RequestId = RequestId(0);
@@ -17,11 +19,11 @@ impl Core {
     pub(crate) fn tick(&mut self) {
         let now = self.node.now;
         let awake = self.groups.iter();
-        let awake = awake.filter(|(_, group)| !group.is_resting(now));
+        let awake = awake.filter(|(_, replica)| !replica.group.is_resting(now));
         let awake: Vec<GroupId> = awake.map(|(id, _)| *id).collect();
         self.clears_left = CLEARED_PER_TICK;
-        for group in self.groups.values_mut() {
-            group.say_held((&self.node, &mut self.desk));
+        for replica in self.groups.values_mut() {
+            replica.say_held(&self.node, &mut self.desk);
         }
         for waiter in self.desk.waiting.expired(now) {
             let unseen = self.unseen(&waiter);
@@ -41,7 +43,7 @@ impl Core {
         self.members
             .tick_handovers(&self.node, &mut self.groups, &awake);
         self.let_rest(&awake);
-        self.snapshots.close_idle(now, &mut self.groups);
+        self.close_idle_snapshot_views();
         self.tick_mirrors();
         let rise = self.members.tick_upgrade(&self.node);
         self.lead_control(rise);
@@ -55,8 +57,19 @@ impl Core {
             let is_altered =
                 keyspace.is_none_or(|found| found.alter.is_some() || found.before.is_some());
             let is_busy = is_altered || self.groups.active.contains(id);
-            if let Some(group) = self.groups.get_mut(id).filter(|_| !is_busy) {
-                group.rest(self.node.now);
+            if let Some(replica) = self.groups.get_mut(id).filter(|_| !is_busy) {
+                replica.rest(self.node.now);
+            }
+        }
+    }
+
+    /// Withdraws the Raft snapshots that no follower has fetched for a while.
+    fn close_idle_snapshot_views(&mut self) {
+        for id in self.snapshots.close_idle(self.node.now) {
+            if let Some(group) = self.groups.group_mut(id) {
+                group.withdraw_snapshot();
+                self.snapshots.note(group);
+                self.groups.active.insert(id);
             }
         }
     }
@@ -64,9 +77,10 @@ impl Core {
     fn tick_group(&mut self, id: GroupId) {
         let now = self.node.now;
         let wanted = wanted_members(&self.node.catalog, id);
-        let Some(group) = self.groups.all.get_mut(&id) else {
+        let Some(replica) = self.groups.all.get_mut(&id) else {
             return;
         };
+        let group = &mut replica.group;
         if group.outlive_other(&self.node.catalog, &mut self.rng) {
             self.groups.active.insert(id);
         }
@@ -81,34 +95,25 @@ impl Core {
         self.desk.out.messages.extend(group.ask_page(now));
         self.after_raft(id);
         self.reroute_failed_reads(id);
-        self.with_replication(id, Group::replication_tick);
+        self.with_replication(id, Replicator::replication_tick);
         if self
             .groups
-            .get(&id)
-            .is_some_and(|group| group.misses_zone(&self.node.catalog))
+            .group(id)
+            .is_some_and(|group| misses_zone(group, &self.node.catalog))
         {
-            self.with_replication(id, Group::tend_retired);
+            self.with_replication(id, tend_retired);
         }
         self.seek_incarnation(id);
         self.tick_alter(id);
-        self.in_group(id, |group, (node, _)| group.follow_catalog(node));
+        self.in_group(id, |replica, (node, _)| replica.group.follow_catalog(node));
         self.tick_decisions(id);
         self.tend(id);
-    }
-
-    fn tick_decisions(&mut self, id: GroupId) {
-        let coordinations = &self.coordinations;
-        let questions = self.groups.at(id, |group| {
-            let lent = (&self.node, &mut self.desk);
-            group.tick_decisions(lent, |id| coordinations.has(*id))
-        });
-        self.ask_all(questions);
     }
 
     /// What the leader of the control group does of its own accord: found the cluster, register stores, let it rise to a new feature
     /// level.
     fn lead_control(&mut self, rise: Option<ControlOp>) {
-        let Some(group) = self.groups.get(&GroupId::CONTROL) else {
+        let Some(group) = self.groups.group(GroupId::CONTROL) else {
             return;
         };
         if !group.established() || group.has_work() {
@@ -117,7 +122,7 @@ impl Core {
         let Some(admission) = &self.members.admission else {
             return;
         };
-        let mut ops = Vec::from_iter(group.voter_correction(&self.node.catalog));
+        let mut ops = Vec::from_iter(voter_correction(group, &self.node.catalog));
         ops.extend(rise);
         if self.node.catalog.revision == 0 {
             let (shards, policy) = (
@@ -154,8 +159,9 @@ impl Core {
         for op in ops {
             let waiter = self.node.proposer(NOBODY);
             let command = ControlCommand { waiter, op };
-            self.groups
-                .at(GroupId::CONTROL, |group| group.enqueue_control(command));
+            self.with_proposer(GroupId::CONTROL, |proposer, _, _| {
+                proposer.enqueue_control(command);
+            });
         }
     }
 }

@@ -8,11 +8,13 @@ use std::sync::Arc;
 
 use meridian_storage::{Batch, Durability};
 
-use crate::api::output::{Outputs, Turn};
+use crate::api::output::{Notice, Outputs, Turn};
 use crate::consensus::{Group, TurnContext};
 use crate::core::Core;
 use crate::error::Error;
+use crate::ids::GroupId;
 use crate::lead::holds::Said;
+use crate::replication::Replicator;
 use crate::store::record_cache::Recent;
 use crate::store::workspace::Workspace;
 use crate::time::Now;
@@ -28,7 +30,7 @@ impl Core {
             return None;
         }
         self.send_if_due();
-        self.untold.tell(self.node.now, &mut self.groups);
+        self.send_commit_notices();
         let collected = self.collect();
         self.take_inner();
         self.members.take_detours((&self.node, &mut self.desk));
@@ -44,8 +46,7 @@ impl Core {
     }
 
     fn collect(&mut self) -> Result<Option<Turn>, Error> {
-        self.snapshots
-            .open_wanted(&self.node, &mut self.rng, &mut self.groups);
+        self.open_snapshot_views();
         let engine = Arc::clone(&self.node.engine);
         let mut records = std::mem::take(&mut self.records);
         let known = Recent::of(&*engine, &records);
@@ -79,12 +80,12 @@ impl Core {
         let merge_bytes = self.groups.merge_bytes();
         let (groups, only_answers) = self.groups.taking_part();
         for id in groups {
-            let Some(group) = self.groups.get_mut(&id) else {
+            let Some(replica) = self.groups.get_mut(&id) else {
                 continue;
             };
-            if group.has_pages() {
+            if replica.group.has_pages() {
                 sync = true;
-                group.write_pages(&mut work)?;
+                replica.group.write_pages(&mut work)?;
             }
             let mut context = TurnContext {
                 now: self.node.now,
@@ -96,7 +97,7 @@ impl Core {
                 merge_bytes,
                 only_answers,
             };
-            let collected = group.collect(&mut context)?;
+            let collected = replica.collect(&mut context)?;
             sync |= collected.sync;
             catalog_changed |= collected.catalog_changed;
             self.writing.push(id);
@@ -136,7 +137,7 @@ impl Core {
             admission.settle(&mut self.desk.out);
         }
         for id in std::mem::take(&mut self.writing) {
-            let Some(group) = self.groups.get_mut(&id) else {
+            let Some(group) = self.groups.group_mut(id) else {
                 continue;
             };
             group.wake();
@@ -144,7 +145,7 @@ impl Core {
             group.impose_timeout(&mut self.rng);
             // After Raft's ready is settled: a message stepped in between would be taken for one of that ready.
             self.finish_snapshot(id);
-            if let Some(group) = self.groups.get(&id) {
+            if let Some(group) = self.groups.group(id) {
                 self.node.note_stamps(group);
             }
             if settled.again {
@@ -154,9 +155,9 @@ impl Core {
                 outcomes: settled.outcomes,
                 reads: settled.reads,
             };
-            let said = self.in_group(id, |group, lent| {
-                group.say_held(lent);
-                group.lead.holds.pass(said)
+            let said = self.in_group(id, |replica, (node, desk)| {
+                replica.say_held(node, desk);
+                replica.lead.holds.pass(said)
             });
             for outcome in said.outcomes {
                 self.said(id, outcome);
@@ -173,7 +174,7 @@ impl Core {
             self.offer_freed(id);
             self.after_raft(id);
             self.has_to_send(id);
-            if let Some(group) = self.groups.get_mut(&id) {
+            if let Some(group) = self.groups.group_mut(id) {
                 self.untold.note(self.node.now, group);
             }
             self.level_reads(id);
@@ -186,5 +187,82 @@ impl Core {
         self.join_cluster();
         self.take_inner();
         self.members.take_detours((&self.node, &mut self.desk));
+    }
+
+    /// Tells followers of the commits that are due and that no append has told.
+    fn send_commit_notices(&mut self) {
+        let now = self.node.now;
+        while let Some((id, index)) = self.untold.pop_due(now) {
+            let group = self.groups.group_mut(id);
+            if group.is_some_and(|group| self.untold.tell(now, group, index)) {
+                self.groups.active.insert(id);
+            }
+        }
+    }
+
+    /// Opens views for the groups whose Raft asked for a snapshot.
+    fn open_snapshot_views(&mut self) {
+        let wants = |id| self.groups.group(id).is_some_and(Group::wants_snapshot);
+        for id in self.snapshots.retain_wanted(wants) {
+            if let Some(group) = self.groups.group_mut(id)
+                && !self.snapshots.open_view(&self.node, &mut self.rng, group)
+            {
+                return;
+            }
+        }
+    }
+
+    /// After a write: a group whose snapshot is complete goes on from it.
+    fn finish_snapshot(&mut self, id: GroupId) {
+        if !self.groups.group(id).is_some_and(Group::installed) {
+            return;
+        }
+        match self.node.load_machine(id) {
+            Ok(machine) => {
+                if let Some(group) = self.groups.group_mut(id) {
+                    let index = group.finish_install(machine);
+                    self.views.drop_of(id);
+                    self.desk
+                        .out
+                        .notices
+                        .push(Notice::SnapshotInstalled { group: id, index });
+                }
+            }
+            Err(error) => {
+                self.desk.out.unreadable(&error);
+                self.poison();
+            }
+        }
+        if id == GroupId::CONTROL
+            && let Err(error) = self.read_catalog()
+        {
+            self.desk.out.unreadable(&error);
+        }
+    }
+
+    /// When a turn is to be taken although nothing came in, in monotonic nanoseconds.
+    pub fn wakes_at_ns(&self) -> Option<u64> {
+        let due = self.rhythm.due_ns().into_iter().chain(self.untold.due_ns());
+        due.min().filter(|_| !self.poisoned)
+    }
+
+    /// A group's part of a turn is written: what it has to send leaves at once, or soon.
+    fn has_to_send(&mut self, id: GroupId) {
+        let Some(replica) = self.groups.get(&id) else {
+            return;
+        };
+        if replica.replication.is_in_anti_entropy() || !replica.lead.zone_acks.is_empty() {
+            self.rhythm.cancel(id);
+            self.with_replication(id, Replicator::replication_flush);
+        } else if replica.replication.has_news(&replica.group) {
+            self.rhythm.schedule(id);
+        }
+    }
+
+    /// Lets all groups send that have something to, if it is time.
+    fn send_if_due(&mut self) {
+        for id in self.rhythm.take_due(self.node.now) {
+            self.with_replication(id, Replicator::replication_flush);
+        }
     }
 }

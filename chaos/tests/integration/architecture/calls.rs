@@ -1,13 +1,13 @@
 //! Which room of the core calls one above it.
 //!
-//! Rooms write their own parts of `Core`, `Group` and `Node`. Such a part can call the part of any other room, and imports nothing for it.
+//! Rooms write their own parts of `Core` and `Node`. Such a part can call the part of any other room, and imports nothing for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::rooms::{Source, core};
 
 /// Calls of methods that are defined in a room above. It only falls: whoever removes one lowers it.
-const CALLS_UPWARDS: usize = 102;
+const CALLS_UPWARDS: usize = 25;
 
 /// What a call begins with, and the type that it is made on. None: that of the block it stands in.
 const RECEIVERS: &[(&str, Option<&str>)] = &[

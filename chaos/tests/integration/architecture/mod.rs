@@ -3,6 +3,7 @@
 mod calls;
 mod circles;
 mod crates;
+mod impl_blocks;
 mod names;
 mod pure;
 mod rooms;

@@ -19,9 +19,10 @@ const ROOMS: &[&str] = &[
     "log",
     "shard",
     "control",
+    "consensus",
     "replication",
     "lead",
-    "consensus",
+    "replica",
     "calls",
     "membership",
     "reads",
@@ -36,11 +37,7 @@ const ROOMS: &[&str] = &[
 ];
 
 /// What rooms are put together to. A room writes its own part of them, and so names them.
-const WHOLES: &[&str] = &[
-    "crate::core::Core",
-    "crate::consensus::Group",
-    "crate::node::Node",
-];
+const WHOLES: &[&str] = &["crate::core::Core", "crate::node::Node"];
 
 /// A file of the core.
 pub(crate) struct Source {
@@ -130,8 +127,10 @@ fn an_import_from_above_is_found_and_one_from_below_is_not() {
     let found = |room: &str, text: &str| imported_from_above(&Source::new(room, text)).len();
     assert_eq!(found("shard", "use crate::mirror::{Cut, Order};"), 1);
     assert_eq!(found("shard", "let x = crate::reads::serve(y);"), 1);
-    assert_eq!(found("shard", "use crate::consensus::Group;"), 0);
-    assert_eq!(found("shard", "use crate::consensus::{Group, Pace};"), 1);
+    assert_eq!(found("shard", "use crate::core::Core;"), 0);
+    assert_eq!(found("shard", "use crate::core::{Core, Pace};"), 1);
+    assert_eq!(found("shard", "use crate::consensus::Group;"), 1);
+    assert_eq!(found("consensus", "use crate::lead::Lead;"), 1);
     assert_eq!(
         found("mirror", "use crate::shard::versions; // crate::core::x"),
         0

@@ -2,27 +2,26 @@
 //!
 //! What it is not: it decides nothing. Where a request goes is in `route`, who waits for what in `waiting`.
 
-use meridian_causal::{OpId, VersionVector};
+use meridian_causal::OpId;
 
 use crate::api::inner::InnerResponse;
 use crate::api::origin::Origin;
 use crate::api::output::ReleasedRead;
-use crate::api::request::{Answer, Receipt, Response, ZoneLag};
-use crate::api::write::Waiter as Proposer;
-use crate::consensus::Group;
+use crate::api::request::{Answer, Receipt, Response};
+use crate::api::write::Waiter as ProposalWaiter;
 use crate::core::Core;
 use crate::desk::Ready;
 use crate::desk::pending::What;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
+use crate::lead::decisions::verdict;
+use crate::lead::lease_attachments::leases_checked;
 use crate::log::command::WriteOutcome;
-use crate::node::Node;
-use crate::shard::{Shard, outbox};
 use crate::store::record_cache::Recent;
 
 impl Core {
     /// A proposal did not enter the log.
-    pub(crate) fn refused(&mut self, proposer: Proposer) {
+    pub(crate) fn refused(&mut self, proposer: ProposalWaiter) {
         if let Some(waiter) = self.desk.waiting.take(proposer.ticket) {
             let what = "the buffer of uncommitted Raft entries".to_owned();
             self.conclude(waiter, Err(Error::Overloaded { what }));
@@ -41,28 +40,29 @@ impl Core {
         let answer = match waiter.what {
             What::Read(..) => {
                 let lent = (&self.node, &mut self.desk);
-                if let Some(ready) = self.views.release(lent, local, (ticket, waiter)) {
+                if let Some(ready) = self.views.release(lent, &local.group, (ticket, waiter)) {
                     self.serve(ready);
                 }
                 return;
             }
             What::Inquire(_, id) => {
                 let is_coordinated = self.coordinations.has(id);
-                Ok(InnerResponse::Inquired(local.verdict(id, is_coordinated)).into())
+                Ok(InnerResponse::Inquired(verdict(&local.group, id, is_coordinated)).into())
             }
-            What::Confirm(_, term) if local.leads() && local.term() == term => {
+            What::Confirm(_, term) if local.group.leads() && local.group.term() == term => {
                 Ok(InnerResponse::ViewConfirmed.into())
             }
             What::Confirm(..) => Err(Error::ViewLost),
             What::Pin(_, view) => self.views.pinned_at((&self.node, &self.desk), group, view),
-            What::Renew(_, lease) => local.renewed(&self.node, &lease),
+            What::Renew(_, lease) => local.lead.leases.renewed(&local.group, &self.node, &lease),
             What::LeaseCheck(check) => {
                 let answer = self.node.check_leases(&check);
-                self.groups
-                    .at(check.asking, |group| group.leases_checked(*check, answer));
+                self.with_proposer(check.asking, |proposer, _, _| {
+                    leases_checked(proposer, *check, answer);
+                });
                 return;
             }
-            What::Measure(_) => local.measure_answer(&self.node),
+            What::Measure(_) => local.ages.measure_answer(&local.group, &self.node),
             What::Write(..)
             | What::Reach(_)
             | What::Level(_)
@@ -120,39 +120,7 @@ impl Core {
     /// The nodes in the group's zone that a client may try, the leader first; for the shell's topology.
     pub fn leader_of(&self, keyspace: KeyspaceId, shard: ShardId) -> Option<NodeId> {
         let group = self.node.group_at(keyspace, shard).ok()?;
-        self.groups.get(&group)?.leader()
-    }
-}
-
-impl Group {
-    /// How far the other zones are behind.
-    pub(crate) fn lag(&self, node: &Node) -> Result<Vec<ZoneLag>, Error> {
-        let now = node.now;
-        let Some(meta) = self.shard().map(Shard::meta) else {
-            return Err(Error::NotLeader { leader: None });
-        };
-        if let Some(lags) = self.behind(now) {
-            return Ok(lags);
-        }
-        let nothing = VersionVector::default();
-        let others = crate::catalog::ends::others(&node.catalog, self.id);
-        others
-            .map(|other| {
-                let told = self.replication.known(other.incarnation);
-                let acked = told.unwrap_or(&nothing).get(meta.incarnation);
-                let (entries, bytes, oldest) =
-                    outbox::pending(&*node.engine, meta, self.id, meta.incarnation, acked)?;
-                let lag_ms =
-                    oldest.map_or(0, |oldest| now.wall_ms.saturating_sub(oldest.wall_ms()));
-                let lag = ZoneLag {
-                    to: other.id.zone,
-                    lag_ms,
-                    entries,
-                    bytes,
-                };
-                Ok(if told.is_some() { lag } else { lag.untold() })
-            })
-            .collect()
+        self.groups.group(group)?.leader()
     }
 }
 

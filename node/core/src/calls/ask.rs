@@ -8,17 +8,22 @@ use crate::api::inner::{InnerRequest, Prepare};
 use crate::api::origin::Origin;
 use crate::api::request::{Request, Response};
 use crate::api::transaction::{TransactionId, Verdict};
-use crate::consensus::Group;
+use crate::calls::handover::serve_handover_page;
+use crate::calls::writable::may_begin;
+use crate::consensus::Proposer;
 use crate::core::Core;
 use crate::desk::pending::{Own, What};
 use crate::desk::send::Away;
 use crate::desk::waiting::Waiter;
-use crate::desk::{Lent, Question, Routed, To};
+use crate::desk::{Desk, Question, Routed, To};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId, RequestId};
+use crate::lead::decisions::inquired;
+use crate::lead::lease_attachments::leases_checked;
 use crate::limits::PREPARE_MS_MAX;
 use crate::log::command::Op;
 use crate::log::two_phase::{PrepareOp, ResolveOp};
+use crate::node::Node;
 
 /// How long a group's own request to the control group may wait.
 const ASK_CONTROL_MS: u64 = 1_000;
@@ -98,7 +103,7 @@ impl Core {
     pub(crate) fn seek_incarnation(&mut self, id: GroupId) {
         let Some((incarnation, attempt)) = self
             .groups
-            .get_mut(&id)
+            .group_mut(id)
             .and_then(|group| group.history.take_wish())
         else {
             return;
@@ -121,13 +126,7 @@ impl Core {
             return Some(request);
         };
         let answer = match *inner {
-            InnerRequest::MirrorFetch(fetch) => {
-                let group = self.node.own_group(fetch.keyspace, fetch.shard);
-                let group = group.and_then(|group| self.groups.get_mut(&group));
-                let part = group.zip(self.views.held(fetch.view));
-                part.ok_or(Error::ViewLost)
-                    .and_then(|(group, held)| group.mirror_page(&self.node, held, fetch))
-            }
+            InnerRequest::MirrorFetch(fetch) => self.serve_mirror_fetch(fetch),
             InnerRequest::MirrorReceive {
                 keyspace,
                 shard,
@@ -167,21 +166,25 @@ impl Core {
     pub(super) fn inner(&mut self, routed: &Routed, request: InnerRequest) {
         let of = routed.group;
         let waits_for = match request {
-            InnerRequest::Prepare(prepare) => {
-                self.in_group(of, |group, lent| group.prepare(lent, routed, prepare));
+            InnerRequest::Prepare(part) => {
+                self.with_proposer(of, |proposer, node, desk| {
+                    prepare(proposer, node, desk, routed, part);
+                });
                 return;
             }
             InnerRequest::Resolve { id, verdict, .. } => {
-                self.in_group(of, |group, lent| group.resolve(lent, routed, (id, verdict)));
+                self.with_proposer(of, |proposer, node, desk| {
+                    resolve(proposer, node, desk, routed, id, verdict);
+                });
                 return;
             }
             InnerRequest::Read { read, .. } => {
-                self.in_group(of, |group, lent| group.read(lent, routed, *read));
+                self.read_at_leader(routed, *read);
                 return;
             }
             InnerRequest::Handover(request) => {
-                return self.in_group(of, |group, (node, desk)| {
-                    let page = group.serve_handover_page((node, &mut *desk), &request);
+                return self.in_group(of, |replica, (node, desk)| {
+                    let page = serve_handover_page(&replica.group, node, desk, &request);
                     desk.answer(routed.origin, page);
                 });
             }
@@ -210,7 +213,7 @@ impl Core {
             | InnerRequest::MirrorPointer { .. }
             | InnerRequest::Held { .. } => return,
         };
-        self.in_group(of, |group, lent| group.await_index(lent, routed, waits_for));
+        self.await_index(routed, waits_for);
     }
 
     /// Hands a result to whoever waits for it.
@@ -223,8 +226,9 @@ impl Core {
                 self.desk.answer(waiter.origin, Err(stale));
             }
             What::LeaseCheck(check) => {
-                self.groups
-                    .at(check.asking, |group| group.leases_checked(*check, result));
+                self.with_proposer(check.asking, |proposer, _, _| {
+                    leases_checked(proposer, *check, result);
+                });
             }
             What::Write(..)
             | What::Reach(_)
@@ -267,12 +271,14 @@ impl Core {
             } => self.voted((id, shard, attempts), result),
             Own::Decision { id, group } => self.decided((id, group), result),
             Own::Settle { anchor, id, shard } => {
-                self.in_group(anchor, |group, lent| {
-                    group.followed(lent, (id, shard), &result);
+                self.in_group(anchor, |replica, (node, desk)| {
+                    let (decisions, proposer) =
+                        (&mut replica.lead.decisions, &mut replica.group.proposer());
+                    decisions.followed(proposer, node, desk, id, shard, &result);
                 });
             }
             Own::Inquiry { group, id } => {
-                self.groups.at(group, |group| group.inquired(id, &result));
+                self.with_proposer(group, |proposer, _, _| inquired(proposer, id, &result));
             }
             Own::Pin { view, shard, node } => {
                 let (lent, part) = ((&self.node, &mut self.desk), (view, shard, node));
@@ -286,7 +292,10 @@ impl Core {
             }
             Own::Measure(asked) => {
                 let group = asked.group;
-                if self.groups.at(group, |group| group.measured(asked, result)) {
+                if self
+                    .groups
+                    .at(group, |replica| replica.ages.measured(asked, result))
+                {
                     self.level_reads(group);
                 }
             }
@@ -297,8 +306,12 @@ impl Core {
                 }
             }
             Own::Handover(successor, request) => {
-                self.in_group(successor, |group, (node, _)| {
-                    group.receive_handover_page(node, *request, result);
+                self.in_group(successor, |replica, (node, _)| {
+                    let (polls, proposer) = (
+                        &mut replica.lead.handover_polls,
+                        &mut replica.group.proposer(),
+                    );
+                    polls.receive_handover_page(proposer, node, *request, result);
                 });
             }
             Own::Mirror { keyspace, ask } => {
@@ -310,46 +323,52 @@ impl Core {
     }
 }
 
-impl Group {
-    /// A shard's part of a transaction that is decided elsewhere.
-    fn prepare(&mut self, (node, desk): Lent<'_>, routed: &Routed, prepare: Prepare) {
-        let actions = prepare.part.then.iter().chain(&prepare.part.otherwise);
-        let takes_room = take_room(actions);
-        if !self.may_begin((node, &mut *desk), routed, takes_room) {
-            return;
-        }
-        let what = What::Write(self.id, prepare.op_id, 1);
-        if let Some(ticket) = desk.ticket(routed, what) {
-            self.enqueue(Op::Prepare(Box::new(PrepareOp {
-                id: prepare.id,
-                op_id: prepare.op_id,
-                anchor: prepare.anchor,
-                parts: prepare.parts,
-                part: prepare.part,
-                refuse: prepare.refuse,
-                waiter: node.proposer(ticket),
-            })));
-        }
+/// A shard's part of a transaction that is decided elsewhere.
+fn prepare(
+    proposer: &mut Proposer<'_>,
+    node: &Node,
+    desk: &mut Desk,
+    routed: &Routed,
+    prepare: Prepare,
+) {
+    let actions = prepare.part.then.iter().chain(&prepare.part.otherwise);
+    let takes_room = take_room(actions);
+    if !may_begin(proposer.group(), node, desk, routed, takes_room) {
+        return;
     }
+    let what = What::Write(proposer.id(), prepare.op_id, 1);
+    if let Some(ticket) = desk.ticket(routed, what) {
+        proposer.enqueue(Op::Prepare(Box::new(PrepareOp {
+            id: prepare.id,
+            op_id: prepare.op_id,
+            anchor: prepare.anchor,
+            parts: prepare.parts,
+            part: prepare.part,
+            refuse: prepare.refuse,
+            waiter: node.proposer(ticket),
+        })));
+    }
+}
 
-    /// What became of a transaction, for a part of it.
-    fn resolve(
-        &mut self,
-        (node, desk): Lent<'_>,
-        routed: &Routed,
-        (id, verdict): (TransactionId, Verdict),
-    ) {
-        let op_id = OpId {
-            stamp_ms: 0,
-            id: id.0,
-        };
-        if let Some(ticket) = desk.ticket(routed, What::Write(self.id, op_id, 1)) {
-            let waiter = node.proposer(ticket);
-            self.enqueue(Op::Resolve(ResolveOp {
-                id,
-                verdict,
-                waiter,
-            }));
-        }
+/// What became of a transaction, for a part of it.
+fn resolve(
+    proposer: &mut Proposer<'_>,
+    node: &Node,
+    desk: &mut Desk,
+    routed: &Routed,
+    id: TransactionId,
+    verdict: Verdict,
+) {
+    let op_id = OpId {
+        stamp_ms: 0,
+        id: id.0,
+    };
+    if let Some(ticket) = desk.ticket(routed, What::Write(proposer.id(), op_id, 1)) {
+        let waiter = node.proposer(ticket);
+        proposer.enqueue(Op::Resolve(ResolveOp {
+            id,
+            verdict,
+            waiter,
+        }));
     }
 }

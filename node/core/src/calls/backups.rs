@@ -7,7 +7,7 @@
 
 use crate::api::backup::{BackupAsk, Received, Restored};
 use crate::api::request::Response;
-use crate::consensus::Group;
+use crate::consensus::Proposer;
 use crate::consensus::gate::Asked;
 use crate::control::{ControlOp, RestoreOp};
 use crate::core::Core;
@@ -15,6 +15,7 @@ use crate::desk::Routed;
 use crate::error::Error;
 use crate::log::command::{BackupNote, Op};
 use crate::node::Node;
+use crate::replication::Replicator;
 
 impl Core {
     /// Something for a backup or a restore, at the leader.
@@ -22,8 +23,9 @@ impl Core {
         let op = match ask {
             BackupAsk::Begins { .. } | BackupAsk::Whole { .. } | BackupAsk::RestoreWrite(_) => {
                 let restores = matches!(ask, BackupAsk::RestoreWrite(_));
-                let is_done = self.in_group(routed.group, |group, (node, desk)| {
-                    let answer = group.back_up(node, ask);
+                let is_done = self.in_group(routed.group, |replica, (node, desk)| {
+                    let proposer = &mut replica.group.proposer();
+                    let answer = back_up(proposer, &mut replica.replication, node, ask);
                     let is_done = answer.is_ok();
                     desk.answer(routed.origin, answer.map(Response::Backup));
                     is_done
@@ -45,41 +47,55 @@ impl Core {
     }
 }
 
-impl Group {
-    fn back_up(&mut self, node: &Node, ask: BackupAsk) -> Result<Received, Error> {
-        match ask {
-            BackupAsk::Begins { .. } => self.note_backup(node, BackupNote::Begins),
-            BackupAsk::Whole { place, cut_ms, .. } => {
-                let log = self.shard().map(|shard| shard.meta().incarnation);
-                // Of another log it says nothing but the time.
-                let same = log == Some(place.log);
-                let through = if same { place.index } else { 0 };
-                self.note_backup(node, BackupNote::Whole { through, cut_ms })
-            }
-            BackupAsk::RestoreWrite(restored) => self.take_restored(node, *restored),
-            // These are of the catalog.
-            BackupAsk::RestoreBegin(_) | BackupAsk::RestoreEnd { .. } => Ok(Received::default()),
+fn back_up(
+    proposer: &mut Proposer<'_>,
+    replication: &mut Replicator,
+    node: &Node,
+    ask: BackupAsk,
+) -> Result<Received, Error> {
+    match ask {
+        BackupAsk::Begins { .. } => note_backup(proposer, node, BackupNote::Begins),
+        BackupAsk::Whole { place, cut_ms, .. } => {
+            let log = proposer.shard().map(|shard| shard.meta().incarnation);
+            // Of another log it says nothing but the time.
+            let same = log == Some(place.log);
+            let through = if same { place.index } else { 0 };
+            note_backup(proposer, node, BackupNote::Whole { through, cut_ms })
         }
+        BackupAsk::RestoreWrite(restored) => take_restored(proposer, replication, node, *restored),
+        // These are of the catalog.
+        BackupAsk::RestoreBegin(_) | BackupAsk::RestoreEnd { .. } => Ok(Received::default()),
     }
+}
 
-    fn note_backup(&mut self, node: &Node, note: BackupNote) -> Result<Received, Error> {
-        self.gate(node, Asked::Newest)?;
-        let is_noted = self.shard().is_some_and(|shard| shard.meta().gone.noted);
-        if note != BackupNote::Begins || !is_noted {
-            self.enqueue(Op::Backup(note));
-        }
-        Ok(Received::default())
+fn note_backup(
+    proposer: &mut Proposer<'_>,
+    node: &Node,
+    note: BackupNote,
+) -> Result<Received, Error> {
+    proposer.group().gate(node, Asked::Newest)?;
+    let is_noted = proposer
+        .shard()
+        .is_some_and(|shard| shard.meta().gone.noted);
+    if note != BackupNote::Begins || !is_noted {
+        proposer.enqueue(Op::Backup(note));
     }
+    Ok(Received::default())
+}
 
-    fn take_restored(&mut self, node: &Node, restored: Restored) -> Result<Received, Error> {
-        let keyspace = node.catalog.keyspaces.get(&restored.keyspace);
-        let keyspace = keyspace.filter(|keyspace| keyspace.restores().is_some());
-        let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
-        let asked = Asked::Write {
-            takes_room: true,
-            heeds_past: true,
-        };
-        self.gate(node, asked)?;
-        Ok(self.restore(restored, node.catalog.conflicts_of(keyspace)))
-    }
+fn take_restored(
+    proposer: &mut Proposer<'_>,
+    replication: &mut Replicator,
+    node: &Node,
+    restored: Restored,
+) -> Result<Received, Error> {
+    let keyspace = node.catalog.keyspaces.get(&restored.keyspace);
+    let keyspace = keyspace.filter(|keyspace| keyspace.restores().is_some());
+    let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
+    let asked = Asked::Write {
+        takes_room: true,
+        heeds_past: true,
+    };
+    proposer.group().gate(node, asked)?;
+    Ok(replication.restore(proposer, restored, node.catalog.conflicts_of(keyspace)))
 }

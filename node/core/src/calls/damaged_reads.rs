@@ -102,9 +102,9 @@ impl Core {
             return Ok(());
         };
         self.desk.out.unreadable(&error);
-        let successor = self.groups.at(id, |group| {
-            group.note_failed_read(&error);
-            group.gives_way_to()
+        let successor = self.groups.at(id, |replica| {
+            replica.group.note_failed_read(&error);
+            replica.group.gives_way_to()
         });
         Err(successor.map_or(error, |next| Error::NotLeader {
             leader: Some(next.node()),
@@ -133,13 +133,13 @@ impl Core {
         let read = released.into_request().filter(|_| is_damage);
         let group = read.as_ref().and_then(|read| {
             let id = self.node.group_for_read(read).ok()?;
-            self.groups.get_mut(&id)
+            self.groups.group_mut(id)
         });
         let Some((read, group)) = read.zip(group) else {
             return self.desk.answer(origin, Err(error));
         };
         group.note_failed_read(&error);
-        if !group.has_other_reader() {
+        if !has_other_reader(group) {
             return self.desk.answer(origin, Err(error));
         }
         let routed = Routed {
@@ -156,7 +156,7 @@ impl Core {
 
     /// Forwards the group's failed reads once another node leads it.
     pub(crate) fn reroute_failed_reads(&mut self, id: GroupId) {
-        let Some(group) = self.groups.all.get_mut(&id) else {
+        let Some(group) = self.groups.group_mut(id) else {
             return;
         };
         if group.leads() || group.leader().is_none() {
@@ -189,9 +189,7 @@ impl Core {
     }
 }
 
-impl Group {
-    /// Whether another replica leads, or is about to.
-    fn has_other_reader(&self) -> bool {
-        !self.alone() && (!self.leads() || self.gives_way_to().is_some())
-    }
+/// Whether another replica leads, or is about to.
+fn has_other_reader(group: &Group) -> bool {
+    !group.alone() && (!group.leads() || group.gives_way_to().is_some())
 }

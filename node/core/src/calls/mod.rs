@@ -7,4 +7,4 @@ mod backups;
 mod damaged_reads;
 mod handover;
 mod route;
-mod writable;
+pub(crate) mod writable;

@@ -4,21 +4,24 @@
 use meridian_causal::Incarnation;
 use rand::Rng;
 
+use crate::api::lease::LeaseRef;
 use crate::api::origin::Origin;
 use crate::api::request::{
     GroupStatus, KeyspaceAlter, KeyspaceAsk, KeyspaceConflicts, Query, Read, ReadLevel, Request,
     Response,
 };
+use crate::calls::{acks, writable};
 use crate::catalog::shard_of;
-use crate::consensus::Group;
 use crate::consensus::gate::Asked;
+use crate::consensus::{Group, Proposer};
 use crate::control::{ControlCommand, ControlOp};
 use crate::core::Core;
 use crate::desk::pending::What;
-use crate::desk::{Lent, Routed};
+use crate::desk::{Desk, Lent, Routed};
 use crate::error::Error;
 use crate::ids::{GroupId, ShardId};
 use crate::node::Node;
+use crate::replica::Replica;
 
 impl Core {
     /// A request: of a client, of another node, or of the core itself.
@@ -75,28 +78,34 @@ impl Core {
     }
 
     fn statuses(&self) -> Vec<GroupStatus> {
-        let groups = self.groups.values().map(|group| GroupStatus {
-            breach_ms: group.lead.backpressure.breach_ms,
-            refused: group.refused(&self.node),
-            leases_from_ms: group.leases_from_ms(&self.node),
-            ..group.status()
-        });
-        groups.collect()
+        let replicas = self.groups.values();
+        replicas.map(|replica| replica.status(&self.node)).collect()
     }
 
     /// Has a group do something, lent what it needs.
     pub(crate) fn in_group<T: Default>(
         &mut self,
         id: GroupId,
-        act: impl FnOnce(&mut Group, Lent<'_>) -> T,
+        act: impl FnOnce(&mut Replica, Lent<'_>) -> T,
     ) -> T {
         self.groups
-            .at(id, |group| act(group, (&self.node, &mut self.desk)))
+            .at(id, |replica| act(replica, (&self.node, &mut self.desk)))
+    }
+
+    /// Like [`Core::in_group`], for code that needs no component of the replica and only queues work for its group.
+    pub(crate) fn with_proposer<T: Default>(
+        &mut self,
+        id: GroupId,
+        act: impl FnOnce(&mut Proposer<'_>, &Node, &mut Desk) -> T,
+    ) -> T {
+        self.groups.at(id, |replica| {
+            act(&mut replica.group.proposer(), &self.node, &mut self.desk)
+        })
     }
 
     /// A request whose group is known: to its leader, here or elsewhere, or to a replica that can answer.
     pub(crate) fn dispatch(&mut self, routed: Routed, request: Request) {
-        let local = self.groups.get(&routed.group);
+        let local = self.groups.group(routed.group);
         if let Request::Read(read) = &request {
             if let ReadLevel::View { id, node } = read.level {
                 if node == self.node.config.node {
@@ -126,9 +135,9 @@ impl Core {
             self.desk.forward(&self.node, &routed, request);
             return;
         }
-        let passed = self.in_group(routed.group, |group, (node, desk)| {
-            group.count_demand(node, routed.origin, &request);
-            let backpressure = &mut group.lead.backpressure;
+        let passed = self.in_group(routed.group, |replica, (node, desk)| {
+            acks::count_demand(&mut replica.group, node, routed.origin, &request);
+            let backpressure = &mut replica.lead.backpressure;
             backpressure.hold_back(desk, (routed, request))
         });
         if let Some((routed, request)) = passed {
@@ -157,36 +166,32 @@ impl Core {
         }
         match request {
             Request::Write(write) => {
-                self.in_group(id, |group, lent| group.write(lent, &routed, (write, 1)));
+                self.with_proposer(id, |proposer, node, desk| {
+                    writable::write(proposer, node, desk, &routed, write, 1);
+                });
             }
             Request::WriteAt { write, zones } => {
-                self.in_group(id, |group, lent| {
-                    group.write_at(lent, &routed, (write, zones));
+                self.with_proposer(id, |proposer, node, desk| {
+                    acks::write_at(proposer, node, desk, &routed, write, zones);
                 });
             }
             Request::LeasedWrite { lease, write } => {
-                self.in_group(id, |group, lent| {
-                    group.leased_write(lent, &routed, (lease, write));
+                self.with_proposer(id, |proposer, node, desk| {
+                    writable::leased_write(proposer, node, desk, &routed, lease, write);
                 });
             }
-            Request::Read(read) => {
-                self.in_group(id, |group, lent| group.read(lent, &routed, read));
-            }
+            Request::Read(read) => self.read_at_leader(&routed, read),
             Request::Lag { .. } => {
-                self.in_group(id, |group, (node, desk)| {
-                    desk.answer(routed.origin, group.lag(node).map(Response::Lag));
+                self.in_group(id, |replica, (node, desk)| {
+                    let lag = replica.zone_progress(node).lag();
+                    desk.answer(routed.origin, lag.map(Response::Lag));
                 });
             }
             Request::Transact(transaction) => self.transact(routed, *transaction),
             Request::Inner(inner) => self.inner(&routed, *inner),
             Request::LeaseAcquire(acquire) => self.lease_acquire(&routed, acquire),
-            Request::LeaseRenew { lease, .. } => {
-                let what = What::Renew(id, lease);
-                self.in_group(id, |group, lent| group.await_index(lent, &routed, what));
-            }
-            Request::LeaseEnd { lease, .. } => {
-                self.in_group(id, |group, lent| group.end_lease(lent, &routed, lease));
-            }
+            Request::LeaseRenew { lease, .. } => self.await_index(&routed, What::Renew(id, lease)),
+            Request::LeaseEnd { lease, .. } => self.end_lease(&routed, lease),
             Request::Mirrors { want, .. } => {
                 let lent = (&self.node, &mut self.desk);
                 self.mirrors.asked(lent, &routed, want);
@@ -219,6 +224,36 @@ impl Core {
         }
     }
 
+    /// A linearizable read, at the leader.
+    pub(super) fn read_at_leader(&mut self, routed: &Routed, read: Read) {
+        let Some(read) = self.heed_session(routed, read) else {
+            return;
+        };
+        self.with_proposer(routed.group, |proposer, node, desk| {
+            match proposer.group().gate(node, Asked::Newest) {
+                Ok(()) => {
+                    let what = What::Read(routed.group, Box::new(read));
+                    proposer.await_index(desk, routed, what);
+                }
+                Err(error) => desk.answer(routed.origin, Err(error)),
+            }
+        });
+    }
+
+    /// Registers a request and queues it for the next read index of its group.
+    pub(crate) fn await_index(&mut self, routed: &Routed, what: What) {
+        self.with_proposer(routed.group, |proposer, _, desk| {
+            proposer.await_index(desk, routed, what);
+        });
+    }
+
+    fn end_lease(&mut self, routed: &Routed, lease: LeaseRef) {
+        self.in_group(routed.group, |replica, (node, desk)| {
+            let (leases, proposer) = (&mut replica.lead.leases, &mut replica.group.proposer());
+            leases.end_lease(proposer, node, desk, routed, lease);
+        });
+    }
+
     fn reincarnate(&mut self, routed: &Routed, group: GroupId, old: Incarnation) {
         let nonce = self.rng.random();
         self.control(routed, ControlOp::Reincarnate { group, old, nonce });
@@ -245,32 +280,12 @@ impl Core {
 
     /// Proposes a change of the catalog, at the leader of the control group.
     pub(crate) fn control(&mut self, routed: &Routed, op: ControlOp) {
-        self.in_group(GroupId::CONTROL, |group, (node, desk)| {
+        self.with_proposer(GroupId::CONTROL, |proposer, node, desk| {
             if let Some(ticket) = desk.ticket(routed, What::Control) {
                 let waiter = node.proposer(ticket);
-                group.enqueue_control(ControlCommand { waiter, op });
+                proposer.enqueue_control(ControlCommand { waiter, op });
             }
         });
-    }
-}
-
-impl Group {
-    /// A linearizable read, at the leader.
-    pub(super) fn read(&mut self, (node, desk): Lent<'_>, routed: &Routed, read: Read) {
-        let Some(read) = self.heed_session((node, &mut *desk), routed, read) else {
-            return;
-        };
-        match self.gate(node, Asked::Newest) {
-            Ok(()) => self.await_index((node, desk), routed, What::Read(self.id, Box::new(read))),
-            Err(error) => desk.answer(routed.origin, Err(error)),
-        }
-    }
-
-    /// Lets somebody wait for a read index.
-    pub(crate) fn await_index(&mut self, (_, desk): Lent<'_>, routed: &Routed, what: What) {
-        if let Some(ticket) = desk.ticket(routed, what) {
-            self.enqueue_read(ticket);
-        }
     }
 }
 

@@ -3,76 +3,100 @@
 use meridian_causal::{Content, MapChange};
 
 use crate::api::fields::{check_fields, check_unreserved};
+use crate::api::lease::LeaseRef;
 use crate::api::request::Write;
 use crate::api::write::WriteIntent;
 use crate::catalog::Mode;
-use crate::consensus::Group;
 use crate::consensus::gate::Asked;
+use crate::consensus::{Group, Proposer};
 use crate::desk::pending::What;
-use crate::desk::{Lent, Routed};
+use crate::desk::{Desk, Routed};
 use crate::error::Error;
 use crate::ids::GroupId;
+use crate::lead::lease_requests::check_name;
 use crate::limits::{KEY_SIZE_BYTES_MAX, VALUE_SIZE_BYTES_MAX};
 use crate::log::command::{Op, WriteOp};
 use crate::node::Node;
 use crate::shard::versions;
 
-impl Group {
-    /// The write of a key, for somebody who waits until so many zones hold it.
-    pub(super) fn write(
-        &mut self,
-        (node, desk): Lent<'_>,
-        routed: &Routed,
-        (write, zones): (Write, u16),
-    ) {
-        if let Err(error) = self.check_writable(node, &write) {
-            desk.answer(routed.origin, Err(error));
-            return;
-        }
-        let what = What::Write(self.id, write.op_id, zones);
-        if let Some(ticket) = desk.ticket(routed, what) {
-            self.enqueue(Op::Write(WriteOp::of(write, node.proposer(ticket))));
-        }
+/// The write of a key, for somebody who waits until so many zones hold it.
+pub(super) fn write(
+    proposer: &mut Proposer<'_>,
+    node: &Node,
+    desk: &mut Desk,
+    routed: &Routed,
+    write: Write,
+    zones: u16,
+) {
+    if let Err(error) = check_writable(proposer.group(), node, &write) {
+        desk.answer(routed.origin, Err(error));
+        return;
     }
-
-    /// Whether a write may be proposed.
-    pub(crate) fn check_writable(&self, node: &Node, write: &Write) -> Result<(), Error> {
-        Node::check_write(write)?;
-        let heeds_past = node.heeds_past(write);
-        let passes = |takes_room| {
-            let asked = Asked::Write {
-                takes_room,
-                heeds_past,
-            };
-            self.gate(node, asked)
-        };
-        let puts = !write.content.only_deletes();
-        match passes(puts) {
-            Err(Error::DiskFull) if puts && node.resolves_with_less(self.id, write) => {
-                passes(false)
-            }
-            checked => checked,
-        }
+    let what = What::Write(proposer.id(), write.op_id, zones);
+    if let Some(ticket) = desk.ticket(routed, what) {
+        proposer.enqueue(Op::Write(WriteOp::of(write, node.proposer(ticket))));
     }
+}
 
-    /// Whether a transaction, or a part of one, may be proposed. If not, that is answered.
-    pub(crate) fn may_begin(
-        &self,
-        (node, desk): Lent<'_>,
-        routed: &Routed,
-        takes_room: bool,
-    ) -> bool {
+/// A put that vanishes with a lease.
+pub(super) fn leased_write(
+    proposer: &mut Proposer<'_>,
+    node: &Node,
+    desk: &mut Desk,
+    routed: &Routed,
+    lease: LeaseRef,
+    write: Write,
+) {
+    let checked =
+        check_name(&lease.name).and_then(|()| check_writable(proposer.group(), node, &write));
+    if let Err(error) = checked {
+        desk.answer(routed.origin, Err(error));
+        return;
+    }
+    let keyspace = node.catalog.keyspaces.get(&write.keyspace);
+    let home = keyspace.is_some_and(|found| found.shard_of(&lease.name) == proposer.id().shard);
+    if let Some(ticket) = desk.ticket(routed, What::Write(proposer.id(), write.op_id, 1)) {
+        let write = WriteOp::of(write, node.proposer(ticket));
+        proposer.enqueue(Op::LeasedWrite { lease, home, write });
+    }
+}
+
+/// Whether a write may be proposed.
+pub(crate) fn check_writable(group: &Group, node: &Node, write: &Write) -> Result<(), Error> {
+    Node::check_write(write)?;
+    let heeds_past = node.heeds_past(write);
+    let passes = |takes_room| {
         let asked = Asked::Write {
             takes_room,
-            heeds_past: true,
+            heeds_past,
         };
-        let passed = self.gate(node, asked);
-        let may_begin = passed.is_ok();
-        if let Err(error) = passed {
-            desk.answer(routed.origin, Err(error));
-        }
-        may_begin
+        group.gate(node, asked)
+    };
+    let puts = !write.content.only_deletes();
+    match passes(puts) {
+        Err(Error::DiskFull) if puts && node.resolves_with_less(group.id, write) => passes(false),
+        checked => checked,
     }
+}
+
+/// Whether a transaction, or a part of one, may be proposed. If not, that is answered.
+pub(crate) fn may_begin(
+    group: &Group,
+    node: &Node,
+    desk: &mut Desk,
+    routed: &Routed,
+    takes_room: bool,
+) -> bool {
+    let asked = Asked::Write {
+        takes_room,
+        heeds_past: true,
+    };
+    let passed = group.gate(node, asked);
+    let may_begin = passed.is_ok();
+    if let Err(error) = passed {
+        desk.answer(routed.origin, Err(error));
+    }
+    may_begin
 }
 
 impl Node {

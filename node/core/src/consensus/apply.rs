@@ -8,6 +8,7 @@ use meridian_causal::{Dot, key_of};
 use raft::eraftpb::{ConfChangeV2, EntryType};
 
 use super::collect::{Collected, TurnContext};
+use super::events::{AppliedCommand, GroupEvent};
 use super::history::History;
 use super::{Group, Machine, Outcome, members};
 use crate::api::output::{Observation, Outputs, Stage};
@@ -18,9 +19,9 @@ use crate::control::ControlCommand;
 use crate::error::Error;
 use crate::ids::GroupId;
 use crate::log::command::{Command, Op};
-use crate::replication::Applied;
+use crate::shard;
+use crate::shard::versions;
 use crate::shard::whole::Whole;
-use crate::shard::{self, versions};
 use crate::store::keys::{Kind, VersionKey};
 use crate::store::workspace::Workspace;
 
@@ -104,7 +105,10 @@ impl Group {
     ) -> Result<(), Error> {
         match content {
             Content::Nothing => self.apply_nothing(index),
-            Content::Data(command) => self.apply_command(context, (index, command))?,
+            Content::Data(command) => {
+                let applied = self.apply_command(context, index, command)?;
+                collected.events.push(GroupEvent::Applied(applied));
+            }
             Content::Control(command) => {
                 self.apply_control(index, command)?;
                 collected.catalog_changed = true;
@@ -172,8 +176,9 @@ impl Group {
     fn apply_command(
         &mut self,
         context: &mut TurnContext<'_, '_>,
-        (index, command): (u64, Command),
-    ) -> Result<(), Error> {
+        index: u64,
+        command: Command,
+    ) -> Result<AppliedCommand, Error> {
         let Machine::Data(shard) = &mut self.machine else {
             unreachable!("a shard command was applied outside a shard");
         };
@@ -201,23 +206,20 @@ impl Group {
         self.outcomes
             .extend(leases.map(|(waiter, outcome)| Outcome::Lease(waiter, outcome)));
         self.resolved.extend(applied.resolved);
-        let (leads, is_own) = (self.leads(), self.is_current());
-        for change in applied.lease_changes.into_iter().filter(|_| leads) {
-            self.lead.leases.changed(change, is_own, context.now);
-        }
         self.park(applied.locked);
         let left = applied.reincarnated.then_some(before);
         if left.is_some() {
             self.history = History::anew();
         }
-        let applied = Applied {
+        Ok(AppliedCommand {
             effects: applied.effects,
             rewind: applied.rewind,
+            lease_changes: applied.lease_changes,
             own,
             left,
-        };
-        self.replication.applied(applied, leads);
-        Ok(())
+            is_leader: self.leads(),
+            is_own_term: self.is_current(),
+        })
     }
 
     fn bad_entry(&self, index: u64, detail: &dyn std::fmt::Display) -> Error {

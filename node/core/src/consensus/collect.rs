@@ -9,6 +9,7 @@
 use meridian_causal::Hlc;
 use raft::eraftpb::Entry;
 
+use super::events::GroupEvent;
 use super::{Group, Machine, Outcome};
 use crate::api::output::Outputs;
 use crate::api::write::Waiter;
@@ -41,6 +42,8 @@ pub(crate) struct Collected {
     pub(crate) refused: Vec<Waiter>,
     /// The catalog changed.
     pub(crate) catalog_changed: bool,
+    /// What the components above the group must be told, in order.
+    pub(crate) events: Vec<GroupEvent>,
 }
 
 /// What `settle` lets go.
@@ -155,7 +158,7 @@ impl Group {
             if !refused.is_empty() {
                 accepted = false;
                 self.merges.clear();
-                self.replication.proposals_lost();
+                collected.events.push(GroupEvent::ProposalsLost);
                 collected
                     .refused
                     .extend(refused.iter().filter_map(waiter_of));

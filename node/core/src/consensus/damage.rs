@@ -10,11 +10,11 @@
 use raft::eraftpb::EntryType;
 
 use super::collect::{Collected, TurnContext};
+use super::events::GroupEvent;
 use super::{Group, Machine};
 use crate::api::request::Read;
 use crate::error::Error;
 use crate::ids::RequestId;
-use crate::replication::ReplicationState;
 use crate::shard::Shard;
 use crate::store::keys;
 
@@ -104,7 +104,7 @@ impl Group {
         self.damage.stall_ticks = self.election_ticks.saturating_mul(STALL_TIMEOUTS);
         self.outcomes.clear();
         self.resolved.clear();
-        self.replication = ReplicationState::default();
+        collected.events.push(GroupEvent::Stalled);
         context.out.observations.truncate(observed);
         context.out.unreadable(&error);
         Ok(())

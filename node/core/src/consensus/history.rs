@@ -133,4 +133,11 @@ impl Group {
             .is_some_and(|shard| shard.meta().quarantined.is_some());
         logged || self.history.contradicted
     }
+
+    /// The store is an old copy. What nobody else has of this group is not to be relied on.
+    pub(crate) fn distrust(&mut self) {
+        if self.alone() && self.shard().is_some() {
+            self.history.contradicted = true;
+        }
+    }
 }

@@ -17,8 +17,8 @@ impl Group {
     pub(super) fn park(&mut self, locked: Vec<WriteOp>) {
         for op in locked {
             let own = op.waiter.node == self.replica.node() && self.leads();
-            if own && self.lead.locked.len() < LOCKED_MAX {
-                self.lead.locked.push(op);
+            if own && self.locked.len() < LOCKED_MAX {
+                self.locked.push(op);
             } else {
                 self.outcomes
                     .push(Outcome::Write(op.waiter, op.op_id, WriteOutcome::Locked));
@@ -32,7 +32,7 @@ impl Group {
         let locked = if resolved.is_empty() && self.leads() {
             Vec::new()
         } else {
-            std::mem::take(&mut self.lead.locked)
+            std::mem::take(&mut self.locked)
         };
         if self.leads() {
             self.queue.extend(locked.into_iter().map(Op::Write));

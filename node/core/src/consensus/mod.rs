@@ -10,7 +10,8 @@
 //! * the election timeout in force was drawn from the core's generator, never from raft-rs's own: it is imposed again
 //!   after every call into Raft.
 //!
-//! What only a leader knows is in [`Lead`].
+//! A group knows nothing of the components that are built on it (`replication`, `lead`, `replica`). They queue operations through a
+//! [`Proposer`], and learn what a turn did from its `events`.
 //!
 //! Read `log` (what Raft sees of the disk), `collect` (the turn), `apply`, `merges` (what came from other zones), `gate` (what is refused),
 //! `reads` (read index), `install` and `snapshots` (Raft snapshots), `members`, `confirming`, `handover`, `survivor` (one of two replicas is
@@ -18,7 +19,6 @@
 //! `acks`, `demand`, `behind`, `apart` for groups that span zones.
 
 pub(crate) mod acks;
-pub(crate) mod ages;
 mod apart;
 mod apply;
 mod behind;
@@ -26,9 +26,9 @@ mod collect;
 mod confirming;
 mod damage;
 mod demand;
+pub(crate) mod events;
 pub(crate) mod forgotten;
 pub(crate) mod gate;
-pub(crate) mod groups;
 mod handover;
 mod history;
 mod install;
@@ -39,6 +39,7 @@ pub(crate) mod members;
 mod merges;
 pub(crate) mod past;
 mod proposed;
+mod proposer;
 mod reads;
 mod rest;
 pub(crate) mod snapshots;
@@ -47,13 +48,11 @@ mod survivor;
 pub(crate) mod telling;
 #[cfg(test)]
 mod tests;
-pub(crate) mod told;
 mod unlogged;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use ages::Ages;
 use confirming::Confirming;
 use damage::Damage;
 use handover::Handover;
@@ -61,7 +60,7 @@ use history::History;
 use install::Install;
 use log::GroupLog;
 use merges::Merges;
-use meridian_causal::{Hlc, Incarnation, ZoneId};
+use meridian_causal::Hlc;
 use past::Past;
 use proposed::Proposed;
 use raft::eraftpb::{ConfState, Message, MessageType};
@@ -77,21 +76,19 @@ use crate::api::message::PeerMessage;
 use crate::api::output::{Notice, Observation};
 use crate::api::request::{GroupStatus, Refused, ShardCounts};
 use crate::config::CoreConfig;
-use crate::consensus::told::Told;
 use crate::control::{Control, ControlCommand};
 use crate::desk::Desk;
 use crate::error::Error;
-use crate::ids::{GroupId, NodeId, ReplicaId, RequestId};
-use crate::lead::Lead;
-use crate::lead::holds::Outcome;
+use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::limits::ENTRY_BYTES_MAX;
-use crate::log::command::{Command, Op};
-use crate::replication::ReplicationState;
+use crate::log::command::{Command, Op, WriteOp};
 use crate::shard::{Resolved, Shard};
 use crate::time::Now;
 use crate::time::stamps::SETTLED_MS;
 
-pub(crate) use collect::TurnContext;
+pub(crate) use collect::{Collected, TurnContext};
+pub(crate) use events::Outcome;
+pub(crate) use proposer::Proposer;
 
 /// Bytes of proposals a leader holds uncommitted before it refuses more: what its followers must catch up at once.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
@@ -137,15 +134,7 @@ pub(crate) struct Group {
     pub(crate) id: GroupId,
     pub(crate) replica: ReplicaId,
     pub(crate) machine: Machine,
-    pub(crate) replication: ReplicationState,
     pub(crate) history: History,
-    pub(crate) lead: Lead,
-    pub(crate) ages: Ages,
-    /// By mirror zone: the log, and the index up to which the zone has it.
-    pub(crate) mirrored: BTreeMap<ZoneId, (Incarnation, u64)>,
-    /// Reads that wait for the replica here to be further.
-    pub(crate) readers: BTreeSet<RequestId>,
-    pub(crate) told: Told,
     /// As the catalog says; see [`GroupRecord`](crate::catalog::GroupRecord).
     pub(crate) disk_lost: bool,
     /// Then, whether the log is to say what that means for operations (`forgotten`).
@@ -157,6 +146,8 @@ pub(crate) struct Group {
     raft: RawNode<GroupLog>,
     /// Operations that the next turn proposes.
     queue: Vec<Op>,
+    /// Writes that wait for prepared transactions.
+    locked: Vec<WriteOp>,
     control_queue: Vec<ControlCommand>,
     /// What came from other zones and is let into the log little by little.
     pub(crate) merges: Merges,
@@ -257,13 +248,7 @@ impl Group {
             apply_to: machine.applied(),
             hlc: machine.hlc(),
             machine,
-            replication: ReplicationState::default(),
             history,
-            lead: Lead::default(),
-            ages: Ages::default(),
-            mirrored: BTreeMap::new(),
-            readers: BTreeSet::new(),
-            told: Told::default(),
             disk_lost: false,
             marks_loss: false,
             opened_ns: 0,
@@ -273,6 +258,7 @@ impl Group {
             control_queue: Vec::new(),
             merges: Merges::default(),
             unwritten: VecDeque::new(),
+            locked: Vec::new(),
             proposed: Proposed::default(),
             reads: Reads::default(),
             ready: None,
@@ -321,12 +307,9 @@ impl Group {
         }
     }
 
-    /// The same, for searches that remember where they were.
-    pub(crate) fn shard_mut(&mut self) -> Option<&mut Shard> {
-        match &mut self.machine {
-            Machine::Data(shard) => Some(shard),
-            Machine::Control(_) => None,
-        }
+    /// The shard, if all of it is here.
+    pub(crate) fn whole(&self) -> Option<&Shard> {
+        self.log().is_whole().then(|| self.shard())?
     }
 
     pub(crate) fn leads(&self) -> bool {
@@ -458,6 +441,7 @@ impl Group {
         if change.is_some() {
             self.all_heard();
             self.telling.forget();
+            self.locked.clear();
             self.spanning_role();
         }
         if observe && change == Some(RoleChange::Gained) {
@@ -472,13 +456,8 @@ impl Group {
     }
 
     /// Queues an operation for the next turn.
-    pub(crate) fn enqueue(&mut self, op: Op) {
+    fn enqueue(&mut self, op: Op) {
         self.queue.push(op);
-    }
-
-    /// Queues a command of the control group for the next turn.
-    pub(crate) fn enqueue_control(&mut self, command: ControlCommand) {
-        self.control_queue.push(command);
     }
 
     /// Operations queued and not yet proposed, but for merges.
@@ -487,14 +466,9 @@ impl Group {
     }
 
     /// How much waits for the next turn: operations, reads, merges.
-    pub(super) fn awaits_turn(&self) -> (usize, usize, bool) {
+    pub(crate) fn awaits_turn(&self) -> (usize, usize, bool) {
         let reads = self.reads.waiting.len();
         (self.queued(), reads, self.merges.is_empty())
-    }
-
-    /// A linearizable read waits for this group's read index.
-    pub(crate) fn enqueue_read(&mut self, ticket: RequestId) {
-        self.reads.waiting.push(ticket);
     }
 
     /// What the group tells of itself.

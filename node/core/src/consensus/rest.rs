@@ -25,7 +25,7 @@ impl Group {
         self.rests_until_ns = 0;
     }
 
-    /// Lets it rest, if it has nothing to do.
+    /// Lets it rest, if it has nothing to do. The caller has checked that the components above it are idle.
     pub(crate) fn rest(&mut self, now: Now) {
         if self.is_idle() {
             let place = u64::from(self.id.shard.0).wrapping_mul(37);
@@ -37,8 +37,8 @@ impl Group {
     fn is_idle(&self) -> bool {
         let is_only = self.alone() && self.log().conf().learners.is_empty();
         let is_whole = self.established() && !self.disk_lost && !self.quarantined();
-        let waits = self.has_work() || !self.lead.is_idle() || self.is_handing_over();
+        let waits = self.has_work() || !self.locked.is_empty() || self.is_handing_over();
         let is_done = self.shard().is_some_and(|shard| shard.locks().is_empty());
-        is_only && is_whole && !waits && is_done && self.replication.is_at_rest()
+        is_only && is_whole && !waits && is_done
     }
 }

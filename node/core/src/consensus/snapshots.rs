@@ -9,11 +9,8 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use crate::api::message::{PeerMessage, RaftSnapshot};
-use crate::api::output::Notice;
 use crate::consensus::Group;
-use crate::consensus::groups::Groups;
-use crate::core::Core;
-use crate::desk::Lent;
+use crate::desk::Desk;
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::{SNAPSHOT_PAGE_BYTES_MAX, VIEW_IDLE_MS_MAX, VIEW_TOLD_MS_MAX, VIEWS_MAX};
@@ -62,79 +59,85 @@ impl Snapshots {
 }
 
 impl Snapshots {
-    /// Opens views for the groups whose Raft asked for a snapshot. Called before a turn applies anything, so that the
-    /// view is the state at the applied index.
-    pub(crate) fn open_wanted(&mut self, node: &Node, rng: &mut StdRng, groups: &mut Groups) {
-        let wants = |id: &GroupId| groups.get(id).is_some_and(Group::wants_snapshot);
-        self.wanted.retain(wants);
-        for id in self.wanted.clone() {
-            if self.open.len() >= VIEWS_MAX {
-                return;
-            }
-            let Some(view) = node.reported(node.engine.view().map_err(Error::from)) else {
-                return;
-            };
-            let number: u64 = rng.random();
-            self.open.retain(|_, snapshot| snapshot.group != id);
-            let snapshot = OpenSnapshot {
-                group: id,
-                view,
-                used_at: node.now,
-                told: false,
-            };
-            self.open.insert(number, snapshot);
-            if let Some(group) = groups.get_mut(&id) {
-                group.offer_snapshot(number);
-            }
-        }
+    /// Returns the groups whose Raft asked for a snapshot and still `wants` one, and forgets the others.
+    pub(crate) fn retain_wanted(&mut self, wants: impl Fn(GroupId) -> bool) -> BTreeSet<GroupId> {
+        self.wanted.retain(|id| wants(*id));
+        self.wanted.clone()
     }
 
-    pub(crate) fn close_idle(&mut self, now: Now, groups: &mut Groups) {
+    /// Opens a view for a group and offers it to Raft. Returns false if no view can be opened now.
+    ///
+    /// Must be called before a turn applies anything, so that the view is the state at the applied index.
+    pub(crate) fn open_view(&mut self, node: &Node, rng: &mut StdRng, group: &mut Group) -> bool {
+        if self.open.len() >= VIEWS_MAX {
+            return false;
+        }
+        let Some(view) = node.reported(node.engine.view().map_err(Error::from)) else {
+            return false;
+        };
+        let number: u64 = rng.random();
+        self.open.retain(|_, snapshot| snapshot.group != group.id);
+        let snapshot = OpenSnapshot {
+            group: group.id,
+            view,
+            used_at: node.now,
+            told: false,
+        };
+        self.open.insert(number, snapshot);
+        group.offer_snapshot(number);
+        true
+    }
+
+    /// Closes idle views. Returns their groups, which must withdraw their snapshots.
+    pub(crate) fn close_idle(&mut self, now: Now) -> Vec<GroupId> {
         let idle = |_: &u64, snapshot: &mut OpenSnapshot| snapshot.is_idle(now);
-        let closed: Vec<_> = self.open.extract_if(.., idle).collect();
-        for (_, OpenSnapshot { group: id, .. }) in closed {
-            if let Some(group) = groups.all.get_mut(&id) {
-                group.withdraw_snapshot();
-                self.note(group);
-                groups.active.insert(id);
-            }
-        }
+        let closed = self.open.extract_if(.., idle);
+        closed.map(|(_, snapshot)| snapshot.group).collect()
     }
 
-    /// Something about a snapshot has come: of whom a group here takes it, or to whom it gives it.
+    /// Something about a snapshot has come: of whom a group here takes it, or to whom it gives it. `group` is `None` if the group `id`
+    /// is not on this core. Returns whether the group needs a turn.
     pub(crate) fn take(
         &mut self,
-        (node, desk): Lent<'_>,
-        groups: &mut Groups,
-        ((from, id), body): ((NodeId, GroupId), RaftSnapshot),
-    ) {
+        node: &Node,
+        desk: &mut Desk,
+        mut group: Option<&mut Group>,
+        from: NodeId,
+        id: GroupId,
+        body: RaftSnapshot,
+    ) -> bool {
         match body {
             RaftSnapshot::Fetch { snapshot, after } => {
                 let page = self.page(node.now, (id, snapshot), after);
                 let answer = page.unwrap_or_else(|error| {
                     desk.out.unreadable(&error);
-                    groups.at(id, |group| group.note_failed_read(&error));
+                    if let Some(group) = &mut group {
+                        group.note_failed_read(&error);
+                    }
                     RaftSnapshot::Lost { snapshot }
                 });
+                let mut needs_turn = false;
                 if let RaftSnapshot::Lost { .. } = &answer
-                    && let Some(group) = groups.all.get_mut(&id)
+                    && let Some(group) = group
                     && let Some(replica) = group.member_of(from)
                 {
                     group.snapshot_failed(replica);
                     self.note(group);
-                    groups.active.insert(id);
+                    needs_turn = true;
                 }
                 let message = PeerMessage::RaftSnapshot {
                     group: id,
                     body: answer,
                 };
                 desk.out.messages.push((from, message));
+                needs_turn
             }
             RaftSnapshot::Page { .. } | RaftSnapshot::Lost { .. } => {
-                if let Some(group) = groups.all.get_mut(&id) {
-                    desk.out.messages.extend(group.take_page(body, node.now));
-                    groups.active.insert(id);
-                }
+                let Some(group) = group else {
+                    return false;
+                };
+                desk.out.messages.extend(group.take_page(body, node.now));
+                true
             }
         }
     }
@@ -185,35 +188,5 @@ impl Snapshots {
             records,
             done,
         })
-    }
-}
-
-impl Core {
-    /// After a write: a group whose snapshot is complete goes on from it.
-    pub(crate) fn finish_snapshot(&mut self, id: GroupId) {
-        if !self.groups.get(&id).is_some_and(Group::installed) {
-            return;
-        }
-        match self.node.load_machine(id) {
-            Ok(machine) => {
-                if let Some(group) = self.groups.get_mut(&id) {
-                    let index = group.finish_install(machine);
-                    self.views.drop_of(id);
-                    self.desk
-                        .out
-                        .notices
-                        .push(Notice::SnapshotInstalled { group: id, index });
-                }
-            }
-            Err(error) => {
-                self.desk.out.unreadable(&error);
-                self.poison();
-            }
-        }
-        if id == GroupId::CONTROL
-            && let Err(error) = self.read_catalog()
-        {
-            self.desk.out.unreadable(&error);
-        }
     }
 }

@@ -18,7 +18,8 @@ use super::Group;
 use super::history::History;
 use super::log::is_member;
 use super::members::{Change, Wanted, leaving};
-use crate::ids::ReplicaId;
+use crate::catalog::Catalog;
+use crate::ids::{GroupId, ReplicaId};
 
 impl Group {
     /// The other voter, where there are two and nothing is to change that.
@@ -62,7 +63,7 @@ impl Group {
     }
 
     /// Goes on without the other voter, if its disk `is_lost`. `founders`: the group's first voters.
-    pub(crate) fn outlive(
+    fn outlive(
         &mut self,
         founders: &[ReplicaId],
         is_lost: impl Fn(ReplicaId) -> bool,
@@ -83,5 +84,18 @@ impl Group {
         self.history = History::begin(self.log().last(), &self.machine);
         self.campaign(rng);
         true
+    }
+
+    /// Lets a group of two go on that has lost the disk of one. Not one that spans zones: it would acknowledge what a single zone has.
+    pub(crate) fn outlive_other(&mut self, catalog: &Catalog, rng: &mut StdRng) -> bool {
+        let id = self.id;
+        if id == GroupId::CONTROL || id.spans_zones() || self.leader().is_some() {
+            return false;
+        }
+        let record = catalog.group_of(id.keyspace, id.shard, id.zone);
+        let founders = record.filter(|record| record.id == id);
+        let founders = founders.map_or(&[][..], |record| &record.founders);
+        let is_lost = |replica| catalog.is_of_former_disk(replica);
+        self.outlive(founders, is_lost, rng)
     }
 }

@@ -11,7 +11,6 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::{Group, addressed};
 use crate::api::output::Outputs;
-use crate::consensus::groups::Groups;
 use crate::ids::GroupId;
 use crate::limits::COMMIT_TOLD_AFTER_MS;
 use crate::time::Now;
@@ -39,21 +38,22 @@ impl Untold {
         }
     }
 
-    /// Tells commits that no append has told.
-    pub(crate) fn tell(&mut self, now: Now, groups: &mut Groups) {
-        while let Some((_, id, index)) = self.0.pop_front_if(|(due_ns, ..)| *due_ns <= now.mono_ns)
-        {
-            let Some(group) = groups.all.get_mut(&id) else {
-                continue;
-            };
-            group.telling.is_awaited = false;
-            if group.is_untold(index) {
-                group.raft.ping();
-                groups.active.insert(id);
-            } else {
-                self.note(now, group);
-            }
+    /// Removes the oldest commit if it is due. Returns its group and index, for [`Untold::tell`].
+    pub(crate) fn pop_due(&mut self, now: Now) -> Option<(GroupId, u64)> {
+        let due = self.0.pop_front_if(|(due_ns, ..)| *due_ns <= now.mono_ns);
+        due.map(|(_, id, index)| (id, index))
+    }
+
+    /// Tells a commit if no append has told it. Returns whether the group then needs a turn.
+    pub(crate) fn tell(&mut self, now: Now, group: &mut Group, index: u64) -> bool {
+        group.telling.is_awaited = false;
+        let is_untold = group.is_untold(index);
+        if is_untold {
+            group.raft.ping();
+        } else {
+            self.note(now, group);
         }
+        is_untold
     }
 
     /// When the oldest is to be told.

@@ -15,7 +15,7 @@ use crate::desk::waiting::Waiter;
 use crate::desk::{Desk, Routed};
 use crate::error::{EffectOf, Error};
 use crate::ids::{GroupId, NodeId, RequestId};
-use crate::limits::STRONG_MS_MAX;
+use crate::limits::{LEVEL_MARGIN_MS, STRONG_MS_MAX};
 use crate::node::Node;
 use crate::time::{MS, Now};
 
@@ -169,6 +169,13 @@ impl Node {
                 Error::NotLeader { leader }
             }
         }
+    }
+
+    /// When whoever waits for something is answered at the latest: a node that has forwarded it is to hear so in time.
+    pub(crate) fn answer_by(now: Now, deadline_ns: u64) -> u64 {
+        let left_ns = deadline_ns.saturating_sub(now.mono_ns);
+        let margin_ns = LEVEL_MARGIN_MS.saturating_mul(MS).min(left_ns / 2);
+        deadline_ns.saturating_sub(margin_ns)
     }
 }
 

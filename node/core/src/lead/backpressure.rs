@@ -12,12 +12,15 @@
 
 use std::collections::VecDeque;
 
+use super::zone_progress::ZoneProgress;
 use crate::api::origin::Origin;
 use crate::api::request::Request;
 use crate::catalog::policy::OnBreach;
+use crate::consensus::Group;
 use crate::desk::{Desk, Routed};
 use crate::error::Error;
 use crate::limits::THROTTLED_MAX;
+use crate::node::Node;
 use crate::time::{MS, Now};
 
 /// When a refused writer may try again, at least, in milliseconds: two looks at the lag.
@@ -42,12 +45,12 @@ pub(crate) struct Backpressure {
 }
 
 /// How far the other zones are behind a group, of which the keyspace bounds that.
-pub(crate) struct Behind {
-    pub(crate) lag_ms: u64,
-    pub(crate) bound_ms: u64,
-    pub(crate) on_breach: OnBreach,
+struct Behind {
+    lag_ms: u64,
+    bound_ms: u64,
+    on_breach: OnBreach,
     /// What every other zone has acknowledged of this group's writes.
-    pub(crate) taken_in: u64,
+    taken_in: u64,
 }
 
 impl Backpressure {
@@ -98,7 +101,7 @@ impl Backpressure {
     }
 
     /// Notes how far the other zones are.
-    pub(crate) fn look_at(&mut self, now: Now, behind: &Behind) {
+    fn look_at(&mut self, now: Now, behind: &Behind) {
         let before = self.taken_in.unwrap_or_else(|| {
             self.moved_ns = now.mono_ns;
             behind.taken_in
@@ -145,6 +148,24 @@ impl Backpressure {
             *self = Self::default();
         }
     }
+
+    /// Measures the lag, if this replica leads and its keyspace bounds the lag.
+    pub(crate) fn look_at_lag(&mut self, progress: &ZoneProgress<'_>) {
+        let (node, group) = (progress.node, progress.group);
+        let Some((bound_ms, on_breach)) = lag_bound(group, node) else {
+            return;
+        };
+        let Some(zones) = group.shard().and_then(|_| node.reported(progress.lag())) else {
+            return;
+        };
+        let behind = Behind {
+            lag_ms: zones.iter().map(|lag| lag.lag_ms).max().unwrap_or(0),
+            bound_ms,
+            on_breach,
+            taken_in: progress.taken_in(),
+        };
+        self.look_at(node.now, &behind);
+    }
 }
 
 /// Whether a request is a client's write, as far as lag is concerned.
@@ -177,4 +198,11 @@ const fn is_new_write(request: &Request) -> bool {
         | Request::LeaseRenew { .. }
         | Request::LeaseEnd { .. } => false,
     }
+}
+
+/// The bound on lag, where this replica leads and its keyspace has one.
+pub(crate) fn lag_bound(group: &Group, node: &Node) -> Option<(u64, OnBreach)> {
+    let policy = &node.catalog.keyspaces.get(&group.id.keyspace)?.policy;
+    let bound_ms = policy.max_lag_ms.filter(|_| group.leads())?;
+    Some((bound_ms, policy.on_breach))
 }

@@ -3,14 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::inner::InnerRequest;
+use crate::api::inner::{InnerRequest, InnerResponse};
 use crate::api::output::Stage;
+use crate::api::request::Response;
 use crate::api::transaction::{TransactionId, Verdict};
+use crate::api::write::Waiter;
+use crate::consensus::{Group, Proposer};
 use crate::desk::pending::Own;
-use crate::desk::{Lent, Question, To};
+use crate::desk::{Desk, Lent, Question, To};
+use crate::error::Error;
 use crate::ids::{GroupId, ShardId};
 use crate::limits::{INQUIRE_AFTER_MS, PREPARE_MS_MAX};
 use crate::log::command::Op;
+use crate::log::two_phase::ResolveOp;
 use crate::node::Node;
 use crate::shard::Shard;
 use crate::time::Now;
@@ -23,6 +28,13 @@ const ROUND_MAX: usize = 512;
 
 /// Decisions that one entry forgets.
 const FORGET_MAX: usize = 256;
+
+/// What became of an attempt that the lost disk of the shard that decides knew. The client may have been told that it committed, and the
+/// other parts are all that is left of it: they are kept. No entry has index 0.
+const LOST: Verdict = Verdict::Committed {
+    succeeded: true,
+    at: 0,
+};
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -60,12 +72,7 @@ impl Decisions {
     }
 
     /// Begins to carry a decision to the other parts.
-    pub(crate) fn settle(
-        &mut self,
-        node: &Node,
-        shard: &Shard,
-        id: TransactionId,
-    ) -> Vec<Question> {
+    fn settle(&mut self, node: &Node, shard: &Shard, id: TransactionId) -> Vec<Question> {
         let Some((at, decided)) = shard.locks().decided().get(&id) else {
             return Vec::new();
         };
@@ -109,7 +116,7 @@ impl Decisions {
     }
 
     /// A part has followed a decision. The entry that forgets those that all have followed, once there are enough.
-    pub(crate) fn part_followed(
+    fn part_followed(
         &mut self,
         (node, desk): Lent<'_>,
         (id, shard): (TransactionId, ShardId),
@@ -125,13 +132,13 @@ impl Decisions {
     }
 
     /// Forgets what all parts have followed.
-    pub(crate) fn forget(&mut self) -> Option<Op> {
+    fn forget(&mut self) -> Option<Op> {
         let ids = std::mem::take(&mut self.followed);
         (!ids.is_empty()).then_some(Op::Forget { ids })
     }
 
     /// Takes up decisions of former leaders; what was told in vain is told again. Not those that are `coordinated` still.
-    pub(crate) fn follow_up(
+    fn follow_up(
         &mut self,
         node: &Node,
         shard: &Shard,
@@ -159,7 +166,7 @@ impl Decisions {
     }
 
     /// Asks what became of parts that were prepared some time ago.
-    pub(crate) fn inquire(&mut self, (node, desk): Lent<'_>, shard: &Shard) -> Vec<Question> {
+    fn inquire(&mut self, (node, desk): Lent<'_>, shard: &Shard) -> Vec<Question> {
         let (group, prepared) = (shard.group(), shard.locks().prepared());
         self.ask_ns.retain(|id, _| prepared.contains_key(id));
         let again_ns = node.now.after_ms(INQUIRE_AFTER_MS);
@@ -190,4 +197,99 @@ impl Decisions {
         }
         questions
     }
+
+    /// Begins to carry a decision to the other parts: what is to be asked.
+    pub(crate) fn carry(&mut self, group: &Group, node: &Node, id: TransactionId) -> Vec<Question> {
+        let Some(shard) = group.shard() else {
+            return Vec::new();
+        };
+        self.settle(node, shard, id)
+    }
+
+    /// A part has followed a decision, or cannot be told now.
+    pub(crate) fn followed(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        node: &Node,
+        desk: &mut Desk,
+        id: TransactionId,
+        shard: ShardId,
+        result: &Result<Response, Error>,
+    ) {
+        let forgets = result
+            .is_ok()
+            .then(|| self.part_followed((node, desk), (id, shard)));
+        if let Some(op) = forgets.flatten().filter(|_| proposer.leads()) {
+            proposer.enqueue(op);
+        }
+    }
+
+    /// What a leader does with time: what is to be asked.
+    pub(crate) fn tick_decisions(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        node: &Node,
+        desk: &mut Desk,
+        is_coordinated: impl Fn(&TransactionId) -> bool,
+    ) -> Vec<Question> {
+        if !proposer.is_current() {
+            return Vec::new();
+        }
+        if let Some(op) = self.forget() {
+            proposer.enqueue(op);
+        }
+        let Some(shard) = proposer.shard() else {
+            return Vec::new();
+        };
+        let mut questions = self.follow_up(node, shard, is_coordinated);
+        questions.extend(self.inquire((node, desk), shard));
+        questions
+    }
+}
+
+/// The shard that decides has said what became of a transaction.
+pub(crate) fn inquired(
+    proposer: &mut Proposer<'_>,
+    id: TransactionId,
+    result: &Result<Response, Error>,
+) {
+    let part = proposer
+        .shard()
+        .and_then(|shard| shard.locks().prepared().get(&id));
+    if let Some(part) = part
+        && proposer.leads()
+        && let Ok(Response::Inner(inner)) = result
+        && let InnerResponse::Inquired(Some(verdict)) = **inner
+    {
+        let verdict = match verdict {
+            // Nobody knows any more whether the comparisons of the others held.
+            LOST => Verdict::Committed {
+                succeeded: part.holds,
+                at: 0,
+            },
+            Verdict::Committed { .. } | Verdict::Aborted => verdict,
+        };
+        proposer.enqueue(Op::Resolve(ResolveOp {
+            id,
+            verdict,
+            waiter: Waiter::default(),
+        }));
+    }
+}
+
+/// What this node, sure to lead the shard that decides, says of an attempt.
+pub(crate) fn verdict(group: &Group, id: TransactionId, is_coordinated: bool) -> Option<Verdict> {
+    let decided = group
+        .shard()
+        .and_then(|shard| shard.locks().decided().get(&id));
+    if let Some((at, decided)) = decided {
+        return Some(Verdict::Committed {
+            succeeded: decided.succeeded,
+            at: *at,
+        });
+    }
+    if id.is_older_than(group.id) {
+        return Some(LOST);
+    }
+    (!is_coordinated).then_some(Verdict::Aborted)
 }

@@ -1,15 +1,27 @@
-//! The schedule by which the leader of a successor group polls the old groups for handover pages.
+//! The leader of a successor group polls the old groups for handover pages, and proposes the pages that they return.
 //!
 //! The positions are stored in the shard, so a new leader starts with an empty schedule and continues where the log ends.
 
 use std::collections::BTreeMap;
 
-use crate::api::handover::{HandoverPosition, HandoverRequest};
+use crate::api::handover::{AdoptOp, HandoverPosition, HandoverRequest, LeasePosition};
+use crate::api::inner::{InnerRequest, InnerResponse};
+use crate::api::request::Response;
+use crate::catalog::Keyspace;
+use crate::catalog::handover::LeaseTransfer;
+use crate::catalog::level::Level;
+use crate::consensus::{Group, Proposer};
+use crate::desk::pending::Own;
+use crate::desk::{Question, To};
+use crate::error::Error;
 use crate::ids::GroupId;
+use crate::log::command::Op;
+use crate::node::Node;
+use crate::store::keys::HandoverKey;
 use crate::time::Now;
 
 /// The deadline of a request, and the time after which a page that was not applied is requested again.
-pub(crate) const PAGE_TIMEOUT_MS: u64 = 1_000;
+const PAGE_TIMEOUT_MS: u64 = 1_000;
 
 /// The pause between two polls of an old group that had no backlog, outside a sealing round.
 const FILLING_PAUSE_MS: u64 = 250;
@@ -34,7 +46,7 @@ struct Poll {
 
 impl HandoverPolls {
     /// Returns whether `request` is to be sent now, and if so records that it is in flight.
-    pub(crate) fn start(&mut self, request: &HandoverRequest, now: Now) -> bool {
+    fn start(&mut self, request: &HandoverRequest, now: Now) -> bool {
         let poll = self.sources.entry(request.source).or_default();
         let is_applying = poll.proposed.as_ref();
         let is_applying = is_applying
@@ -49,12 +61,7 @@ impl HandoverPolls {
     }
 
     /// Records the response to a request. `has_backlog` is `None` if the request failed.
-    pub(crate) fn finish(
-        &mut self,
-        request: &HandoverRequest,
-        has_backlog: Option<bool>,
-        now: Now,
-    ) {
+    fn finish(&mut self, request: &HandoverRequest, has_backlog: Option<bool>, now: Now) {
         let poll = self.sources.entry(request.source).or_default();
         poll.is_caught_up = has_backlog == Some(false);
         if poll.round == request.round {
@@ -64,14 +71,117 @@ impl HandoverPolls {
     }
 
     /// Records that the page for `request` has been proposed.
-    pub(crate) fn mark_proposed(&mut self, request: &HandoverRequest, now: Now) {
+    fn mark_proposed(&mut self, request: &HandoverRequest, now: Now) {
         let poll = self.sources.entry(request.source).or_default();
         poll.proposed = Some((request.from.clone(), now.after_ms(PAGE_TIMEOUT_MS)));
     }
 
     /// Whether the last page of `source` reached the end of its op ids.
-    pub(crate) fn is_caught_up(&self, source: GroupId) -> bool {
+    fn is_caught_up(&self, source: GroupId) -> bool {
         let poll = self.sources.get(&source);
         poll.is_some_and(|poll| poll.is_caught_up)
     }
+
+    /// The page requests that this group is due to send. Empty unless it leads a successor group.
+    pub(crate) fn handover_requests(
+        &mut self,
+        group: &Group,
+        node: &Node,
+    ) -> Result<Vec<Question>, Error> {
+        let old = node.catalog.handover_source(group.id.keyspace);
+        let new = node.catalog.keyspaces.get(&group.id.keyspace);
+        let Some((old, new)) = old.zip(new).filter(|_| can_adopt(group)) else {
+            return Ok(Vec::new());
+        };
+        let round = old.alter.as_ref().map_or(0, |alter| alter.sealing);
+        if round > 0 && node.config.planted.ready_before_handover {
+            return Ok(Vec::new());
+        }
+        let progress = HandoverKey::load(&*node.engine, group.id.into())?;
+        let mut requests = Vec::new();
+        for source in handover_sources(group, old) {
+            let request = HandoverRequest {
+                source,
+                round,
+                transfer: LeaseTransfer::between(
+                    &old.policy,
+                    source.zone,
+                    &new.policy,
+                    group.id.zone,
+                ),
+                from: progress.position(source, round),
+            };
+            // A group that was recreated during a round has no lease position. The round then times out.
+            let is_wanted =
+                round == 0 || !matches!(request.from.leases, None | Some(LeasePosition::End));
+            if is_wanted && self.start(&request, node.now) {
+                let own = Own::Handover(group.id, Box::new(request.clone()));
+                let pending = (own, node.now.after_ms(PAGE_TIMEOUT_MS));
+                let request = InnerRequest::Handover(request);
+                requests.push(Question::new(To::Leader(source), request, pending));
+            }
+        }
+        Ok(requests)
+    }
+
+    /// Proposes the page that an old group returned. A failed request is repeated by a later tick.
+    pub(crate) fn receive_handover_page(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        node: &Node,
+        request: HandoverRequest,
+        result: Result<Response, Error>,
+    ) {
+        let old = node.catalog.handover_source(proposer.id().keyspace);
+        let Some(old) = old.filter(|_| can_adopt(proposer.group())) else {
+            return;
+        };
+        let sources = handover_sources(proposer.group(), old);
+        if let Ok(Response::Inner(inner)) = result
+            && let InnerResponse::HandoverPage(page) = *inner
+        {
+            self.finish(&request, Some(page.has_backlog), node.now);
+            if page.next != request.from {
+                self.mark_proposed(&request, node.now);
+                proposer.enqueue(Op::Adopt(Box::new(AdoptOp {
+                    request,
+                    sources,
+                    page: *page,
+                })));
+            }
+        } else {
+            self.finish(&request, None, node.now);
+        }
+    }
+
+    /// Whether so few op ids remain to be fetched that a sealing round can start. True if there is no handover.
+    pub(crate) fn is_handover_caught_up(&self, group: &Group, node: &Node) -> bool {
+        let old = node.catalog.handover_source(group.id.keyspace);
+        let sources = old.map(|old| handover_sources(group, old));
+        let mut sources = sources.into_iter().flatten();
+        sources.all(|source| self.is_caught_up(source))
+    }
+}
+
+/// Whether this group has adopted everything that the old groups held when they were sealed in `round`. True if there is no handover.
+pub(crate) fn is_handover_complete(group: &Group, node: &Node, round: u64) -> Result<bool, Error> {
+    let old = node.catalog.handover_source(group.id.keyspace);
+    let Some(old) = old.filter(|_| !node.config.planted.ready_before_handover) else {
+        return Ok(true);
+    };
+    let progress = HandoverKey::load(&*node.engine, group.id.into())?;
+    let mut sources = handover_sources(group, old).into_iter();
+    Ok(sources.all(|source| progress.is_complete(source, round)))
+}
+
+fn can_adopt(group: &Group) -> bool {
+    let level = group.shard().map(|shard| shard.meta().level);
+    // A group that lost its disk first logs its own op id floor; an adopted one would be mistaken for it.
+    group.is_current() && level >= Some(Level::HANDOVER) && !group.is_to_mark_loss()
+}
+
+fn handover_sources(group: &Group, old: &Keyspace) -> Vec<GroupId> {
+    old.groups_of(group.id.shard)
+        .map(|source| source.id)
+        .collect()
 }

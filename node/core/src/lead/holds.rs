@@ -12,14 +12,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use meridian_causal::OpId;
-
-use crate::api::lease::LeaseOutcome;
-use crate::api::request::Response;
-use crate::api::write::Waiter;
-use crate::error::Error;
+use crate::consensus::Outcome;
 use crate::ids::RequestId;
-use crate::log::command::WriteOutcome;
 use crate::time::Now;
 
 /// See the module.
@@ -37,14 +31,6 @@ struct Held {
     /// The last hold that had begun by then.
     through: u64,
     said: Said,
-}
-
-/// The outcome of a command that somebody may wait for.
-#[derive(Debug)]
-pub(crate) enum Outcome {
-    Write(Waiter, OpId, WriteOutcome),
-    Control(Waiter, Result<Response, Error>),
-    Lease(Waiter, LeaseOutcome),
 }
 
 /// What a group has to say.

@@ -62,18 +62,18 @@ pub(crate) struct Leases {
     /// Names offered to the first that waited, and when they may be offered to the next if nobody has taken them.
     offered: BTreeMap<Bytes, u64>,
     /// When other shards are asked again.
-    pub(crate) ask_due_ns: u64,
+    pub(super) ask_due_ns: u64,
     /// The last lease of another shard that was asked about.
-    pub(crate) asked: Option<LeaseRef>,
+    pub(super) asked: Option<LeaseRef>,
     /// When versions are expired again.
-    pub(crate) expire_due_ns: u64,
+    pub(super) expire_due_ns: u64,
     /// Of leases from before the group lost its disks.
     pub(crate) forgotten: Forgotten,
 }
 
 impl Leases {
     /// Leases that stand, as far as is known.
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.held.len()
     }
 
@@ -83,12 +83,12 @@ impl Leases {
     }
 
     /// Somebody has the lease, and it is not about to end.
-    pub(crate) fn is_held(&self, name: &Bytes) -> bool {
+    pub(super) fn is_held(&self, name: &Bytes) -> bool {
         self.held.get(name).is_some_and(|held| !held.ending)
     }
 
     /// A leader takes over: each lease that stands gets its full time. Once per leadership.
-    pub(crate) fn take_over(
+    pub(super) fn take_over(
         &mut self,
         now: Now,
         read: &dyn Read,
@@ -130,7 +130,7 @@ impl Leases {
     /// The holder has asked, and this leader was the leader after it did: the lease has its full time again. `holding` is
     /// what the store says now, `attempt` the acquisition that hears of it, if it is not renewed. False: its end was proposed, so it is
     /// lost.
-    pub(crate) fn confirm(&mut self, holding: &Holding, attempt: Option<u64>, now: Now) -> bool {
+    pub(super) fn confirm(&mut self, holding: &Holding, attempt: Option<u64>, now: Now) -> bool {
         let fresh = Held::from_now(holding, now);
         let held = self
             .held
@@ -145,7 +145,7 @@ impl Leases {
     }
 
     /// Whether a lease stands of which nobody but this attempt can know.
-    pub(crate) fn is_unheard(&self, lease: &LeaseRef, attempt: u64) -> bool {
+    pub(super) fn is_unheard(&self, lease: &LeaseRef, attempt: u64) -> bool {
         let held = self.held.get(&lease.name);
         held.is_some_and(|held| {
             held.token == lease.token && !held.ending && held.heard.is_at_most(attempt)
@@ -153,7 +153,7 @@ impl Leases {
     }
 
     /// The end of a lease is being proposed: nothing is confirmed from now on.
-    pub(crate) fn ending(&mut self, lease: &LeaseRef, now: Now) {
+    pub(super) fn ending(&mut self, lease: &LeaseRef, now: Now) {
         if let Some(held) = self.held.get_mut(&lease.name)
             && held.token == lease.token
         {
@@ -163,7 +163,7 @@ impl Leases {
     }
 
     /// Leases whose end is to be proposed now.
-    pub(crate) fn due(&mut self, now: Now) -> Vec<LeaseRef> {
+    pub(super) fn due(&mut self, now: Now) -> Vec<LeaseRef> {
         let over = self
             .held
             .iter()
@@ -183,7 +183,7 @@ impl Leases {
 
     /// Lets a request wait, in the place of an earlier attempt of the same acquisition. Hands back that one, or the request itself when
     /// too many wait.
-    pub(crate) fn wait(&mut self, waits: Waits) -> Result<Option<Waits>, Waits> {
+    pub(super) fn wait(&mut self, waits: Waits) -> Result<Option<Waits>, Waits> {
         let queue = self.queues.get_mut(&waits.acquire.name);
         let mut queue = queue.into_iter().flatten();
         let owner = waits.acquire.op_id.id;
@@ -200,7 +200,7 @@ impl Leases {
     }
 
     /// Takes out an attempt that nobody waits for any more.
-    pub(crate) fn leave(&mut self, attempt: &LeaseAcquire) -> Option<Waits> {
+    pub(super) fn leave(&mut self, attempt: &LeaseAcquire) -> Option<Waits> {
         let queue = self.queues.get_mut(&attempt.name)?;
         let place = queue
             .iter()
@@ -242,7 +242,7 @@ impl Leases {
     }
 
     /// Requests that have waited for as long as they may.
-    pub(crate) fn overdue(&mut self, now: Now) -> Vec<Waits> {
+    pub(super) fn overdue(&mut self, now: Now) -> Vec<Waits> {
         let margin_ns = LEASE_WAIT_MARGIN_MS.saturating_mul(MS);
         let mut overdue = Vec::new();
         for queue in self.queues.values_mut() {

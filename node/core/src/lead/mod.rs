@@ -13,19 +13,22 @@ pub(crate) mod forgotten;
 pub(crate) mod handover;
 mod heard;
 pub(crate) mod holds;
+pub(crate) mod lease_attachments;
+pub(crate) mod lease_requests;
+mod lease_timers;
 pub(crate) mod leases;
-
-use std::collections::BTreeSet;
+mod withdrawn;
+pub(crate) mod zone_acks;
+pub(crate) mod zone_progress;
 
 use backpressure::Backpressure;
 use decisions::Decisions;
 use handover::HandoverPolls;
 use holds::Holds;
 use leases::Leases;
+use zone_acks::ZoneAckWaiters;
 
 use crate::api::origin::Origin;
-use crate::ids::RequestId;
-use crate::log::command::WriteOp;
 
 /// See the module.
 #[derive(Default)]
@@ -35,10 +38,7 @@ pub(crate) struct Lead {
     pub(crate) decisions: Decisions,
     pub(crate) backpressure: Backpressure,
     pub(crate) handover_polls: HandoverPolls,
-    /// Writes that wait for other zones.
-    pub(crate) reaching: BTreeSet<RequestId>,
-    /// Writes that wait for prepared transactions.
-    pub(crate) locked: Vec<WriteOp>,
+    pub(crate) zone_acks: ZoneAckWaiters,
 }
 
 impl Lead {
@@ -59,9 +59,6 @@ impl Lead {
 
     /// Nobody waits here, and nothing is under way.
     pub(crate) fn is_idle(&self) -> bool {
-        self.locked.is_empty()
-            && self.leases.is_empty()
-            && self.holds.is_empty()
-            && self.decisions.is_empty()
+        self.leases.is_empty() && self.holds.is_empty() && self.decisions.is_empty()
     }
 }

@@ -14,11 +14,10 @@ use bytes::Bytes;
 
 use crate::api::output::Notice;
 use crate::catalog::level::Level;
-use crate::consensus::Group;
-use crate::consensus::groups::Groups;
 use crate::desk::Lent;
 use crate::membership::Members;
 use crate::node::Node;
+use crate::replica::groups::Groups;
 use crate::store::keys::StoreOffsetKey;
 use crate::time::Now;
 
@@ -155,7 +154,7 @@ impl Members {
             return;
         }
         self.copy_since = Some(node.now);
-        for group in groups.values_mut() {
+        for group in groups.groups_mut() {
             group.distrust();
         }
         desk.out.is_old_copy |= self.admission.is_some();
@@ -166,15 +165,6 @@ impl Members {
     pub(super) fn is_distrusted(&self, now: Now, is_fresh: bool) -> bool {
         let since = self.copy_since;
         since.is_some_and(|since| !is_fresh || now.mono_ns < since.after_ms(NOTED_MS))
-    }
-}
-
-impl Group {
-    /// The store is an old copy. What nobody else has of this group is not to be relied on.
-    pub(super) fn distrust(&mut self) {
-        if self.alone() && self.shard().is_some() {
-            self.history.contradicted = true;
-        }
     }
 }
 

@@ -16,16 +16,16 @@ impl Core {
             reached_by_peers: self.members.reached_by_peers(node),
             ..Copies::default()
         };
-        let groups = self.groups.values();
+        let groups = self.groups.groups();
         for group in groups.filter(|group| is_wanted(&node.catalog, group.id)) {
-            let Some(missing) = group.missing(node) else {
+            let Some(missing) = missing(group, node) else {
                 continue;
             };
             copies.led = copies.led.saturating_add(1);
             copies.whole = copies.whole.saturating_add(usize::from(missing.is_empty()));
             copies.fragile = copies
                 .fragile
-                .saturating_add(usize::from(group.needs_every_disk(node)));
+                .saturating_add(usize::from(needs_every_disk(group, node)));
             for other in missing {
                 copies.lack(group.id.keyspace, other, 1);
             }
@@ -37,31 +37,29 @@ impl Core {
     }
 }
 
-impl Group {
-    /// Whether a group that is led here would not survive the loss of one more disk.
-    fn needs_every_disk(&self, node: &Node) -> bool {
-        let founders = wanted_members(&node.catalog, self.id).founders;
-        self.is_fragile(&founders) && !node.config.planted.copies_by_plan
-    }
+/// Whether a group that is led here would not survive the loss of one more disk.
+fn needs_every_disk(group: &Group, node: &Node) -> bool {
+    let founders = wanted_members(&node.catalog, group.id).founders;
+    group.is_fragile(&founders) && !node.config.planted.copies_by_plan
+}
 
-    /// The nodes that should have all of a group and are not known to; `None` where this replica does not lead.
-    fn missing(&self, node: &Node) -> Option<Vec<NodeId>> {
-        if !self.is_current() {
-            return None;
-        }
-        if node.config.planted.copies_by_plan {
-            return Some(Vec::new());
-        }
-        let wanted = wanted_members(&node.catalog, self.id);
-        // What the leader itself does not have, nobody has from it.
-        let lacks_all = self.disk_lost || self.quarantined();
-        let voters = wanted.voters.iter().copied();
-        let missing = voters.filter(|voter| lacks_all || !self.knows_whole(*voter));
-        let missing: Vec<ReplicaId> = missing.collect();
-        // Who came last may be forgotten again by those who lose power, until that is confirmed.
-        let newest = wanted.voters.iter().max_by_key(|voter| voter.generation());
-        let newest = newest.filter(|_| missing.is_empty() && !self.is_settled(&wanted));
-        let missing = missing.iter().chain(newest);
-        Some(missing.map(|replica| replica.node()).collect())
+/// The nodes that should have all of a group and are not known to; `None` where this replica does not lead.
+fn missing(group: &Group, node: &Node) -> Option<Vec<NodeId>> {
+    if !group.is_current() {
+        return None;
     }
+    if node.config.planted.copies_by_plan {
+        return Some(Vec::new());
+    }
+    let wanted = wanted_members(&node.catalog, group.id);
+    // What the leader itself does not have, nobody has from it.
+    let lacks_all = group.disk_lost || group.quarantined();
+    let voters = wanted.voters.iter().copied();
+    let missing = voters.filter(|voter| lacks_all || !group.knows_whole(*voter));
+    let missing: Vec<ReplicaId> = missing.collect();
+    // Who came last may be forgotten again by those who lose power, until that is confirmed.
+    let newest = wanted.voters.iter().max_by_key(|voter| voter.generation());
+    let newest = newest.filter(|_| missing.is_empty() && !group.is_settled(&wanted));
+    let missing = missing.iter().chain(newest);
+    Some(missing.map(|replica| replica.node()).collect())
 }

@@ -12,15 +12,11 @@ use raft::eraftpb::MessageType;
 
 use crate::api::fitness::Fitness;
 use crate::api::message::{PeerMessage, RaftSnapshot, Replication};
-use crate::api::request::Refused;
-use crate::consensus::Group;
-use crate::consensus::gate::Asked;
-use crate::consensus::groups::Groups;
-use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::HANDOVERS_MAX;
 use crate::membership::Members;
 use crate::node::Node;
+use crate::replica::groups::Groups;
 
 impl Members {
     /// A node has said how it is, this one too.
@@ -42,7 +38,7 @@ impl Members {
                 Arc::make_mut(&mut unfit).insert(*drained, Fitness::Stopping);
             }
         }
-        for group in groups.values_mut() {
+        for group in groups.groups_mut() {
             group.unfit = Arc::clone(&unfit);
         }
     }
@@ -50,11 +46,11 @@ impl Members {
     /// Begins to hand over what others should lead, a bounded number at once: each costs its group a moment without a leader.
     pub(crate) fn tick_handovers(&self, node: &Node, groups: &mut Groups, awake: &[GroupId]) {
         self.share_fitness(node, groups);
-        let under_way = awake.iter().filter_map(|id| groups.get(id));
+        let under_way = awake.iter().filter_map(|id| groups.group(*id));
         let under_way = under_way.filter(|group| group.is_handing_over());
         let mut left = HANDOVERS_MAX.saturating_sub(under_way.count());
         for id in awake {
-            let group = groups.get_mut(id);
+            let group = groups.group_mut(*id);
             if group.is_some_and(|group| group.hand_over(left > 0)) {
                 left = left.saturating_sub(1);
                 groups.active.insert(*id);
@@ -80,21 +76,6 @@ impl Members {
     pub(crate) fn has_little_room(&self, node: &Node) -> bool {
         let own = self.unfit.get(&node.config.node);
         matches!(own, Some(Fitness::Low | Fitness::Full))
-    }
-}
-
-impl Group {
-    /// What clients of this node are refused of the group, as far as the node knows.
-    pub(crate) fn refused(&self, node: &Node) -> Refused {
-        if self.leader().is_none() || self.leader_is_silent() {
-            return Refused::both(&Error::NoQuorum);
-        }
-        let held_back = self.lead.backpressure.lets_nothing_through(node.now);
-        let reason = |asked| self.gate(node, asked).err().map(|error| error.reason());
-        Refused {
-            writes: reason(Asked::Foretold { held_back }),
-            reads: reason(Asked::Newest),
-        }
     }
 }
 

@@ -10,7 +10,8 @@ use crate::catalog::{Catalog, GroupRecord};
 use crate::config::CoreConfig;
 use crate::consensus::log::GroupLog;
 use crate::consensus::{Group, Machine};
-use crate::control::{self, Control};
+use crate::control;
+use crate::control::Control;
 use crate::core::Core;
 use crate::desk::Lent;
 use crate::error::Error;
@@ -18,6 +19,7 @@ use crate::ids::{Generation, GroupId, ReplicaId};
 use crate::membership::Members;
 use crate::membership::clearance::is_replaced;
 use crate::node::Node;
+use crate::replica::Replica;
 use crate::shard::Shard;
 use crate::store::keys::{NodeIdentity, NodeIdentityKey};
 use crate::time::Now;
@@ -91,7 +93,7 @@ impl Core {
         }
         group.impose_timeout(&mut self.rng);
         self.desk.is_led_by(id, group.leader());
-        self.groups.insert(id, group);
+        self.groups.insert(id, Replica::new(group));
         self.after_raft(id);
         Ok(())
     }
@@ -100,7 +102,7 @@ impl Core {
     pub(crate) fn read_catalog(&mut self) -> Result<(), Error> {
         let (catalog, users) = match self
             .groups
-            .get(&GroupId::CONTROL)
+            .group(GroupId::CONTROL)
             .map(|group| &group.machine)
         {
             Some(Machine::Control(control)) => {
@@ -178,7 +180,7 @@ impl Core {
             let placed = mine.get(&group.id);
             group.id == GroupId::CONTROL || placed.is_some_and(|(_, own)| *own == group.replica)
         };
-        let groups = self.groups.values();
+        let groups = self.groups.groups();
         let gone: Vec<GroupId> = groups
             .filter(|group| !stays(group))
             .map(|group| group.id)
@@ -186,7 +188,7 @@ impl Core {
         for id in &gone {
             self.drop_group(*id);
         }
-        for group in self.groups.values_mut() {
+        for group in self.groups.groups_mut() {
             group.span(&catalog, self.node.config.planted.commit_in_one_zone);
             group.wake();
         }
@@ -199,7 +201,7 @@ impl Core {
                     self.open_group(record, replica)?;
                 }
             }
-            if let Some(group) = self.groups.get_mut(&record.id) {
+            if let Some(group) = self.groups.group_mut(record.id) {
                 group.disk_lost = record.disk_lost;
                 group.marks_loss = record.disk_lost && catalog.level >= Level::AGREED_TIME;
             }
@@ -239,17 +241,17 @@ impl Core {
         }
         self.node.note_stamps(&group);
         self.desk.is_led_by(id, group.leader());
-        self.groups.insert(id, group);
+        self.groups.insert(id, Replica::new(group));
         self.after_raft(id);
         Ok(())
     }
 
     /// A group is no longer placed here: those that wait are told, and its records go.
     fn drop_group(&mut self, id: GroupId) {
-        if let Some(group) = self.groups.remove(&id) {
+        if let Some(replica) = self.groups.remove(&id) {
             self.groups.active.remove(&id);
             self.desk.is_led_elsewhere(id);
-            self.group_ended(group);
+            self.group_ended(replica);
             self.erase(id);
         }
     }
@@ -301,6 +303,14 @@ impl Node {
             None => Err(Error::Corruption {
                 detail: format!("a Raft snapshot of group {id} contained no state"),
             }),
+        }
+    }
+
+    /// A group was opened, or has applied something.
+    pub(crate) fn note_stamps(&mut self, group: &Group) {
+        if let Some(shard) = group.shard() {
+            let seen_ms = &mut self.time_told.stamp_ms;
+            *seen_ms = shard.stamp_ms().max(*seen_ms);
         }
     }
 }

@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_causal::ZoneId;
 use rand::Rng;
-use rand::rngs::StdRng;
 
 use crate::api::request::Response;
 use crate::catalog::level::Level;
@@ -87,29 +86,14 @@ impl Core {
     }
 }
 
-impl Group {
-    /// Lets a group of two go on that has lost the disk of one. Not one that spans zones: it would acknowledge what a single zone has.
-    pub(crate) fn outlive_other(&mut self, catalog: &Catalog, rng: &mut StdRng) -> bool {
-        let id = self.id;
-        if id == GroupId::CONTROL || id.spans_zones() || self.leader().is_some() {
-            return false;
-        }
-        let record = catalog.group_of(id.keyspace, id.shard, id.zone);
-        let founders = record.filter(|record| record.id == id);
-        let founders = founders.map_or(&[][..], |record| &record.founders);
-        let is_lost = |replica| catalog.is_of_former_disk(replica);
-        self.outlive(founders, is_lost, rng)
-    }
-
-    /// Of a replica that nobody leads and that no log has as a member.
-    pub(super) fn empty_report(&self, catalog: &Catalog) -> Option<AlterReport> {
-        let is_empty = self.leader().is_none() && self.is_empty();
-        let is_known = catalog.level >= Level::LOST_GROUPS;
-        (is_empty && is_known).then_some(AlterReport::Empty {
-            replica: self.replica,
-            revision: catalog.revision,
-        })
-    }
+/// Of a replica that nobody leads and that no log has as a member.
+pub(super) fn empty_report(group: &Group, catalog: &Catalog) -> Option<AlterReport> {
+    let is_empty = group.leader().is_none() && group.is_empty();
+    let is_known = catalog.level >= Level::LOST_GROUPS;
+    (is_empty && is_known).then_some(AlterReport::Empty {
+        replica: group.replica,
+        revision: catalog.revision,
+    })
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ mod contacts;
 mod copied;
 mod copies;
 mod detours;
-mod fenced;
+pub(crate) mod fenced;
 pub(crate) mod fitness;
 mod groups;
 pub(crate) mod hearing;

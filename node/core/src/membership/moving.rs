@@ -8,8 +8,8 @@ use rand::Rng;
 use crate::api::node::NodeAsk;
 use crate::api::request::{Request, Response};
 use crate::catalog::{AlterReport, Catalog};
-use crate::consensus::Group;
 use crate::consensus::members::Wanted;
+use crate::consensus::{Group, Proposer};
 use crate::control::{ControlOp, next_mirrors, next_moves, spread_control_voters};
 use crate::core::Core;
 use crate::desk::Routed;
@@ -133,26 +133,29 @@ impl Members {
     }
 }
 
-impl Group {
-    /// On the control leader: the command that takes the majority of the control group's voters out of a single zone, if one is needed.
-    ///
-    /// The command is correct only as the direct successor of the state it was computed from, so it waits until the whole log is applied.
-    pub(crate) fn voter_correction(&self, catalog: &Catalog) -> Option<ControlOp> {
-        let is_idle = !self.has_work() && self.machine.applied() == self.log().last();
-        is_idle.then(|| spread_control_voters(catalog))?
-    }
+/// On the control leader: the command that takes the majority of the control group's voters out of a single zone, if one is needed.
+///
+/// The command is correct only as the direct successor of the state it was computed from, so it waits until the whole log is applied.
+pub(crate) fn voter_correction(group: &Group, catalog: &Catalog) -> Option<ControlOp> {
+    let is_idle = !group.has_work() && group.machine.applied() == group.log().last();
+    is_idle.then(|| spread_control_voters(catalog))?
+}
 
-    /// Of a group whose members change: that they are as wanted, if they are.
-    pub(super) fn settled_report(&mut self, catalog: &Catalog) -> Option<AlterReport> {
-        if !catalog.members.moving.contains_key(&self.id) || !self.is_current() {
-            return None;
-        }
-        let wanted = wanted_members(catalog, self.id);
-        self.has_settled(&wanted).then_some(AlterReport::Settled {
+/// Of a group whose members change: that they are as wanted, if they are.
+pub(super) fn settled_report(
+    proposer: &mut Proposer<'_>,
+    catalog: &Catalog,
+) -> Option<AlterReport> {
+    if !catalog.members.moving.contains_key(&proposer.id()) || !proposer.is_current() {
+        return None;
+    }
+    let wanted = wanted_members(catalog, proposer.id());
+    proposer
+        .has_settled(&wanted)
+        .then_some(AlterReport::Settled {
             voters: wanted.voters,
             revision: wanted.revision,
         })
-    }
 }
 
 /// The replicas a group should have.

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use crate::catalog::Catalog;
 use crate::catalog::level::{Announcement, Level};
-use crate::consensus::Group;
 use crate::control::ControlOp;
 use crate::core::Core;
 use crate::desk::Routed;
@@ -134,17 +133,6 @@ impl Members {
         let nodes = self.upgrade.missing(&node.catalog, level);
         let refused = node.catalog.level < level && !nodes.is_empty();
         refused.then_some(Error::NodesBehind { nodes })
-    }
-}
-
-impl Group {
-    /// A data group follows the catalog, by entries of its own: one at a time. True: it has queued one.
-    pub(crate) fn follow_catalog(&mut self, node: &Node) -> bool {
-        let keyspace = node.catalog.keyspaces.get(&self.id.keyspace);
-        let conflicts = keyspace.map(|keyspace| node.catalog.conflicts_of(keyspace));
-        self.tend_level(node.catalog.level)
-            || self.mark_loss(node.stamped())
-            || self.tend_conflicts(conflicts.unwrap_or_default())
     }
 }
 

@@ -20,13 +20,13 @@ use super::Mirrors;
 use super::packing::Records;
 use super::reading::MirrorRead;
 use crate::catalog::Keyspace;
-use crate::consensus::groups::Groups;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::limits::{
     KNOWN_BYTES_MAX, KNOWN_RANGE_KEYS, KNOWN_RANGES_MAX, MIRROR_PAGE_BYTES, MIRROR_PAGE_VISITS,
 };
 use crate::node::Node;
+use crate::replica::groups::Groups;
 use crate::shard::versions;
 use crate::store::keys::{Parts, Place, VersionKey};
 
@@ -226,7 +226,7 @@ impl Mirrors {
             return Some(Base { place, generation });
         }
         let group = node.catalog.group_of(old.id, shard, node.zone())?.id;
-        let replica = groups.get(&group)?;
+        let replica = groups.group(group)?;
         replica.whole().map(|_| Base {
             place,
             generation: None,

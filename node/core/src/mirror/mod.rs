@@ -53,14 +53,14 @@ use crate::api::request::Response;
 use crate::catalog::mirrors::mirror_zones;
 use crate::catalog::{AlterReport, Keyspace, Mode};
 use crate::consensus::Group;
-use crate::consensus::groups::Groups;
-use crate::consensus::told::Told;
 use crate::core::Core;
 use crate::desk::pending::MirrorAsk;
 use crate::desk::{Lent, Question};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 use crate::node::Node;
+use crate::replica::groups::Groups;
+use crate::replica::told::Told;
 use crate::store::keys::{MirrorPointerKey, Place, mirror_ranges, successor};
 use crate::store::workspace::Workspace;
 
@@ -119,7 +119,7 @@ impl Core {
             let found = self.node.catalog.keyspaces.get(&keyspace);
             let is_open = found.is_some_and(Keyspace::is_open);
             let group = self.node.own_group(keyspace, ShardId(0));
-            let group = group.and_then(|group| self.groups.get(&group));
+            let group = group.and_then(|group| self.groups.group(group));
             let questions = if is_open && group.is_some_and(Group::is_current) {
                 self.mirrors.tend_cuts(&self.node, keyspace)
             } else {

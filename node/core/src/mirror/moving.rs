@@ -16,12 +16,12 @@ use crate::api::mirror::{Order, PartReport};
 use crate::api::request::{Answer, Response};
 use crate::catalog::mirrors::{Mirror, MirrorMove};
 use crate::catalog::{AlterReport, Keyspace, MirrorStep};
-use crate::consensus::told::Told;
 use crate::desk::pending::{MirrorAsk, Own};
 use crate::desk::{Question, To};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::node::Node;
+use crate::replica::told::Told;
 use crate::time::Now;
 
 /// How long an answer may take, in milliseconds.

@@ -6,88 +6,98 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_causal::{Incarnation, ZoneId};
+use meridian_causal::Incarnation;
 use meridian_storage::Read;
 
 use super::known::{Differing, differing};
-use super::packing::{self, Records};
+use super::packing;
+use super::packing::Records;
 use crate::api::inner::{InnerResponse, MirrorFetch};
 use crate::api::mirror::MirrorPage;
-use crate::consensus::Group;
+use crate::consensus::Proposer;
+use crate::core::Core;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::limits::{MIRROR_PAGE_BYTES, MIRROR_PAGE_VISITS};
 use crate::node::Node;
+use crate::replica::mirror_progress::MirrorProgress;
 use crate::shard::{load_meta, versions};
 use crate::store::keys::{Place, VersionKey};
 use crate::transactions::views::HeldView;
 
-impl Group {
-    /// A page of a cut's part that this core holds.
-    pub(crate) fn mirror_page(
+impl Core {
+    /// Serves a mirror's request for a page of a cut.
+    pub(crate) fn serve_mirror_fetch(
         &mut self,
-        node: &Node,
-        held: &mut HeldView,
         fetch: MirrorFetch,
     ) -> Result<InnerResponse, Error> {
-        let MirrorFetch {
-            keyspace,
-            shard,
-            zone,
-            since,
-            from,
-            known,
-            ..
-        } = fetch;
-        let source = self.shard().map(|shard| shard.meta().incarnation);
-        let source = source.ok_or(Error::ViewLost)?;
-        let (index, pinned) = held.of_cut(node.now, self.id).ok_or(Error::ViewLost)?;
-        let is_known = |(of, base): &(Incarnation, u64)| *of == source && *base <= index;
-        let base = since.filter(|base| is_known(base) && !self.has_passed(zone, *base));
-        if let Some(base) = base {
-            self.mirrored.insert(zone, base);
-        }
-        let Some(pinned) = pinned else {
-            return Ok(InnerResponse::MirrorWait);
-        };
-        let meta = pinned.read(|state| load_meta(state, self.id))?;
-        let received = meta.map(|meta| meta.received).unwrap_or_default();
-        self.offered(source, received.get(source));
-        let unchanged = base.is_some_and(|(_, base)| base == index) && !pinned.is_overlaid();
-        let place = Place { keyspace, shard };
-        let found = if unchanged {
-            Differing::default()
-        } else if base.is_none() && !known.is_empty() {
-            pinned.read(|state| differing(state, place, &from, &known))?
-        } else {
-            let since = base.map_or(0, |(_, base)| base);
-            let (records, next) = pinned.read(|state| changed(state, place, since, &from))?;
-            Differing {
-                records,
-                next,
-                ..Differing::default()
-            }
-        };
-        Ok(InnerResponse::MirrorPage(Box::new(MirrorPage {
-            source,
-            index,
-            received,
-            full: base.is_none(),
-            from,
-            records: packing::pack(&found.records),
-            same: found.same,
-            next: found.next,
-        })))
+        let group = self.node.own_group(fetch.keyspace, fetch.shard);
+        let replica = group.and_then(|group| self.groups.get_mut(&group));
+        let part = replica.zip(self.views.held(fetch.view));
+        let (replica, held) = part.ok_or(Error::ViewLost)?;
+        let proposer = &mut replica.group.proposer();
+        mirror_page(proposer, &mut replica.mirrored, &self.node, held, fetch)
     }
 }
 
-impl Group {
-    /// Whether another node of a mirroring zone was further already, as after an old disk was put back. Of what was deleted since there may be no
-    /// trace any more, so that a later change is not enough for this one.
-    fn has_passed(&self, zone: ZoneId, (of, base): (Incarnation, u64)) -> bool {
-        let known = self.mirrored.get(&zone);
-        known.is_some_and(|(source, index)| *source == of && *index > base)
+/// A page of a cut's part that this core holds.
+fn mirror_page(
+    proposer: &mut Proposer<'_>,
+    mirrored: &mut MirrorProgress,
+    node: &Node,
+    held: &mut HeldView,
+    fetch: MirrorFetch,
+) -> Result<InnerResponse, Error> {
+    let MirrorFetch {
+        keyspace,
+        shard,
+        zone,
+        since,
+        from,
+        known,
+        ..
+    } = fetch;
+    let source = proposer.shard().map(|shard| shard.meta().incarnation);
+    let source = source.ok_or(Error::ViewLost)?;
+    let (index, pinned) = held
+        .of_cut(node.now, proposer.id())
+        .ok_or(Error::ViewLost)?;
+    let is_known = |(of, base): &(Incarnation, u64)| *of == source && *base <= index;
+    let base = since.filter(|base| is_known(base) && !mirrored.has_passed(zone, base.0, base.1));
+    if let Some((of, base)) = base {
+        mirrored.record(zone, of, base);
     }
+    let Some(pinned) = pinned else {
+        return Ok(InnerResponse::MirrorWait);
+    };
+    let meta = pinned.read(|state| load_meta(state, proposer.id()))?;
+    let received = meta.map(|meta| meta.received).unwrap_or_default();
+    proposer.offered(source, received.get(source));
+    let unchanged = base.is_some_and(|(_, base)| base == index) && !pinned.is_overlaid();
+    let place = Place { keyspace, shard };
+    let found = if unchanged {
+        Differing::default()
+    } else if base.is_none() && !known.is_empty() {
+        pinned.read(|state| differing(state, place, &from, &known))?
+    } else {
+        let since = base.map_or(0, |(_, base)| base);
+        let (records, next) = pinned.read(|state| changed(state, place, since, &from))?;
+        Differing {
+            records,
+            next,
+            ..Differing::default()
+        }
+    };
+    Ok(InnerResponse::MirrorPage(Box::new(MirrorPage {
+        source,
+        index,
+        received,
+        full: base.is_none(),
+        from,
+        records: packing::pack(&found.records),
+        same: found.same,
+        next: found.next,
+    })))
 }
 
 /// Records of a shard, from the key `from` on, that changed after the log index `since`, and where to go on.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::ReplicationState;
 use crate::catalog::Catalog;
 use crate::ids::Side;
 
@@ -22,12 +21,10 @@ impl Compared {
     pub(super) fn ends(&mut self, side: Side) {
         self.done.insert(side, self.began_at);
     }
-}
 
-impl ReplicationState {
     /// Whether this group has compared with another one, and began with that no sooner than at a revision of the catalog.
-    pub(crate) fn has_compared(&self, side: Side, since: u64) -> bool {
-        let began = self.compared.done.get(&side);
+    pub(super) fn has_compared(&self, side: Side, since: u64) -> bool {
+        let began = self.done.get(&side);
         began.is_some_and(|began| *began >= since)
     }
 }

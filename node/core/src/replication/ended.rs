@@ -7,6 +7,7 @@
 //! What it is not: needed for zones to become equal in the end. By then the version has expired everywhere.
 
 use super::ReplicationContext;
+use super::receiver::Receiver;
 use crate::catalog::ends::ends;
 use crate::catalog::level::Level;
 use crate::consensus::Group;
@@ -27,34 +28,36 @@ impl Ended {
     pub(super) fn asked(&mut self, side: Side) {
         self.unasked.retain(|other| *other != side);
     }
-}
 
-impl Group {
-    /// Whether joins of this group tell by the agreed clock whose version lives on.
-    pub(super) fn revives(&self) -> bool {
-        self.shard()
-            .is_some_and(|shard| shard.meta().level >= Level::EARLY_ENDS)
-    }
-
-    /// Begins to compare with a zone that may have what was expired here too early.
-    pub(super) fn seek_ended(&mut self, context: &mut ReplicationContext<'_>) {
-        if !context.is_certain || !self.revives() {
-            return;
+    /// Returns a zone to compare with that may have what was expired here too early.
+    pub(super) fn seek_ended(
+        &mut self,
+        group: &Group,
+        receiver: &Receiver,
+        context: &ReplicationContext<'_>,
+    ) -> Option<Side> {
+        if !context.is_certain || !revives(group) {
+            return None;
         }
         let now = context.now;
-        let log_ms = self.shard().map_or(0, |shard| shard.meta().hlc.wall_ms());
+        let log_ms = group.shard().map_or(0, |shard| shard.meta().hlc.wall_ms());
         let is_ahead = log_ms > now.wall_ms.saturating_add(APART_MS);
         let clock_ms = now.wall_ms.saturating_sub(now.mono_ns / MS);
-        let before = self.replication.ended.clock_ms.replace(clock_ms);
+        let before = self.clock_ms.replace(clock_ms);
         let went_back = before.is_none_or(|before| before > clock_ms.saturating_add(APART_MS));
         if is_ahead && went_back {
-            let others = ends(context.catalog, self.id);
-            self.replication.ended.unasked = others.map(|group| group.id.into()).collect();
+            let others = ends(context.catalog, group.id);
+            self.unasked = others.map(|other| other.id.into()).collect();
         }
-        let mut unasked = self.replication.ended.unasked.iter();
-        let there = unasked.find(|side| self.replication.receiver.is_reachable(**side, now));
-        if let Some(side) = there.copied() {
-            self.compare_start(side, context);
-        }
+        let mut unasked = self.unasked.iter();
+        let there = unasked.find(|side| receiver.is_reachable(**side, now));
+        there.copied()
     }
+}
+
+/// Whether joins of this group tell by the agreed clock whose version lives on.
+pub(super) fn revives(group: &Group) -> bool {
+    group
+        .shard()
+        .is_some_and(|shard| shard.meta().level >= Level::EARLY_ENDS)
 }

@@ -17,8 +17,10 @@
 
 mod anti_entropy;
 mod compared;
+mod context;
 mod ended;
 mod garbage;
+mod peer_vectors;
 mod quarantine;
 mod receiver;
 mod refill;
@@ -28,145 +30,28 @@ mod ring;
 mod seeding;
 mod sender;
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use compared::Compared;
-use ended::Ended;
+use anti_entropy::AntiEntropy;
+use garbage::GarbageCollector;
 use meridian_causal::{Dot, Incarnation, VersionVector};
-use meridian_storage::Engine;
-use rand::rngs::StdRng;
+use peer_vectors::PeerVectors;
+use quarantine::{may_receive, may_send};
 use receiver::Receiver;
 use refill::Refill;
-use ring::Ring;
-use seeding::{Seeding, seed_of};
+use seeding::seed_of;
 use sender::Sender;
 
-use crate::api::message::{PeerMessage, Replication};
-use crate::api::output::Outputs;
+use crate::api::message::Replication;
 use crate::api::write::Effect;
 use crate::catalog::Catalog;
 use crate::catalog::ends::{groups_of, peer};
-use crate::catalog::mirrors::mirror_zones;
-use crate::config::CoreConfig;
-use crate::consensus::Group;
+use crate::consensus::events::AppliedCommand;
+use crate::consensus::{Group, Proposer};
 use crate::ids::{GroupId, KeyspaceId, NodeId, Side};
-use crate::shard::garbage::{Said, Stability};
+use crate::limits::REPLICATION_CHUNKS_READ;
+use crate::shard::garbage::Said;
 use crate::time::Now;
-use crate::time::stamps::Stamped;
 
-/// What replication needs of the core around it.
-pub(crate) struct ReplicationContext<'a> {
-    pub(crate) now: Now,
-    /// Most nodes have agreed on the wall clock of `now`.
-    pub(crate) is_certain: bool,
-    pub(crate) stamped: Stamped,
-    pub(crate) config: &'a CoreConfig,
-    pub(crate) catalog: &'a Catalog,
-    pub(crate) engine: &'a dyn Engine,
-    pub(crate) rng: &'a mut StdRng,
-    /// See [`Settled::through`](crate::shard::garbage::Settled).
-    pub(crate) tombstones_through: u64,
-    /// Views the core may still open, where a message asks for one.
-    pub(crate) views_left: usize,
-    /// Tombstones that may still be looked at in this tick.
-    pub(crate) clears_left: usize,
-    /// Where messages go.
-    pub(crate) out: &'a mut Outputs,
-}
-
-/// A replication message as it came in.
-pub(crate) struct Arrived {
-    pub(crate) from: Side,
-    pub(crate) reply_to: NodeId,
-    pub(crate) body: Replication,
-}
-
-/// What a shard's apply tells replication.
-#[derive(Debug)]
-pub(crate) struct Applied {
-    pub(crate) effects: Vec<(Dot, Effect)>,
-    pub(crate) rewind: Vec<Incarnation>,
-    /// The group's incarnation.
-    pub(crate) own: Incarnation,
-    /// The group goes on under another incarnation than this one.
-    pub(crate) left: Option<Incarnation>,
-}
-
-/// A leader's volatile state of the replication of one shard.
-#[derive(Default)]
-pub(crate) struct ReplicationState {
-    sender: Sender,
-    receiver: Receiver,
-    seeding: Seeding,
-    ring: Ring,
-    /// What each group of the shard said it holds, by its incarnation.
-    known: BTreeMap<Incarnation, VersionVector>,
-    stability: Stability,
-    /// What the groups of other zones have said of their expiries, and what of that holds in all.
-    endings: BTreeMap<Incarnation, Said>,
-    endings_stable: Stability,
-    ended: Ended,
-    compared: Compared,
-    refill: Refill,
-    /// Effects were applied since the last `replication_flush`.
-    fresh: bool,
-    garbage_due_ns: u64,
-    /// Where the look at versions that have lost goes on.
-    lost_from: Bytes,
-}
-
-impl ReplicationState {
-    /// A command was applied in the turn under way.
-    pub(crate) fn applied(&mut self, applied: Applied, leads: bool) {
-        if let Some(left) = applied.left {
-            // Links, the ring and open views know writes by dots that are no longer theirs.
-            self.begin_anew();
-            self.known.remove(&left);
-            self.endings.remove(&left);
-        }
-        self.fresh |= !applied.effects.is_empty();
-        self.receiver.refused(&applied.rewind);
-        if leads {
-            let of_own = |(dot, _): &(Dot, Effect)| dot.incarnation == applied.own;
-            self.ring.extend(applied.effects.into_iter().filter(of_own));
-        }
-    }
-
-    /// Everything is forgotten but what other groups said they hold.
-    fn begin_anew(&mut self) {
-        let known = std::mem::take(&mut self.known);
-        *self = Self {
-            known,
-            ..Self::default()
-        };
-    }
-
-    /// Proposals were refused by Raft: what was taken as proposed must be asked for again.
-    pub(crate) fn proposals_lost(&mut self) {
-        self.receiver.proposals_lost();
-    }
-
-    /// Views held open for zones that compare with this one.
-    pub(crate) fn views(&self) -> usize {
-        self.sender.views.len()
-    }
-
-    /// What the group of that incarnation is known to hold.
-    pub(crate) fn known(&self, incarnation: Incarnation) -> Option<&VersionVector> {
-        self.known.get(&incarnation)
-    }
-
-    /// Whether other zones have all that this one has, and it nothing to ask of them.
-    pub(crate) fn is_at_rest(&self) -> bool {
-        let receiver = &self.receiver;
-        receiver.is_quiet && !receiver.is_to_acknowledge() && !self.fresh && self.views() == 0
-    }
-
-    fn learn(&mut self, incarnation: Incarnation, vector: &VersionVector) {
-        self.known.entry(incarnation).or_default().join(vector);
-    }
-}
+pub(crate) use context::{Arrived, ReplicationContext};
 
 /// Whether a group is to hear of `from`: not if that is of a keyspace that is not its successor, or not any more, nor if its zone is lost for
 /// good.
@@ -177,27 +62,59 @@ fn has_to_do(context: &ReplicationContext<'_>, id: GroupId, from: Side) -> bool 
     (is_mirror || peer(catalog, id, from).is_some()) && !is_lost
 }
 
-/// What the groups of the keyspace before a group's are known to have, all together; `None` while one of them has not said.
-pub(crate) fn told_before(
-    catalog: &Catalog,
-    group: &Group,
-    before: KeyspaceId,
-) -> Option<VersionVector> {
-    let mut told = VersionVector::new();
-    for old in groups_of(catalog, Some(before), group.id) {
-        told.join(group.replication.known(old.incarnation)?);
-    }
-    Some(told)
+/// A leader's volatile state of the replication of one shard. It passes messages, ticks and applied commands to its parts.
+#[derive(Default)]
+pub(crate) struct Replicator {
+    sender: Sender,
+    receiver: Receiver,
+    anti_entropy: AntiEntropy,
+    garbage: GarbageCollector,
+    refill: Refill,
+    known: PeerVectors,
 }
 
-impl Group {
+impl Replicator {
+    /// A command was applied in the turn under way.
+    pub(crate) fn applied(&mut self, applied: AppliedCommand) {
+        if let Some(left) = applied.left {
+            // Links, the ring and open views know writes by dots that are no longer theirs.
+            self.begin_anew();
+            self.known.remove(left);
+        }
+        self.sender.fresh |= !applied.effects.is_empty();
+        self.receiver.refused(&applied.rewind);
+        if applied.is_leader {
+            let of_own = |(dot, _): &(Dot, Effect)| dot.incarnation == applied.own;
+            self.sender
+                .ring
+                .extend(applied.effects.into_iter().filter(of_own));
+        }
+    }
+
+    /// Everything is forgotten but what other groups said they hold.
+    pub(crate) fn begin_anew(&mut self) {
+        let known = std::mem::take(&mut self.known);
+        *self = Self {
+            known,
+            ..Self::default()
+        };
+    }
+
+    /// Proposals were refused by Raft: what was taken as proposed must be asked for again. They may have been the joins of anti-entropy:
+    /// it begins anew.
+    pub(crate) fn proposals_lost(&mut self) {
+        self.anti_entropy.cancel_round();
+        self.receiver.forget_proposed();
+    }
+
     /// Takes one replication message. Only a leader whose state is current is shown any.
     pub(crate) fn replication_receive(
         &mut self,
+        proposer: &mut Proposer<'_>,
         arrived: Arrived,
         context: &mut ReplicationContext<'_>,
     ) {
-        if !self.may_receive(&arrived, context) {
+        if !may_receive(proposer, &arrived, context) {
             return;
         }
         let Arrived {
@@ -205,10 +122,10 @@ impl Group {
             reply_to,
             body,
         } = arrived;
-        if !has_to_do(context, self.id, from) {
+        if !has_to_do(context, proposer.id(), from) {
             return;
         }
-        self.note_arrival(from, &body, context.now);
+        self.note_arrival(proposer, from, &body, context.now);
         match body {
             Replication::Subscribe {
                 received,
@@ -219,14 +136,14 @@ impl Group {
                 nothing_ends_by_ms,
             } => {
                 for (group, vector) in &known {
-                    self.replication.learn(*group, vector);
+                    self.known.learn(*group, vector);
                 }
                 if let Some(nothing_ends_by_ms) = nothing_ends_by_ms {
                     let said = Said {
                         received: received.clone(),
                         nothing_ends_by_ms,
                     };
-                    self.replication.endings.insert(incarnation, said);
+                    self.garbage.endings.insert(incarnation, said);
                 }
                 let subscription = sender::Subscription {
                     received,
@@ -234,7 +151,7 @@ impl Group {
                     rewind,
                     incarnation,
                 };
-                self.subscribed(from, reply_to, subscription, context);
+                self.subscribed(proposer, from, reply_to, subscription, context);
             }
             Replication::Effects {
                 incarnation,
@@ -247,7 +164,7 @@ impl Group {
                     first,
                     effects,
                 };
-                self.effects_arrived((from, reply_to), delivery, &received, context);
+                self.effects_arrived(proposer, from, reply_to, delivery, &received, context);
             }
             Replication::MustCompare
             | Replication::CompareOpened { .. }
@@ -255,122 +172,258 @@ impl Group {
             | Replication::CompareStates { .. }
             | Replication::CompareRecalled { .. }
             | Replication::CompareLost { .. } => {
-                self.replication.receiver.heard(from, reply_to, context.now);
-                self.compare_answered(from, body, context);
+                self.receiver.heard(from, reply_to, context.now);
+                self.anti_entropy.compare_answered(
+                    proposer,
+                    &mut self.receiver,
+                    from,
+                    body,
+                    context,
+                );
             }
             Replication::CompareOpen { .. }
             | Replication::CompareHashes { .. }
             | Replication::CompareFetch { .. }
             | Replication::CompareRecall { .. } => {
-                self.compare_asked(from, reply_to, body, context);
+                self.sender
+                    .compare_asked(proposer, from, reply_to, body, context);
             }
         }
     }
 
     /// Something came from an end. It wakes the group, unless it says that the other has what this one has, as it does from time to time.
-    fn note_arrival(&mut self, from: Side, body: &Replication, now: Now) {
-        self.replication.receiver.arrived(from, now);
+    fn note_arrival(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        from: Side,
+        body: &Replication,
+        now: Now,
+    ) {
+        self.receiver.arrived(from, now);
         if let Replication::Subscribe {
             incarnation,
             received,
             ..
         } = body
-            && self.disk_lost
+            && proposer.group().disk_lost
         {
-            self.replication.refill.hear(*incarnation, received);
+            self.refill.hear(*incarnation, received);
         }
-        let own = self.shard().map(|shard| &shard.meta().received);
+        let own = proposer.shard().map(|shard| &shard.meta().received);
         if !matches!(body, Replication::Subscribe { received, .. } if Some(received) == own) {
-            self.wake();
+            proposer.wake();
         }
+    }
+
+    /// A zone subscribed, acknowledged or rewound.
+    fn subscribed(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        from: Side,
+        reply_to: NodeId,
+        subscription: sender::Subscription,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        let group = peer(context.catalog, proposer.id(), from);
+        if group.is_none_or(|group| group.incarnation != subscription.incarnation) {
+            // Of a group this catalog does not know (yet, or any more): its vector must not count.
+            return;
+        }
+        self.known
+            .learn(subscription.incarnation, &subscription.received);
+        self.sender
+            .subscribed(from, reply_to, subscription, context.now);
+        self.sender.pump(
+            proposer,
+            &mut self.receiver,
+            from,
+            REPLICATION_CHUNKS_READ,
+            context,
+        );
     }
 
     /// Effects came, and with them what the group that sent them holds.
     fn effects_arrived(
         &mut self,
-        (from, reply_to): (Side, NodeId),
+        proposer: &mut Proposer<'_>,
+        from: Side,
+        reply_to: NodeId,
         delivery: receiver::Delivery,
         received: &VersionVector,
         context: &mut ReplicationContext<'_>,
     ) {
-        self.replication.receiver.heard(from, reply_to, context.now);
-        let group = peer(context.catalog, self.id, from);
+        self.receiver.heard(from, reply_to, context.now);
+        let group = peer(context.catalog, proposer.id(), from);
         // A vector without the group's own writes may be from before its present incarnation.
         let group = group.filter(|group| received.get(group.incarnation) > 0);
         if let Some(incarnation) = group.map(|group| group.incarnation) {
-            self.replication.learn(incarnation, received);
-            self.acknowledged_beside((from, reply_to, incarnation), received, context);
+            self.known.learn(incarnation, received);
+            let sender = &mut self.sender;
+            if sender.acknowledged_beside(from, reply_to, incarnation, received, context.now) {
+                sender.pump(
+                    proposer,
+                    &mut self.receiver,
+                    from,
+                    REPLICATION_CHUNKS_READ,
+                    context,
+                );
+            }
         }
-        self.take_effects(from, delivery, context.now);
+        self.receiver
+            .take_effects(proposer, from, delivery, context.now);
     }
 
-    /// Up to which log index every mirror of the shard has passed: tombstones of later entries stay (rule 24).
-    pub(crate) fn mirrors_passed(&self, catalog: &Catalog) -> u64 {
-        let own = self.shard().map(|shard| shard.meta().incarnation);
-        let passed = |zone| match self.mirrored.get(&zone) {
-            Some((source, index)) if Some(*source) == own => *index,
-            Some(_) | None => 0,
-        };
-        let zones = mirror_zones(catalog, self.id.keyspace).into_iter();
-        zones.map(passed).min().unwrap_or(u64::MAX)
+    /// After a turn: what was applied goes out, and acknowledgements that are due.
+    pub(crate) fn replication_flush(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        if !proposer.group().established()
+            || proposer.shard().is_none()
+            || proposer.group().quarantined()
+        {
+            return;
+        }
+        if std::mem::take(&mut self.sender.fresh) {
+            self.sender.pump_all(proposer, &mut self.receiver, context);
+        }
+        self.receiver
+            .acknowledge(proposer, &mut self.known, context);
+        self.anti_entropy
+            .compare_proceed(proposer.group(), &mut self.receiver, context);
+    }
+
+    /// Time passed: subscriptions, retries, garbage.
+    pub(crate) fn replication_tick(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        if !proposer.group().established()
+            || proposer.shard().is_none()
+            || !may_send(proposer, context)
+        {
+            return;
+        }
+        self.anti_entropy
+            .start_seeding(proposer.group(), &mut self.receiver, context);
+        if std::mem::take(&mut self.sender.fresh) {
+            // At the latest now, whatever kept it from leaving with the core's other groups.
+            self.sender.pump_all(proposer, &mut self.receiver, context);
+        }
+        if !self
+            .anti_entropy
+            .seeding
+            .awaits_states(proposer.group(), context)
+        {
+            self.receiver
+                .subscribe_due(proposer, &mut self.known, context);
+        }
+        self.sender
+            .resend_due(proposer, &mut self.receiver, context);
+        self.anti_entropy
+            .compare_retry(proposer, &mut self.receiver, context);
+        self.anti_entropy
+            .start_expiry_repair(proposer.group(), &mut self.receiver, context);
+        self.sender.close_idle_views(context.now);
+        self.garbage
+            .collect_garbage(proposer, &mut self.known, &self.sender, context);
+    }
+
+    /// Starts to compare with `side`, unless anti-entropy is under way.
+    pub(crate) fn compare_start(
+        &mut self,
+        group: &Group,
+        side: Side,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        self.anti_entropy
+            .compare_start(group, &mut self.receiver, side, context);
+    }
+}
+
+// What the other components read of replication.
+impl Replicator {
+    /// Views held open for zones that compare with this one.
+    pub(crate) fn views(&self) -> usize {
+        self.sender.views.len()
+    }
+
+    /// What the group of that incarnation is known to hold.
+    pub(crate) fn known(&self, incarnation: Incarnation) -> Option<&VersionVector> {
+        self.known.get(incarnation)
+    }
+
+    /// Whether other zones have all that this one has, and it nothing to ask of them.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        let receiver = &self.receiver;
+        receiver.is_quiet
+            && !receiver.is_to_acknowledge()
+            && !self.sender.fresh
+            && self.views() == 0
     }
 
     /// Whether something was applied that other zones are to have, or came from them and is not acknowledged.
-    pub(crate) fn has_news(&self) -> bool {
-        let has_news = self.replication.fresh || self.replication.receiver.is_to_acknowledge();
-        has_news && self.established()
+    pub(crate) fn has_news(&self, group: &Group) -> bool {
+        let has_news = self.sender.fresh || self.receiver.is_to_acknowledge();
+        has_news && group.established()
     }
 
     /// Whether the shard is compared with another zone's.
     pub(crate) const fn is_in_anti_entropy(&self) -> bool {
-        self.replication.receiver.comparing.is_some()
+        self.anti_entropy.is_running()
     }
 
-    /// After a turn: what was applied goes out, and acknowledgements that are due.
-    pub(crate) fn replication_flush(&mut self, context: &mut ReplicationContext<'_>) {
-        if !self.established() || self.shard().is_none() || self.quarantined() {
-            return;
-        }
-        if std::mem::take(&mut self.replication.fresh) {
-            self.pump_all(context);
-        }
-        self.acknowledge(context);
-        self.compare_proceed(context);
+    /// Whether a round of anti-entropy with `side` has completed that began at catalog revision `since` or later.
+    pub(crate) fn has_compared(&self, side: Side, since: u64) -> bool {
+        self.anti_entropy.compared.has_compared(side, since)
     }
 
-    /// Time passed: subscriptions, retries, garbage.
-    pub(crate) fn replication_tick(&mut self, context: &mut ReplicationContext<'_>) {
-        if !self.established() || self.shard().is_none() || !self.may_send(context) {
-            return;
-        }
-        self.seed_tick(context);
-        if std::mem::take(&mut self.replication.fresh) {
-            // At the latest now, whatever kept it from leaving with the core's other groups.
-            self.pump_all(context);
-        }
-        self.subscribe_due(context);
-        self.resend_due(context);
-        self.compare_retry(context);
-        self.seek_ended(context);
-        self.close_idle_views(context.now);
-        self.collect_garbage(context);
+    /// The vector of the mirror generation from which this group was filled, if it was.
+    pub(crate) const fn seeded(&self) -> Option<&VersionVector> {
+        self.anti_entropy.seeding.seeded()
     }
 
-    /// Leadership came or went: nothing volatile outlives it.
-    pub(crate) fn replication_role(&mut self) {
-        self.replication.begin_anew();
+    /// Whether a group of a successor has the op ids of the old groups, or gets them without anti-entropy.
+    pub(crate) fn has_recalled(&self, group: &Group, catalog: &Catalog) -> bool {
+        self.anti_entropy.seeding.has_recalled(group, catalog)
     }
 
-    /// Sends `body` to a node of another zone's group.
-    fn send(&self, to: (Side, NodeId), body: Replication, context: &mut ReplicationContext<'_>) {
-        let message = PeerMessage::Replication {
-            shard: self.id.shard,
-            from: self.id.into(),
-            to: to.0,
-            reply_to: context.config.node,
-            passed: false,
-            body,
-        };
-        context.out.messages.push((to.1, message));
+    /// Whether a group that lost its disks has received all that each other zone had: see `refill`.
+    pub(crate) fn has_all_of_others(
+        &self,
+        group: &Group,
+        received: &VersionVector,
+        catalog: &Catalog,
+    ) -> bool {
+        self.refill.has_all_of_others(group, received, catalog)
+    }
+
+    /// Whether every group of the keyspace before this one has sent something a moment ago.
+    pub(crate) fn hears_all(
+        &self,
+        group: &Group,
+        catalog: &Catalog,
+        before: KeyspaceId,
+        now: Now,
+    ) -> bool {
+        let receiver = &self.receiver;
+        groups_of(catalog, Some(before), group.id)
+            .all(|old| receiver.is_reachable(old.id.into(), now))
+    }
+
+    /// What the groups of the keyspace before a group's are known to have, all together; `None` while one of them has not said.
+    pub(crate) fn told_before(
+        &self,
+        group: &Group,
+        catalog: &Catalog,
+        before: KeyspaceId,
+    ) -> Option<VersionVector> {
+        let mut told = VersionVector::new();
+        for old in groups_of(catalog, Some(before), group.id) {
+            told.join(self.known(old.incarnation)?);
+        }
+        Some(told)
     }
 }

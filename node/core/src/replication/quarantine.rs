@@ -17,134 +17,116 @@ use crate::api::message::Replication;
 use crate::api::output::Notice;
 use crate::catalog::ends::others;
 use crate::catalog::level::Level;
-use crate::consensus::Group;
+use crate::consensus::{Group, Proposer};
 use crate::log::command::Op;
 use crate::shard::Shard;
 use crate::store::meta::ShardMeta;
-use crate::time::MS;
-use crate::time::stamps::Stamped;
 
-/// After this time a node has heard what others stamp op ids with: they tell it once a second. Sooner, where most agree on the time.
-const STAMPS_HEARD_MS: u64 = 2_000;
-
-impl Group {
-    /// Whether a message may be taken up. One that shows this store to be an old copy may not, nor any after it: the
-    /// effects of others may have replaced writes that bear the dots of ours.
-    pub(super) fn may_receive(
-        &mut self,
-        arrived: &Arrived,
-        context: &mut ReplicationContext<'_>,
-    ) -> bool {
-        if !self.alone() {
-            return true;
+/// Whether a message may be taken up. One that shows this store to be an old copy may not, nor any after it: the
+/// effects of others may have replaced writes that bear the dots of ours.
+pub(super) fn may_receive(
+    proposer: &mut Proposer<'_>,
+    arrived: &Arrived,
+    context: &mut ReplicationContext<'_>,
+) -> bool {
+    if !proposer.group().alone() {
+        return true;
+    }
+    let Some((given, meta)) = proposer
+        .group()
+        .history
+        .given()
+        .zip(proposer.shard().map(Shard::meta))
+    else {
+        return false;
+    };
+    if proposer.group().quarantined() {
+        return false;
+    }
+    if !contradicts(&arrived.body, meta, given) {
+        if let Replication::Subscribe { .. } | Replication::Effects { .. } = &arrived.body {
+            proposer.history_mut().hear(arrived.from.zone);
         }
-        let Some((given, meta)) = self.history.given().zip(self.shard().map(Shard::meta)) else {
-            return false;
-        };
-        if self.quarantined() {
-            return false;
-        }
-        if !contradicts(&arrived.body, meta, given) {
-            if let Replication::Subscribe { .. } | Replication::Effects { .. } = &arrived.body {
-                self.history.hear(arrived.from.zone);
-            }
-            return true;
-        }
-        let detail = format!(
-            "group {} was started from an outdated copy of its store: the copy shows writes sent up to sequence number {given}, but \
+        return true;
+    }
+    let detail = format!(
+        "group {} was started from an outdated copy of its store: the copy shows writes sent up to sequence number {given}, but \
              zone {} has already received later writes from the group",
-            self.id, arrived.from.zone
-        );
-        context.out.notices.push(Notice::Damaged { detail });
-        self.history.contradicted = true;
-        self.leave_incarnation(context);
-        false
-    }
+        proposer.id(),
+        arrived.from.zone
+    );
+    context.out.notices.push(Notice::Damaged { detail });
+    proposer.history_mut().contradicted = true;
+    leave_incarnation(proposer, context);
+    false
+}
 
-    /// Whether this leader may send anything. In quarantine it works at its way out instead.
-    pub(super) fn may_send(&mut self, context: &ReplicationContext<'_>) -> bool {
-        if !self.alone() {
-            return true;
-        }
-        if self.history.base().is_none() {
-            return false;
-        }
-        self.history.tick(context.now);
-        let named = self.named_incarnation(context);
-        let Some(meta) = self.shard().map(Shard::meta) else {
-            return false;
-        };
-        // The catalog at hand may be older than the last change.
-        let displaced =
-            named.is_some_and(|named| named != meta.incarnation && !meta.former.contains(&named));
-        if self.quarantined() || displaced {
-            self.leave_incarnation(context);
-            return false;
-        }
-        true
+/// Whether this leader may send anything. In quarantine it works at its way out instead.
+pub(super) fn may_send(proposer: &mut Proposer<'_>, context: &ReplicationContext<'_>) -> bool {
+    if !proposer.group().alone() {
+        return true;
     }
+    if proposer.group().history.base().is_none() {
+        return false;
+    }
+    proposer.history_mut().tick(context.now);
+    let named = named_incarnation(proposer.group(), context);
+    let Some(meta) = proposer.shard().map(Shard::meta) else {
+        return false;
+    };
+    // The catalog at hand may be older than the last change.
+    let displaced =
+        named.is_some_and(|named| named != meta.incarnation && !meta.former.contains(&named));
+    if proposer.group().quarantined() || displaced {
+        leave_incarnation(proposer, context);
+        return false;
+    }
+    true
+}
 
-    /// Whether own writes may go out.
-    pub(super) fn may_offer(&self, context: &ReplicationContext<'_>) -> bool {
-        let zones = others(context.catalog, self.id).map(|group| group.id.zone);
-        !self.alone() || self.history.may_offer(zones, context.now)
-    }
+/// Whether own writes may go out.
+pub(super) fn may_offer(group: &Group, context: &ReplicationContext<'_>) -> bool {
+    let zones = others(context.catalog, group.id).map(|other| other.id.zone);
+    !group.alone() || group.history.may_offer(zones, context.now)
+}
 
-    /// Own writes up to `counter` go to another zone.
-    pub(crate) fn offered(&mut self, incarnation: Incarnation, counter: u64) {
-        let own = self.shard().map(|shard| shard.meta().incarnation);
-        if own == Some(incarnation) {
-            self.history.offer(counter);
-        }
+/// The next step out of quarantine: log it, have the control group name another incarnation, take that.
+fn leave_incarnation(proposer: &mut Proposer<'_>, context: &ReplicationContext<'_>) {
+    let named = named_incarnation(proposer.group(), context);
+    let Some((resume, meta)) = proposer
+        .group()
+        .history
+        .base()
+        .zip(proposer.shard().map(Shard::meta))
+    else {
+        return;
+    };
+    let (own, logged) = (meta.incarnation, meta.quarantined.is_some());
+    let is_old = meta.level < Level::AGREED_TIME;
+    let takes = named.filter(|named| meta.may_become(*named));
+    let stale = named.is_none_or(|named| meta.former.contains(&named));
+    if !logged {
+        proposer.enqueue(Op::Quarantine {
+            incarnation: own,
+            resume,
+        });
     }
+    if let Some(new) = takes {
+        // What was done after the copy was made may come again.
+        if proposer.forget_before(context.stamped) || is_old {
+            proposer.enqueue(Op::TakeIncarnation { old: own, new });
+        }
+    } else {
+        let replace = named.filter(|_| !stale).unwrap_or(own);
+        proposer.history_mut().wish(replace, context.now);
+    }
+}
 
-    /// The next step out of quarantine: log it, have the control group name another incarnation, take that.
-    fn leave_incarnation(&mut self, context: &ReplicationContext<'_>) {
-        let named = self.named_incarnation(context);
-        let Some((resume, meta)) = self.history.base().zip(self.shard().map(Shard::meta)) else {
-            return;
-        };
-        let (own, logged) = (meta.incarnation, meta.quarantined.is_some());
-        let is_old = meta.level < Level::AGREED_TIME;
-        let takes = named.filter(|named| meta.may_become(*named));
-        let stale = named.is_none_or(|named| meta.former.contains(&named));
-        if !logged {
-            self.enqueue(Op::Quarantine {
-                incarnation: own,
-                resume,
-            });
-        }
-        if let Some(new) = takes {
-            // What was done after the copy was made may come again.
-            if self.forget_before(context.stamped) || is_old {
-                self.enqueue(Op::TakeIncarnation { old: own, new });
-            }
-        } else {
-            let replace = named.filter(|_| !stale).unwrap_or(own);
-            self.history.wish(replace, context.now);
-        }
-    }
-
-    /// Queues that the group knows operations since it was opened here, and earlier ones only as far as it is told. False: it cannot say yet
-    /// which these are.
-    pub(crate) fn forget_before(&mut self, stamped: Stamped) -> bool {
-        let open_ms = stamped.now.mono_ns.saturating_sub(self.opened_ns) / MS;
-        let level = self.shard().map(|shard| shard.meta().level);
-        let is_known = stamped.is_certain || open_ms >= STAMPS_HEARD_MS;
-        let may = is_known && level.is_some_and(|level| level >= Level::AGREED_TIME);
-        if may {
-            let before_ms = stamped.stamp_ms.saturating_sub(open_ms).max(1);
-            self.enqueue(Op::Forgot { before_ms });
-        }
-        may
-    }
-
-    /// The incarnation that the catalog names for this group.
-    fn named_incarnation(&self, context: &ReplicationContext<'_>) -> Option<Incarnation> {
-        let id = self.id;
-        let record = context.catalog.group_of(id.keyspace, id.shard, id.zone)?;
-        (record.id == id).then_some(record.incarnation)
-    }
+/// The incarnation that the catalog names for this group.
+fn named_incarnation(group: &Group, context: &ReplicationContext<'_>) -> Option<Incarnation> {
+    let id = group.id;
+    let record = context.catalog.group_of(id.keyspace, id.shard, id.zone)?;
+    (record.id == id).then_some(record.incarnation)
 }
 
 /// Whether a message shows that this group once made more writes than it can have given away since the start.

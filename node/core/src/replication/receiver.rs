@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
 
 use super::ReplicationContext;
-use super::anti_entropy::Comparing;
+use super::peer_vectors::PeerVectors;
 use crate::api::message::Replication;
 use crate::api::write::Effect;
-use crate::catalog::Catalog;
-use crate::catalog::ends::{givers, groups_of, peer};
-use crate::consensus::Group;
-use crate::ids::{KeyspaceId, NodeId, Side};
+use crate::catalog::ends::{givers, peer};
+use crate::consensus::{Group, Proposer};
+use crate::ids::{GroupId, NodeId, Side};
 use crate::limits::REPLICATION_EVERY_MS;
 use crate::time::Now;
 
@@ -51,7 +50,6 @@ pub(super) struct Receiver {
     rewind_wanted: bool,
     /// Every end has all that this group has, and has been told so.
     pub(super) is_quiet: bool,
-    pub(super) comparing: Option<Comparing>,
 }
 
 /// A zone effects come from.
@@ -135,33 +133,24 @@ impl Receiver {
         }
     }
 
-    /// Proposals were refused, perhaps the joins of anti-entropy: it begins anew.
-    pub(super) fn proposals_lost(&mut self) {
-        self.comparing = None;
-        self.forget_proposed();
-    }
-
     pub(super) fn forget_proposed(&mut self) {
         self.proposed.clear();
         self.rewind_wanted = true;
     }
-}
-
-impl Group {
-    /// Whether every group of the keyspace before this one has sent something a moment ago.
-    pub(crate) fn hears_all(&self, catalog: &Catalog, before: KeyspaceId, now: Now) -> bool {
-        let receiver = &self.replication.receiver;
-        groups_of(catalog, Some(before), self.id)
-            .all(|group| receiver.is_reachable(group.id.into(), now))
-    }
 
     /// Proposes what continues the vector; asks for a rewind where something is missing (protocol rule 8).
-    pub(super) fn take_effects(&mut self, side: Side, delivery: Delivery, now: Now) {
+    pub(super) fn take_effects(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        side: Side,
+        delivery: Delivery,
+        now: Now,
+    ) {
         let count = delivery.effects.len();
-        let Some(taken) = self.merge_new(delivery) else {
+        let Some(taken) = self.merge_new(proposer, delivery) else {
             return;
         };
-        let source = self.replication.receiver.sources.entry(side).or_default();
+        let source = self.sources.entry(side).or_default();
         source.unacknowledged = source.unacknowledged.saturating_add(count);
         if taken == Taken::Gap {
             let waited = source
@@ -172,8 +161,12 @@ impl Group {
     }
 
     /// Lets what is new here of a delivery be merged. `None`: nothing of it is taken now, whatever came before.
-    pub(super) fn merge_new(&mut self, delivery: Delivery) -> Option<Taken> {
-        let meta = self.shard()?.meta();
+    pub(super) fn merge_new(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        delivery: Delivery,
+    ) -> Option<Taken> {
+        let meta = proposer.shard()?.meta();
         let Delivery {
             incarnation,
             first,
@@ -186,8 +179,7 @@ impl Group {
             return None;
         }
         let received = meta.received.get(incarnation);
-        let receiver = &mut self.replication.receiver;
-        let have = receiver
+        let have = self
             .proposed
             .get(&incarnation)
             .copied()
@@ -203,21 +195,26 @@ impl Group {
             return Some(Taken::All);
         }
         let last = have.saturating_add(u64::try_from(rest.len()).unwrap_or(u64::MAX));
-        receiver.proposed.insert(incarnation, last);
+        self.proposed.insert(incarnation, last);
         let first = have.saturating_add(1);
-        self.merges.push(incarnation, first, rest);
+        proposer.enqueue_merge(incarnation, first, rest);
         Some(Taken::All)
     }
 
     /// Acknowledges to zones from which enough has come, or long enough ago. What waits to be merged is acknowledged when it
     /// is: nothing is said meanwhile that was said before.
-    pub(super) fn acknowledge(&mut self, context: &mut ReplicationContext<'_>) {
+    pub(super) fn acknowledge(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        known: &mut PeerVectors,
+        context: &mut ReplicationContext<'_>,
+    ) {
         let now = context.now;
-        let merging = !self.merges.is_empty();
-        let received = self.received_of_others();
-        let all = std::mem::take(&mut self.replication.receiver.rewind_wanted);
+        let merging = !proposer.group().merges.is_empty();
+        let received = received_of_others(proposer.group());
+        let all = std::mem::take(&mut self.rewind_wanted);
         let mut due = Vec::new();
-        for (side, source) in &mut self.replication.receiver.sources {
+        for (side, source) in &mut self.sources {
             source.rewind |= all;
             let waited = source
                 .sent_at
@@ -230,13 +227,13 @@ impl Group {
                 due.push(*side);
             }
         }
-        self.subscribe_to(&due, context);
+        self.subscribe_to(proposer, known, &due, context);
     }
 
     /// Effects leave for a zone, and with them the vector: no acknowledgement need follow for what it says.
-    pub(super) fn told(&mut self, side: Side) {
-        let (told, merging) = (self.received_of_others(), !self.merges.is_empty());
-        let Some(source) = self.replication.receiver.sources.get_mut(&side) else {
+    pub(super) fn told(&mut self, group: &Group, side: Side) {
+        let (told, merging) = (received_of_others(group), !group.merges.is_empty());
+        let Some(source) = self.sources.get_mut(&side) else {
             return;
         };
         source.told = told;
@@ -245,31 +242,27 @@ impl Group {
         }
     }
 
-    /// How many effects of other groups this one has received.
-    fn received_of_others(&self) -> u64 {
-        self.shard().map_or(0, |shard| {
-            let meta = shard.meta();
-            let others = meta.received.iter();
-            let others = others.filter(|(incarnation, _)| *incarnation != meta.incarnation);
-            others.fold(0, |sum, (_, counter)| sum.saturating_add(counter))
-        })
-    }
-
     /// Repeats subscriptions that are due.
-    pub(super) fn subscribe_due(&mut self, context: &mut ReplicationContext<'_>) {
+    pub(super) fn subscribe_due(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        known: &mut PeerVectors,
+        context: &mut ReplicationContext<'_>,
+    ) {
         let now = context.now;
-        if self.awaits_states(context) {
-            return;
-        }
         let interval = context.config.timing.exchange_interval_ms;
-        let says = self.says();
-        let sides: Vec<(Side, bool)> = givers(context.catalog, self.id)
-            .map(|group| (group.id.into(), self.is_level_with(group.incarnation)))
+        let says = says(proposer.group(), known);
+        let sides: Vec<(Side, bool)> = givers(context.catalog, proposer.id())
+            .map(|group| {
+                (
+                    group.id.into(),
+                    is_level_with(proposer.group(), known, group.incarnation),
+                )
+            })
             .collect();
-        let known = &mut self.replication.receiver.sources;
         let (mut due, mut all_quiet) = (Vec::new(), true);
         for (side, is_level) in sides {
-            let source = known.entry(side).or_default();
+            let source = self.sources.entry(side).or_default();
             let waited = |ms| {
                 source
                     .sent_at
@@ -286,42 +279,38 @@ impl Group {
                 due.push(side);
             }
         }
-        self.replication.receiver.is_quiet = all_quiet;
-        self.subscribe_to(&due, context);
+        self.is_quiet = all_quiet;
+        self.subscribe_to(proposer, known, &due, context);
     }
 
-    /// Whether another group has what this one has, and no more.
-    fn is_level_with(&self, incarnation: Incarnation) -> bool {
-        let theirs = self.replication.known.get(&incarnation);
-        let own = self.shard().map(|shard| &shard.meta().received);
-        theirs.is_some() && theirs == own
-    }
-
-    /// What it has to tell of who has what, as one number: all of it only grows.
-    fn says(&self) -> u64 {
-        let own = self.shard().map(|shard| &shard.meta().received);
-        let all = self.replication.known.values().chain(own);
-        let counters = all.flat_map(|vector| vector.iter().map(|(_, counter)| counter));
-        counters.fold(0, u64::wrapping_add)
-    }
-
-    fn subscribe_to(&mut self, sides: &[Side], context: &mut ReplicationContext<'_>) {
+    fn subscribe_to(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        known: &mut PeerVectors,
+        sides: &[Side],
+        context: &mut ReplicationContext<'_>,
+    ) {
         if sides.is_empty() {
             return;
         }
-        let Some(shard) = self.shard() else { return };
+        let Some(shard) = proposer.shard() else {
+            return;
+        };
         let (incarnation, received) = (shard.meta().incarnation, shard.meta().received.clone());
         let fenced: Vec<ZoneId> = shard.meta().fenced_zones().collect();
-        self.replication.learn(incarnation, &received);
-        self.note_stalls((&received, &fenced), context.now);
-        let (told, merging) = (self.received_of_others(), !self.merges.is_empty());
-        let says = self.says();
+        known.learn(incarnation, &received);
+        self.note_stalls(known, &received, &fenced, context.now);
+        let (told, merging) = (
+            received_of_others(proposer.group()),
+            !proposer.group().merges.is_empty(),
+        );
+        let says = says(proposer.group(), known);
         for side in sides {
-            let Some(node) = self.node_of(*side, context) else {
+            let Some(node) = self.node_of(proposer.id(), *side, context) else {
                 continue;
             };
-            let relay = self.relay_from(*side, context);
-            let source = self.replication.receiver.sources.entry(*side).or_default();
+            let relay = self.relay_from(proposer.group(), known, *side, context);
+            let source = self.sources.entry(*side).or_default();
             // Nobody knows what a store holds that has just been opened: it may be an older copy.
             let rewind = std::mem::take(&mut source.rewind) || source.sent_at.is_none();
             source.rewound_at = if rewind {
@@ -339,9 +328,9 @@ impl Group {
             if !merging {
                 source.unacknowledged = 0;
             }
-            let (received, known) = (received.clone(), self.replication.known.clone());
+            let (received, known) = (received.clone(), known.all().clone());
             let nothing_ends_by_ms = if tells_endings {
-                let shard = self.shard_mut();
+                let shard = proposer.shard_mut();
                 shard.and_then(|shard| {
                     context
                         .out
@@ -358,18 +347,19 @@ impl Group {
                 incarnation,
                 nothing_ends_by_ms,
             };
-            self.send((*side, node), body, context);
+            context.send(proposer.id(), *side, node, body);
         }
     }
 
     /// The node of a zone's group to send to: the one that answered last, or the group's replicas in turn.
     pub(super) fn node_of(
         &mut self,
+        id: GroupId,
         side: Side,
         context: &ReplicationContext<'_>,
     ) -> Option<NodeId> {
-        let group = peer(context.catalog, self.id, side)?;
-        let source = self.replication.receiver.sources.entry(side).or_default();
+        let group = peer(context.catalog, id, side)?;
+        let source = self.sources.entry(side).or_default();
         if context.now.mono_ns < source.heard_at.after_ms(NODE_SILENT_MS)
             && let Some(node) = source.node
         {
@@ -383,9 +373,15 @@ impl Group {
     }
 
     /// Notes since when each incarnation makes no progress though some zone holds more of it.
-    fn note_stalls(&mut self, (received, fenced): (&VersionVector, &[ZoneId]), now: Now) {
+    fn note_stalls(
+        &mut self,
+        known: &PeerVectors,
+        received: &VersionVector,
+        fenced: &[ZoneId],
+        now: Now,
+    ) {
         let mut ahead: Vec<Incarnation> = Vec::new();
-        for vector in self.replication.known.values() {
+        for vector in known.all().values() {
             ahead.extend(
                 vector
                     .iter()
@@ -395,7 +391,7 @@ impl Group {
                     .map(|(inc, _)| inc),
             );
         }
-        let stalled = &mut self.replication.receiver.stalled;
+        let stalled = &mut self.stalled;
         stalled.retain(|incarnation, _| ahead.contains(incarnation));
         for incarnation in ahead {
             let stands = received.get(incarnation);
@@ -407,15 +403,21 @@ impl Group {
     }
 
     /// What to ask of a zone beside its own effects.
-    fn relay_from(&self, side: Side, context: &ReplicationContext<'_>) -> Vec<Incarnation> {
-        let Some(group) = peer(context.catalog, self.id, side) else {
+    fn relay_from(
+        &self,
+        group: &Group,
+        known: &PeerVectors,
+        side: Side,
+        context: &ReplicationContext<'_>,
+    ) -> Vec<Incarnation> {
+        let Some(other) = peer(context.catalog, group.id, side) else {
             return Vec::new();
         };
-        let Some(theirs) = self.replication.known.get(&group.incarnation) else {
+        let Some(theirs) = known.get(other.incarnation) else {
             return Vec::new();
         };
-        let own = self.shard().map(|shard| shard.meta().incarnation);
-        let stalled = self.replication.receiver.stalled.iter();
+        let own = group.shard().map(|shard| shard.meta().incarnation);
+        let stalled = self.stalled.iter();
         let long =
             stalled.filter(|(_, (_, since))| context.now.mono_ns >= since.after_ms(RELAY_AFTER_MS));
         long.filter(|(incarnation, (stands, _))| {
@@ -424,4 +426,29 @@ impl Group {
         .map(|(incarnation, _)| *incarnation)
         .collect()
     }
+}
+
+/// How many effects of other groups this one has received.
+fn received_of_others(group: &Group) -> u64 {
+    group.shard().map_or(0, |shard| {
+        let meta = shard.meta();
+        let others = meta.received.iter();
+        let others = others.filter(|(incarnation, _)| *incarnation != meta.incarnation);
+        others.fold(0, |sum, (_, counter)| sum.saturating_add(counter))
+    })
+}
+
+/// Whether another group has what this one has, and no more.
+fn is_level_with(group: &Group, known: &PeerVectors, incarnation: Incarnation) -> bool {
+    let theirs = known.get(incarnation);
+    let own = group.shard().map(|shard| &shard.meta().received);
+    theirs.is_some() && theirs == own
+}
+
+/// What it has to tell of who has what, as one number: all of it only grows.
+fn says(group: &Group, known: &PeerVectors) -> u64 {
+    let own = group.shard().map(|shard| &shard.meta().received);
+    let all = known.all().values().chain(own);
+    let counters = all.flat_map(|vector| vector.iter().map(|(_, counter)| counter));
+    counters.fold(0, u64::wrapping_add)
 }

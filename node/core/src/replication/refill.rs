@@ -29,18 +29,21 @@ impl Refill {
         let wanted = self.wanted.get(&other.incarnation);
         wanted.is_some_and(|wanted| received.includes(wanted))
     }
-}
 
-impl Group {
     /// See the module. Never of a home zone: nobody else has what that had acknowledged, but as a mirror, and that is promoted.
-    pub(crate) fn has_all_of_others(&self, received: &VersionVector, catalog: &Catalog) -> bool {
-        let others = || ends::others(catalog, self.id);
+    pub(super) fn has_all_of_others(
+        &self,
+        group: &Group,
+        received: &VersionVector,
+        catalog: &Catalog,
+    ) -> bool {
+        let others = || ends::others(catalog, group.id);
         let whole = || others().filter(|other| !other.disk_lost);
         if whole().next().is_none() {
             return others().next().is_some();
         }
         let staying = || whole().filter(|other| !catalog.is_retiring(other.id.zone));
-        let has_all = |other| self.replication.refill.has_all_of(other, received);
+        let has_all = |other| self.has_all_of(other, received);
         staying().next().is_some() && staying().all(has_all)
     }
 }

@@ -9,10 +9,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::consensus::Group;
-use crate::core::Core;
 use crate::ids::GroupId;
 use crate::limits::REPLICATION_EVERY_MS;
+use crate::time::Now;
 
 /// Which groups have something to send, and since when they may.
 #[derive(Debug, Default)]
@@ -21,37 +20,28 @@ pub(crate) struct Rhythm {
     due_ns: u64,
 }
 
-impl Core {
-    /// When a turn is to be taken although nothing came in, in monotonic nanoseconds.
-    pub fn wakes_at_ns(&self) -> Option<u64> {
-        let sends = !self.poisoned && !self.rhythm.unsent.is_empty();
-        let sends_ns = sends.then_some(self.rhythm.due_ns);
-        let tells_ns = self.untold.due_ns().filter(|_| !self.poisoned);
-        sends_ns.into_iter().chain(tells_ns).min()
+impl Rhythm {
+    /// When the next send is due, in monotonic nanoseconds, if any group has something to send.
+    pub(crate) fn due_ns(&self) -> Option<u64> {
+        (!self.unsent.is_empty()).then_some(self.due_ns)
     }
 
-    /// A group's part of a turn is written: what it has to send leaves at once, or soon.
-    pub(crate) fn has_to_send(&mut self, id: GroupId) {
-        let Some(group) = self.groups.get(&id) else {
-            return;
-        };
-        if group.is_in_anti_entropy() || !group.lead.reaching.is_empty() {
-            self.rhythm.unsent.remove(&id);
-            self.with_replication(id, Group::replication_flush);
-        } else if group.has_news() {
-            self.rhythm.unsent.insert(id);
-        }
+    /// Includes a group in the next send.
+    pub(crate) fn schedule(&mut self, id: GroupId) {
+        self.unsent.insert(id);
     }
 
-    /// Lets all groups send that have something to, if it is time.
-    pub(crate) fn send_if_due(&mut self) {
-        let now = self.node.now;
-        if self.rhythm.unsent.is_empty() || now.mono_ns < self.rhythm.due_ns {
-            return;
+    /// Excludes a group from the next send, because it sends at once.
+    pub(crate) fn cancel(&mut self, id: GroupId) {
+        self.unsent.remove(&id);
+    }
+
+    /// Returns the groups that must send now. If there are any, the next interval starts.
+    pub(crate) fn take_due(&mut self, now: Now) -> BTreeSet<GroupId> {
+        if self.unsent.is_empty() || now.mono_ns < self.due_ns {
+            return BTreeSet::new();
         }
-        for id in std::mem::take(&mut self.rhythm.unsent) {
-            self.with_replication(id, Group::replication_flush);
-        }
-        self.rhythm.due_ns = now.after_ms(REPLICATION_EVERY_MS);
+        self.due_ns = now.after_ms(REPLICATION_EVERY_MS);
+        std::mem::take(&mut self.unsent)
     }
 }

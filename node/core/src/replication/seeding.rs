@@ -43,6 +43,96 @@ impl Seeding {
     pub(super) const fn recalls_all(&self) -> bool {
         self.done.is_some() && !self.recalled
     }
+
+    /// What a generation that this group holds whole had received, once it was filled from a mirror.
+    pub(super) const fn seeded(&self) -> Option<&VersionVector> {
+        self.done.as_ref()
+    }
+
+    /// Whether the group waits for states before it asks for effects.
+    pub(super) fn awaits_states(&self, group: &Group, context: &ReplicationContext<'_>) -> bool {
+        self.awaits_seed(group, context) || self.lacks_all(group, context.catalog)
+    }
+
+    /// Whether the group takes over from old ones and has nothing of theirs.
+    fn lacks_all(&self, group: &Group, catalog: &Catalog) -> bool {
+        let meta = group.shard().map(crate::shard::Shard::meta);
+
+        let has_nothing = meta.is_some_and(|meta| meta.received.is_empty());
+        has_nothing
+            && self.done.is_none()
+            && !self.recalled
+            && old_groups(catalog, group.id).next().is_some()
+    }
+
+    /// Whether the group waits for what a mirror has before it asks the old groups.
+    fn awaits_seed(&self, group: &Group, context: &ReplicationContext<'_>) -> bool {
+        let settled = self.done.is_some() || self.skipped;
+        !settled && seed_of(context.catalog, group.id).is_some()
+    }
+
+    /// Returns the end to compare with in order to be filled, or gives up on a mirror that has nothing. `gives_up_opening` cancels the
+    /// round with that mirror, and returns false if the round has already begun.
+    pub(super) fn seed_tick(
+        &mut self,
+        group: &Group,
+        context: &ReplicationContext<'_>,
+        gives_up_opening: impl FnOnce(Side) -> bool,
+    ) -> Option<Side> {
+        let seed = seed_of(context.catalog, group.id).filter(|_| self.awaits_seed(group, context));
+        let Some((side, _)) = seed else {
+            return self.recall(group, context);
+        };
+        let since = *self.since.get_or_insert(context.now);
+        let long = context.now.mono_ns >= since.after_ms(SEED_MS_MAX);
+        if long && !is_promoted(context.catalog, group.id) && gives_up_opening(side) {
+            self.skipped = true;
+            return None;
+        }
+        Some(side)
+    }
+
+    /// Returns an old group to compare with, if all its states or the operations that it remembers are missing: that of this
+    /// node's zone, if there is one.
+    fn recall(&self, group: &Group, context: &ReplicationContext<'_>) -> Option<Side> {
+        if !self.recalls_all() && !self.lacks_all(group, context.catalog) {
+            return None;
+        }
+        let zone = context.catalog.nodes.get(&context.config.node);
+        let zone = zone.map(|node| node.zone);
+        let old = old_groups(context.catalog, group.id);
+        let nearest = old.min_by_key(|old| Some(old.id.zone) != zone);
+        nearest.map(|old| Side::from(old.id))
+    }
+
+    /// Whether the operations that the old groups remember have come or come by other ways.
+    pub(super) fn has_recalled(&self, group: &Group, catalog: &Catalog) -> bool {
+        seed_of(catalog, group.id).is_none() || self.skipped || self.recalled
+    }
+
+    /// Anti-entropy has come to its end.
+    pub(super) fn compared_with(&mut self, group: &Group, side: Side, catalog: &Catalog) {
+        let is_old = peer(catalog, group.id, side).is_some() && side.keyspace != group.id.keyspace;
+        self.recalled |= is_old;
+    }
+
+    /// The mirror says what its generation had received. Whether nothing of it is missing here.
+    pub(super) fn has_seed(
+        &mut self,
+        group: &Group,
+        side: Side,
+        snapshot: &VersionVector,
+        catalog: &Catalog,
+    ) -> bool {
+        let is_seed = seed_of(catalog, group.id).is_some_and(|(seed, _)| seed == side);
+        let meta = group.shard().map(crate::shard::Shard::meta);
+        let has = is_seed
+            && meta.is_some_and(|meta| meta.compare.is_none() && meta.received.includes(snapshot));
+        if has {
+            self.done = Some(snapshot.clone());
+        }
+        has
+    }
 }
 
 /// The mirror that a group of a successor is filled from: the end that it is in replication, and its node.
@@ -71,94 +161,4 @@ fn is_promoted(catalog: &Catalog, id: GroupId) -> bool {
     let own = catalog.keyspaces.get(&id.keyspace);
     let before = own.and_then(|own| catalog.keyspaces.get(&own.before?));
     before.is_some_and(|before| before.promotion().is_some())
-}
-
-impl Group {
-    /// What a generation that this group holds whole had received, once it was filled from a mirror.
-    pub(crate) fn seeded(&self) -> Option<&VersionVector> {
-        self.replication.seeding.done.as_ref()
-    }
-
-    /// Whether the group waits for states before it asks for effects.
-    pub(super) fn awaits_states(&self, context: &ReplicationContext<'_>) -> bool {
-        self.awaits_seed(context) || self.lacks_all(context.catalog)
-    }
-
-    /// Whether the group takes over from old ones and has nothing of theirs.
-    fn lacks_all(&self, catalog: &Catalog) -> bool {
-        let meta = self.shard().map(crate::shard::Shard::meta);
-        let seeding = &self.replication.seeding;
-        let has_nothing = meta.is_some_and(|meta| meta.received.is_empty());
-        has_nothing
-            && seeding.done.is_none()
-            && !seeding.recalled
-            && old_groups(catalog, self.id).next().is_some()
-    }
-
-    /// Whether the group waits for what a mirror has before it asks the old groups.
-    fn awaits_seed(&self, context: &ReplicationContext<'_>) -> bool {
-        let seeding = &self.replication.seeding;
-        let settled = seeding.done.is_some() || seeding.skipped;
-        !settled && seed_of(context.catalog, self.id).is_some()
-    }
-
-    /// Begins to be filled, or gives up on a mirror that has nothing.
-    pub(super) fn seed_tick(&mut self, context: &mut ReplicationContext<'_>) {
-        let seed = seed_of(context.catalog, self.id).filter(|_| self.awaits_seed(context));
-        let Some((side, _)) = seed else {
-            self.recall(context);
-            return;
-        };
-        let since = *self.replication.seeding.since.get_or_insert(context.now);
-        let long = context.now.mono_ns >= since.after_ms(SEED_MS_MAX);
-        if long && !is_promoted(context.catalog, self.id) && self.gives_up_opening(side) {
-            self.replication.seeding.skipped = true;
-            return;
-        }
-        self.compare_start(side, context);
-    }
-
-    /// Begins to compare with an old group, if all its states or the operations that it remembers are missing: with that of this
-    /// node's zone, if there is one.
-    fn recall(&mut self, context: &mut ReplicationContext<'_>) {
-        if !self.replication.seeding.recalls_all() && !self.lacks_all(context.catalog) {
-            return;
-        }
-        let zone = context.catalog.nodes.get(&context.config.node);
-        let zone = zone.map(|node| node.zone);
-        let old = old_groups(context.catalog, self.id);
-        let nearest = old.min_by_key(|group| Some(group.id.zone) != zone);
-        if let Some(side) = nearest.map(|group| Side::from(group.id)) {
-            self.compare_start(side, context);
-        }
-    }
-
-    /// Whether the operations that the old groups remember have come or come by other ways.
-    pub(crate) fn has_recalled(&self, catalog: &Catalog) -> bool {
-        let seeding = &self.replication.seeding;
-        seed_of(catalog, self.id).is_none() || seeding.skipped || seeding.recalled
-    }
-
-    /// Anti-entropy has come to its end.
-    pub(super) fn compared_with(&mut self, side: Side, catalog: &Catalog) {
-        let is_old = peer(catalog, self.id, side).is_some() && side.keyspace != self.id.keyspace;
-        self.replication.seeding.recalled |= is_old;
-    }
-
-    /// The mirror says what its generation had received. Whether nothing of it is missing here.
-    pub(super) fn has_seed(
-        &mut self,
-        side: Side,
-        snapshot: &VersionVector,
-        catalog: &Catalog,
-    ) -> bool {
-        let is_seed = seed_of(catalog, self.id).is_some_and(|(seed, _)| seed == side);
-        let meta = self.shard().map(crate::shard::Shard::meta);
-        let has = is_seed
-            && meta.is_some_and(|meta| meta.compare.is_none() && meta.received.includes(snapshot));
-        if has {
-            self.replication.seeding.done = Some(snapshot.clone());
-        }
-        has
-    }
 }

@@ -10,13 +10,15 @@ use meridian_causal::{Incarnation, VersionVector};
 use meridian_storage::View;
 
 use super::ReplicationContext;
+use super::quarantine::may_offer;
+use super::receiver::Receiver;
+use super::ring::Ring;
 use crate::api::message::Replication;
 use crate::api::write::Effect;
 use crate::catalog::Keyspace;
-use crate::catalog::ends::peer;
-use crate::consensus::Group;
+use crate::consensus::{Group, Proposer};
 use crate::error::Error;
-use crate::ids::{NodeId, Side};
+use crate::ids::{GroupId, NodeId, Side};
 use crate::limits::{
     BACKLOG_AGE_MS, REPLICATION_BACKLOG_BYTES, REPLICATION_CHUNK_BYTES, REPLICATION_CHUNKS_READ,
     REPLICATION_WINDOW_BYTES,
@@ -43,6 +45,9 @@ pub(super) struct Sender {
     links: BTreeMap<Side, Link>,
     /// Views held open for zones that compare, by session.
     pub(super) views: BTreeMap<u64, CompareView>,
+    pub(super) ring: Ring,
+    /// Effects were applied since the last `replication_flush`.
+    pub(super) fresh: bool,
 }
 
 /// A view held open for anti-entropy.
@@ -140,25 +145,17 @@ impl Link {
     }
 }
 
-impl Group {
+impl Sender {
     /// A zone subscribed, acknowledged or rewound.
     pub(super) fn subscribed(
         &mut self,
         side: Side,
         node: NodeId,
         subscription: Subscription,
-        context: &mut ReplicationContext<'_>,
+        now: Now,
     ) {
-        let group = peer(context.catalog, self.id, side);
-        if group.is_none_or(|group| group.incarnation != subscription.incarnation) {
-            // Of a group this catalog does not know (yet, or any more): its vector must not count.
-            return;
-        }
-        self.replication
-            .learn(subscription.incarnation, &subscription.received);
-        let now = context.now;
-        let links = &mut self.replication.sender.links;
-        let link = links
+        let link = self
+            .links
             .entry(side)
             .or_insert_with(|| Link::new(node, subscription.incarnation, now));
         if link.incarnation != subscription.incarnation {
@@ -174,80 +171,74 @@ impl Group {
         link.heard_at = now;
         link.relay = subscription.relay;
         link.acknowledge(&subscription.received, now);
-        self.pump(side, REPLICATION_CHUNKS_READ, context);
     }
 
     /// Effects that come the other way bear the vector of whoever sends them: that acknowledges as a subscription does.
+    /// Returns whether that made room in the window.
     pub(super) fn acknowledged_beside(
         &mut self,
-        (side, node, incarnation): (Side, NodeId, Incarnation),
+        side: Side,
+        node: NodeId,
+        incarnation: Incarnation,
         received: &VersionVector,
-        context: &mut ReplicationContext<'_>,
-    ) {
-        let link = self.replication.sender.links.get_mut(&side);
+        now: Now,
+    ) -> bool {
+        let link = self.links.get_mut(&side);
         let link = link.filter(|link| link.node == node && link.incarnation == incarnation);
         let Some(link) = link else {
-            return;
+            return false;
         };
         let before = link.flight.len();
-        link.acknowledge(received, context.now);
-        if link.flight.len() < before {
-            self.pump(side, REPLICATION_CHUNKS_READ, context);
-        }
+        link.acknowledge(received, now);
+        link.flight.len() < before
     }
 
     /// Sends what is new to every subscriber.
-    pub(super) fn pump_all(&mut self, context: &mut ReplicationContext<'_>) {
-        let sides: Vec<Side> = self.replication.sender.links.keys().copied().collect();
+    pub(super) fn pump_all(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        receiver: &mut Receiver,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        let sides: Vec<Side> = self.links.keys().copied().collect();
         for side in sides {
-            self.pump(side, 0, context);
+            self.pump(proposer, receiver, side, 0, context);
         }
     }
 
     /// Sends a zone what it lacks, at most so many chunks of what is not fresh.
-    fn pump(&mut self, side: Side, chunks_read: usize, context: &mut ReplicationContext<'_>) {
-        let Some(link) = self.replication.sender.links.get(&side) else {
+    pub(super) fn pump(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        receiver: &mut Receiver,
+        side: Side,
+        chunks_read: usize,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        let Some(link) = self.links.get(&side) else {
             return;
         };
         if !link.live(context.now) {
-            self.replication.sender.links.remove(&side);
+            self.links.remove(&side);
             return;
         }
-        for incarnation in self.offers(link, context) {
-            self.pump_incarnation(side, (incarnation, chunks_read), context);
+        for incarnation in offers(proposer.group(), link, context) {
+            self.pump_incarnation(proposer, receiver, side, incarnation, chunks_read, context);
         }
-    }
-
-    /// Whose effects a subscriber is sent: this group's own, and what it asks for beside them. A deposed home hands over all that it
-    /// has: it hears of nobody, so nobody hears from it what to ask for.
-    fn offers(&self, link: &Link, context: &ReplicationContext<'_>) -> Vec<Incarnation> {
-        let Some(meta) = self.shard().map(Shard::meta) else {
-            return Vec::new();
-        };
-        let keyspace = context.catalog.keyspaces.get(&self.id.keyspace);
-        let mut offers: Vec<Incarnation> = if keyspace.is_some_and(Keyspace::is_deposed) {
-            meta.received.iter().map(|(of, _)| of).collect()
-        } else {
-            link.relay.clone()
-        };
-        offers.retain(|incarnation| *incarnation != meta.incarnation);
-        if self.may_offer(context) {
-            offers.insert(0, meta.incarnation);
-        }
-        offers
     }
 
     /// Sends effects of one incarnation as far as the window allows.
     fn pump_incarnation(
         &mut self,
+        proposer: &mut Proposer<'_>,
+        receiver: &mut Receiver,
         side: Side,
-        (incarnation, mut chunks_read): (Incarnation, usize),
+        incarnation: Incarnation,
+        mut chunks_read: usize,
         context: &mut ReplicationContext<'_>,
     ) {
         loop {
-            let (Some(shard), Some(link)) =
-                (self.shard(), self.replication.sender.links.get(&side))
-            else {
+            let (Some(shard), Some(link)) = (proposer.shard(), self.links.get(&side)) else {
                 return;
             };
             let (meta, after) = (shard.meta(), link.cursor(incarnation));
@@ -257,30 +248,34 @@ impl Group {
                 return;
             }
             if after < meta.outbox_floor.get(incarnation) {
-                self.send_must_compare(side, context);
+                self.send_must_compare(proposer.id(), side, context);
                 return;
             }
             let room = REPLICATION_WINDOW_BYTES
                 .saturating_sub(link.flight_bytes)
                 .min(REPLICATION_CHUNK_BYTES);
-            let ring = &self.replication.ring;
+            let ring = &self.ring;
             let next = ring.next(incarnation, after);
             if next.is_none_or(|effect| is_backlog(effect, context.now)) {
                 if chunks_read == 0 || link.flight_bytes >= REPLICATION_BACKLOG_BYTES {
                     return;
                 }
                 chunks_read -= 1;
-            } else if self.replication.fresh {
+            } else if self.fresh {
                 // It leaves when the core sends, with what comes until then.
                 return;
             }
-            let effects = ring
-                .read(incarnation, after, room)
-                .unwrap_or_else(|| self.read_back(side, (incarnation, after), room, context));
+            let effects = ring.read(incarnation, after, room).unwrap_or_else(|| {
+                self.read_back(proposer.group(), side, incarnation, after, room, context)
+            });
             if effects.is_empty() {
                 return;
             }
-            self.send_effects(side, (incarnation, after), effects, context);
+            let is_own = incarnation == meta.incarnation;
+            self.send_effects(proposer, side, incarnation, after, effects, context);
+            if is_own {
+                receiver.told(proposer.group(), side);
+            }
         }
     }
 
@@ -288,43 +283,37 @@ impl Group {
     /// the subscriber catches up by anti-entropy, which succeeds as soon as the key is overwritten or deleted.
     fn read_back(
         &mut self,
+        group: &Group,
         side: Side,
-        (incarnation, after): (Incarnation, u64),
+        incarnation: Incarnation,
+        after: u64,
         room: usize,
         context: &mut ReplicationContext<'_>,
     ) -> Vec<Effect> {
-        let read = outbox::read(context.engine, self.id, incarnation, after, room);
+        let read = outbox::read(context.engine, group.id, incarnation, after, room);
         read.unwrap_or_else(|error| {
             context.out.unreadable(&error);
-            if matches!(error, Error::Corruption { .. }) && !self.has_fit_peer(context) {
-                self.send_must_compare(side, context);
+            if matches!(error, Error::Corruption { .. }) && !has_fit_peer(group, context) {
+                self.send_must_compare(group.id, side, context);
             }
             Vec::new()
         })
     }
 
-    /// Whether the group has another voter to which a damaged node transfers leadership.
-    fn has_fit_peer(&self, context: &ReplicationContext<'_>) -> bool {
-        let record = context
-            .catalog
-            .group_of(self.id.keyspace, self.id.shard, self.id.zone);
-        let voters = record.iter().flat_map(|record| &record.voters);
-        let mut nodes = voters.map(|voter| voter.node());
-        nodes.any(|node| node != context.config.node && !self.unfit.contains_key(&node))
-    }
-
     fn send_effects(
         &mut self,
+        proposer: &mut Proposer<'_>,
         side: Side,
-        (incarnation, after): (Incarnation, u64),
+        incarnation: Incarnation,
+        after: u64,
         effects: Vec<Effect>,
         context: &mut ReplicationContext<'_>,
     ) {
-        let Some(meta) = self.shard().map(Shard::meta) else {
+        let Some(meta) = proposer.shard().map(Shard::meta) else {
             return;
         };
-        let (received, is_own) = (meta.received.clone(), incarnation == meta.incarnation);
-        let Some(link) = self.replication.sender.links.get_mut(&side) else {
+        let received = meta.received.clone();
+        let Some(link) = self.links.get_mut(&side) else {
             return;
         };
         let last = after.saturating_add(u64::try_from(effects.len()).unwrap_or(u64::MAX));
@@ -336,22 +325,18 @@ impl Group {
             bytes,
         });
         link.flight_bytes = link.flight_bytes.saturating_add(bytes);
-        let to = (side, link.node);
-        self.offered(incarnation, last);
+        proposer.offered(incarnation, last);
         let body = Replication::Effects {
             incarnation,
             first: after.saturating_add(1),
             effects,
             received,
         };
-        self.send(to, body, context);
-        if is_own {
-            self.told(side);
-        }
+        context.send(proposer.id(), side, link.node, body);
     }
 
-    fn send_must_compare(&mut self, side: Side, context: &mut ReplicationContext<'_>) {
-        let Some(link) = self.replication.sender.links.get_mut(&side) else {
+    fn send_must_compare(&mut self, id: GroupId, side: Side, context: &mut ReplicationContext<'_>) {
+        let Some(link) = self.links.get_mut(&side) else {
             return;
         };
         let said = link.compare_sent_at;
@@ -359,15 +344,19 @@ impl Group {
             return;
         }
         link.compare_sent_at = Some(context.now);
-        let to = (side, link.node);
-        self.send(to, Replication::MustCompare, context);
+        context.send(id, side, link.node, Replication::MustCompare);
     }
 
     /// Effects in flight for too long were lost: begin again behind what is acknowledged.
-    pub(super) fn resend_due(&mut self, context: &mut ReplicationContext<'_>) {
+    pub(super) fn resend_due(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        receiver: &mut Receiver,
+        context: &mut ReplicationContext<'_>,
+    ) {
         let now = context.now;
         let mut due = Vec::new();
-        for (side, link) in &mut self.replication.sender.links {
+        for (side, link) in &mut self.links {
             if !link.flight.is_empty() && now.mono_ns >= link.progress_at.after_ms(RESEND_MS) {
                 link.rewind();
                 link.progress_at = now;
@@ -375,7 +364,36 @@ impl Group {
             }
         }
         for side in due {
-            self.pump(side, REPLICATION_CHUNKS_READ, context);
+            self.pump(proposer, receiver, side, REPLICATION_CHUNKS_READ, context);
         }
     }
+}
+
+/// Whose effects a subscriber is sent: this group's own, and what it asks for beside them. A deposed home hands over all that it
+/// has: it hears of nobody, so nobody hears from it what to ask for.
+fn offers(group: &Group, link: &Link, context: &ReplicationContext<'_>) -> Vec<Incarnation> {
+    let Some(meta) = group.shard().map(Shard::meta) else {
+        return Vec::new();
+    };
+    let keyspace = context.catalog.keyspaces.get(&group.id.keyspace);
+    let mut offers: Vec<Incarnation> = if keyspace.is_some_and(Keyspace::is_deposed) {
+        meta.received.iter().map(|(of, _)| of).collect()
+    } else {
+        link.relay.clone()
+    };
+    offers.retain(|incarnation| *incarnation != meta.incarnation);
+    if may_offer(group, context) {
+        offers.insert(0, meta.incarnation);
+    }
+    offers
+}
+
+/// Whether the group has another voter to which a damaged node transfers leadership.
+fn has_fit_peer(group: &Group, context: &ReplicationContext<'_>) -> bool {
+    let record = context
+        .catalog
+        .group_of(group.id.keyspace, group.id.shard, group.id.zone);
+    let voters = record.iter().flat_map(|record| &record.voters);
+    let mut nodes = voters.map(|voter| voter.node());
+    nodes.any(|node| node != context.config.node && !group.unfit.contains_key(&node))
 }

@@ -7,7 +7,6 @@
 //!
 //! What it is not: a time. Read `docs/internals/leases.md`.
 
-use crate::consensus::Group;
 use crate::core::Core;
 use crate::node::Node;
 use crate::time::{MS, Now};
@@ -72,14 +71,6 @@ impl Core {
 }
 
 impl Node {
-    /// A group was opened, or has applied something.
-    pub(crate) fn note_stamps(&mut self, group: &Group) {
-        if let Some(shard) = group.shard() {
-            let seen_ms = &mut self.time_told.stamp_ms;
-            *seen_ms = shard.stamp_ms().max(*seen_ms);
-        }
-    }
-
     /// The largest stamp that the shards here have applied, or refuse everything below. To be asked after the start and after each
     /// turn.
     pub(crate) const fn stamp_ms(&self) -> u64 {

@@ -31,6 +31,7 @@ use crate::api::request::Response;
 use crate::api::transaction::{
     ActionResult, Part, Transacted, Transaction, TransactionId, Verdict, Vote,
 };
+use crate::calls::writable::may_begin;
 use crate::catalog::shard_of;
 use crate::consensus::Group;
 use crate::core::Core;
@@ -39,6 +40,7 @@ use crate::desk::waiting::Waiter;
 use crate::desk::{Desk, Question, Routed, To};
 use crate::error::{EffectOf, Error};
 use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
+use crate::lead::zone_progress::ZoneProgress;
 use crate::limits::{COORDINATIONS_MAX, PREPARE_MS_MAX};
 use crate::log::command::Op;
 use crate::log::two_phase::{DecideOp, TransactOp};
@@ -110,8 +112,8 @@ impl Core {
     /// A transaction at the leader of its anchor.
     pub(crate) fn transact(&mut self, routed: Routed, transaction: Transaction) {
         let takes_room = take_room(transaction.then.iter().chain(&transaction.otherwise));
-        let may_begin = self.in_group(routed.group, |group, lent| {
-            group.may_begin(lent, &routed, takes_room)
+        let may_begin = self.in_group(routed.group, |replica, (node, desk)| {
+            may_begin(&replica.group, node, desk, &routed, takes_room)
         });
         if !may_begin {
             return;
@@ -133,9 +135,9 @@ impl Core {
         }
         let (id, op_id) = (routed.group, transaction.op_id);
         let part = parts.remove(&id.shard).filter(|_| parts.is_empty());
-        self.in_group(id, |group, (node, desk)| {
+        self.with_proposer(id, |proposer, node, desk| {
             if let Some(ticket) = desk.ticket(&routed, What::Write(id, op_id, 1)) {
-                group.enqueue(Op::Transact(Box::new(TransactOp {
+                proposer.enqueue(Op::Transact(Box::new(TransactOp {
                     op_id,
                     part: part.unwrap_or_default(),
                     waiter: node.proposer(ticket),
@@ -147,7 +149,7 @@ impl Core {
     /// An earlier attempt has taken effect: nobody else need be asked. It is said through the log, and its results are not
     /// known any more.
     fn remembers(&self, group: GroupId, op_id: OpId) -> bool {
-        let shard = self.groups.get(&group).and_then(Group::shard);
+        let shard = self.groups.group(group).and_then(Group::shard);
         let known = shard.map(|shard| shard.remembers(&*self.node.engine, op_id));
         known.is_some_and(|known| known.unwrap_or(false))
     }
@@ -180,10 +182,7 @@ impl Core {
             origins: vec![routed.origin],
             deadline_ns: routed.deadline_ns,
             anchor: routed.group,
-            term: self
-                .groups
-                .get(&routed.group)
-                .map_or(0, crate::consensus::Group::term),
+            term: self.groups.group(routed.group).map_or(0, Group::term),
             transaction,
             parts,
             votes: BTreeMap::new(),
@@ -280,7 +279,7 @@ impl Core {
             return;
         };
         let anchor = open.anchor;
-        let group = self.groups.get(&anchor);
+        let group = self.groups.group(anchor);
         let current = group.is_some_and(|group| group.leads() && group.term() == open.term);
         if !current {
             self.give_up(id, Error::NotLeader { leader: None });
@@ -305,8 +304,9 @@ impl Core {
             refuse: open.refuse(),
             waiter,
         };
-        self.groups
-            .at(anchor, |group| group.enqueue(Op::Decide(Box::new(op))));
+        self.with_proposer(anchor, |proposer, _, _| {
+            proposer.enqueue(Op::Decide(Box::new(op)));
+        });
         if self.node.config.planted.decide_before_durable {
             let verdict = Verdict::Committed {
                 succeeded: others_hold,
@@ -337,13 +337,17 @@ impl Core {
                     transacted.results =
                         merged_results(&open, &transacted, |key| shard_of(key, shards));
                     self.desk.stage(&self.node, id, Stage::Told);
-                    let questions = self.in_group(group, |group, (node, _)| group.carry(node, id));
+                    let questions = self.in_group(group, |replica, (node, _)| {
+                        replica.lead.decisions.carry(&replica.group, node, id)
+                    });
                     self.ask_all(questions);
                 }
                 let origins = std::mem::take(&mut open.origins);
                 let decided = Response::Transacted(transacted);
-                self.in_group(group, |group, lent| {
-                    group.say_decided(lent, open.deadline_ns, (origins, &decided));
+                self.in_group(group, |replica, (node, desk)| {
+                    let progress = ZoneProgress::new(node, &replica.group, &replica.replication);
+                    let acks = &mut replica.lead.zone_acks;
+                    acks.say_decided(&progress, desk, open.deadline_ns, origins, &decided);
                 });
             }
             Ok(_) => {

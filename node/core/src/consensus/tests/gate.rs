@@ -8,6 +8,7 @@ use meridian_causal::{Content, OpId};
 use super::*;
 use crate::api::fitness::Fitness;
 use crate::api::write::WriteIntent;
+use crate::calls::writable::check_writable;
 use crate::consensus::gate::{Asked, Refusal};
 use crate::core::Core;
 
@@ -125,7 +126,7 @@ fn said(group: &Group, key: &'static str) -> Option<Error> {
         op_id: OpId { stamp_ms: 0, id: 1 },
         expires_at_ms: None,
     };
-    group.check_writable(&core.node, &write).err()
+    check_writable(group, &core.node, &write).err()
 }
 
 #[test]

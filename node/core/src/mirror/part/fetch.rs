@@ -4,7 +4,6 @@ use super::{Arrived, Part};
 use crate::api::inner::{InnerRequest, InnerResponse, MirrorFetch};
 use crate::api::mirror::MirrorPage;
 use crate::api::request::Response;
-use crate::consensus::groups::Groups;
 use crate::desk::pending::{MirrorAsk, Own};
 use crate::desk::{Question, To};
 use crate::error::Error;
@@ -12,6 +11,7 @@ use crate::ids::{KeyspaceId, ShardId};
 use crate::limits::{MIRROR_FETCH_FAILURES_MAX, MIRROR_FETCHES_MAX};
 use crate::mirror::Mirrors;
 use crate::node::Node;
+use crate::replica::groups::Groups;
 use crate::time::Now;
 
 /// How long a page may take, in milliseconds.

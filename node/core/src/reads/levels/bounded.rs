@@ -4,6 +4,7 @@
 //! reads share one question. When that does not help within a short time, the read fails with the age that is known.
 
 use super::ages::ASK_MS;
+use super::is_ready;
 use crate::api::request::Read;
 use crate::core::Core;
 use crate::desk::Routed;
@@ -16,12 +17,12 @@ impl Core {
     /// Where a whole replica is here.
     pub(super) fn read_bounded(&mut self, routed: &Routed, read: Read) {
         let group = routed.group;
-        let ready = self.in_group(group, |group, (node, desk)| {
-            group.ages.is_wanted = true;
-            if group.is_ready(node, &read) {
+        let ready = self.in_group(group, |replica, (node, desk)| {
+            replica.ages.is_wanted = true;
+            if is_ready(replica, node, &read) {
                 return Some(read);
             }
-            group.wait_for_replica((node, desk), routed, read);
+            replica.readers.wait_for_replica(node, desk, routed, read);
             None
         });
         match ready {

@@ -57,11 +57,13 @@ impl Core {
             bounded: false,
             group,
         };
-        self.in_group(group, |group, (node, desk)| {
-            let wait = LevelWait::Held(routed.group, key, group.log().last());
-            match group.held(node, &wait) {
+        self.in_group(group, |replica, (node, desk)| {
+            let wait = LevelWait::Held(routed.group, key, replica.group.log().last());
+            match held(&replica.group, node, &wait) {
                 Some(answer) => desk.answer(origin, answer),
-                None => group.wait_at_level(desk, (&routed, routed.deadline_ns), wait),
+                None => replica
+                    .readers
+                    .wait_at_level(desk, &routed, routed.deadline_ns, wait),
             }
         });
     }
@@ -91,27 +93,29 @@ impl Core {
     }
 }
 
-impl Group {
-    /// What the replica is to answer to another zone, once it has applied enough.
-    pub(super) fn held(&self, node: &Node, wait: &LevelWait) -> Option<Result<Response, Error>> {
-        let LevelWait::Held(_, key, through) = wait else {
-            return None;
-        };
-        let meta = self.whole()?.meta();
-        if let Err(error) = self.gate(node, Asked::Newest) {
-            return Some(Err(error));
-        }
-        (meta.applied >= *through).then(|| {
-            let set = Whole::logged(&*node.engine, Place::from(self.id)).load(key)?;
-            let held = Held {
-                rank: meta.applied,
-                set,
-                seen: meta.observed(),
-                mirror: None,
-            };
-            Ok(InnerResponse::Held(Box::new(held)).into())
-        })
+/// What the replica is to answer to another zone, once it has applied enough.
+pub(super) fn held(
+    group: &Group,
+    node: &Node,
+    wait: &LevelWait,
+) -> Option<Result<Response, Error>> {
+    let LevelWait::Held(_, key, through) = wait else {
+        return None;
+    };
+    let meta = group.whole()?.meta();
+    if let Err(error) = group.gate(node, Asked::Newest) {
+        return Some(Err(error));
     }
+    (meta.applied >= *through).then(|| {
+        let set = Whole::logged(&*node.engine, Place::from(group.id)).load(key)?;
+        let held = Held {
+            rank: meta.applied,
+            set,
+            seen: meta.observed(),
+            mirror: None,
+        };
+        Ok(InnerResponse::Held(Box::new(held)).into())
+    })
 }
 
 impl Held {

@@ -28,13 +28,14 @@ use crate::api::levels::{Shown, ShownOf};
 use crate::api::request::{Answer, Read, ReadLevel, Request};
 use crate::consensus::Group;
 use crate::core::Core;
+use crate::desk::Routed;
 use crate::desk::pending::{LevelWait, What};
 use crate::desk::waiting::Waiter;
-use crate::desk::{Desk, Lent, Routed};
 use crate::error::Error;
 use crate::ids::{GroupId, RequestId};
 use crate::node::Node;
-use crate::shard::{self, Shard};
+use crate::replica::Replica;
+use crate::shard;
 
 pub(crate) use zones::ZoneReads;
 
@@ -55,7 +56,7 @@ impl Core {
             let latest_ns = self.node.now.after_ms(BOUNDED_WAIT_MS_MAX);
             routed.deadline_ns = routed.deadline_ns.min(latest_ns);
         }
-        let whole = self.groups.get(&routed.group).and_then(Group::whole);
+        let whole = self.groups.group(routed.group).and_then(Group::whole);
         match read.level {
             ReadLevel::Session | ReadLevel::Bounded { .. } if whole.is_none() => {
                 // The leader judges in the same way; what it answers is passed on.
@@ -76,26 +77,47 @@ impl Core {
 
     /// A read of the whole replica here, once that has what the read's session has seen.
     pub(crate) fn read_here(&mut self, routed: &Routed, read: Read) {
-        let read = self.in_group(routed.group, |group, lent| {
-            group.heed_session(lent, routed, read)
-        });
-        if let Some(read) = read {
+        if let Some(read) = self.heed_session(routed, read) {
             self.serve((routed.origin, read, (None, 0)));
         }
     }
 
     /// A group's replica may be further than it was, or know more of its age: reads that waited for that are served.
     pub(crate) fn level_reads(&mut self, id: GroupId) {
-        let waiting = self.in_group(id, |group, (node, _)| {
-            group.settle_ages(node);
-            group.readers.clone()
+        let waiting = self.in_group(id, |replica, (node, _)| {
+            replica.ages.settle_ages(&replica.group, node);
+            replica.readers.tickets()
         });
         for ticket in waiting {
-            let ready = self.in_group(id, |group, lent| group.let_go(lent, ticket));
-            if let Some((waiter, read)) = ready {
+            if let Some((waiter, read)) = self.let_go(id, ticket) {
                 self.serve_ready((waiter, id), read);
             }
         }
+    }
+
+    /// Looks whether somebody need not wait for the replica any longer. Another zone is answered, a read handed out to be served.
+    fn let_go(&mut self, id: GroupId, ticket: RequestId) -> Option<(Waiter, Read)> {
+        let replica = self.groups.get_mut(&id)?;
+        let (node, desk) = (&self.node, &mut self.desk);
+        let waiting = desk.waiting.get(ticket).map(|waiter| &waiter.what);
+        let Some(What::Level(wait)) = waiting else {
+            replica.readers.remove(ticket);
+            return None;
+        };
+        let answer = held::held(&replica.group, node, wait);
+        let read = match &**wait {
+            LevelWait::Read(_, read) if is_ready(replica, node, read) => Some((**read).clone()),
+            LevelWait::Read(..) | LevelWait::Held(..) | LevelWait::Forwarded(_) => None,
+        };
+        if answer.is_none() && read.is_none() {
+            return None;
+        }
+        replica.readers.remove(ticket);
+        let waiter = desk.waiting.take(ticket)?;
+        if let Some(answer) = answer {
+            desk.answer(waiter.origin, answer);
+        }
+        Some((waiter, read?))
     }
 
     /// A read's replica is far enough: it is served, or asks for the newest as if it came now.
@@ -115,11 +137,8 @@ impl Core {
 
     /// What the levels do with time.
     pub(crate) fn tick_levels(&mut self, awake: &[GroupId]) {
-        let waiting = &self.desk.waiting;
-        for group in self.groups.values_mut() {
-            group
-                .readers
-                .retain(|ticket| waiting.get(*ticket).is_some());
+        for replica in self.groups.values_mut() {
+            replica.readers.remove_answered(&self.desk);
         }
         self.measure_due(awake);
         self.zone_reads.expire((&self.node, &mut self.desk));
@@ -132,8 +151,8 @@ impl Core {
     /// The groups for whose replica somebody waits.
     fn awaited(&self) -> Vec<GroupId> {
         let groups = self.groups.values();
-        let awaited = groups.filter(|group| !group.readers.is_empty());
-        awaited.map(|group| group.id).collect()
+        let awaited = groups.filter(|replica| !replica.readers.is_empty());
+        awaited.map(|replica| replica.group.id).collect()
     }
 
     /// What is to be said beside the answer to a read, if anything.
@@ -171,7 +190,7 @@ impl Core {
             }
         } else if let What::Reach(reach) = &waiter.what {
             match self.groups.get(&reach.group) {
-                Some(group) => group.not_reached(&self.node, reach),
+                Some(replica) => replica.zone_progress(&self.node).not_reached(reach),
                 None => reach.not_reached(reach.group.own_zone().collect(), reach.zones),
             }
         } else if matches!(waiter.what, What::Measure(_)) {
@@ -183,75 +202,20 @@ impl Core {
     }
 }
 
-impl Group {
-    /// The shard, if all of it is here.
-    pub(crate) fn whole(&self) -> Option<&Shard> {
-        self.log().is_whole().then(|| self.shard())?
-    }
-
-    /// Whether the leader of the replica here is believed to lead, and does not answer: what is sent to it may not arrive.
-    pub(crate) fn leader_is_silent(&self) -> bool {
-        !(self.leads() && self.alone()) && self.ages.is_unanswered(self.id)
-    }
-
-    /// Whether the replica is as far as a read asks for.
-    fn is_ready(&self, node: &Node, read: &Read) -> bool {
-        let session = read.session.as_deref();
-        let seen = self
-            .whole()
-            .is_some_and(|shard| node.has_seen(shard, session));
-        seen && match read.level {
-            ReadLevel::Session | ReadLevel::Linearizable | ReadLevel::Eventual => true,
-            ReadLevel::Bounded { max_age_ms } => {
-                let age_ms = self.age_ms(node);
-                age_ms.is_some_and(|age_ms| age_ms <= max_age_ms)
-            }
-            ReadLevel::View { .. } | ReadLevel::Mirror { .. } | ReadLevel::Zones { .. } => false,
+/// Whether the replica is as far as a read asks for.
+fn is_ready(replica: &Replica, node: &Node, read: &Read) -> bool {
+    let session = read.session.as_deref();
+    let seen = replica
+        .group
+        .whole()
+        .is_some_and(|shard| node.has_seen(shard, session));
+    seen && match read.level {
+        ReadLevel::Session | ReadLevel::Linearizable | ReadLevel::Eventual => true,
+        ReadLevel::Bounded { max_age_ms } => {
+            let age_ms = replica.age_ms(node);
+            age_ms.is_some_and(|age_ms| age_ms <= max_age_ms)
         }
-    }
-
-    /// Lets a read wait for the replica.
-    fn wait_for_replica(&mut self, (node, desk): Lent<'_>, routed: &Routed, read: Read) {
-        let wait = LevelWait::Read(self.id, Box::new(read));
-        let deadline_ns = Node::answer_by(node.now, routed.deadline_ns);
-        self.wait_at_level(desk, (routed, deadline_ns), wait);
-    }
-
-    fn wait_at_level(
-        &mut self,
-        desk: &mut Desk,
-        (routed, deadline_ns): (&Routed, u64),
-        wait: LevelWait,
-    ) {
-        let routed = Routed {
-            deadline_ns,
-            ..*routed
-        };
-        let ticket = desk.ticket(&routed, What::Level(Box::new(wait)));
-        self.readers.extend(ticket);
-    }
-
-    /// Looks whether somebody need not wait for the replica any longer. Another zone is answered, a read handed out to be served.
-    fn let_go(&mut self, (node, desk): Lent<'_>, ticket: RequestId) -> Option<(Waiter, Read)> {
-        let waiting = desk.waiting.get(ticket).map(|waiter| &waiter.what);
-        let Some(What::Level(wait)) = waiting else {
-            self.readers.remove(&ticket);
-            return None;
-        };
-        let answer = self.held(node, wait);
-        let read = match &**wait {
-            LevelWait::Read(_, read) if self.is_ready(node, read) => Some((**read).clone()),
-            LevelWait::Read(..) | LevelWait::Held(..) | LevelWait::Forwarded(_) => None,
-        };
-        if answer.is_none() && read.is_none() {
-            return None;
-        }
-        self.readers.remove(&ticket);
-        let waiter = desk.waiting.take(ticket)?;
-        if let Some(answer) = answer {
-            desk.answer(waiter.origin, answer);
-        }
-        Some((waiter, read?))
+        ReadLevel::View { .. } | ReadLevel::Mirror { .. } | ReadLevel::Zones { .. } => false,
     }
 }
 

@@ -12,26 +12,24 @@ use meridian_causal::{Incarnation, VersionVector};
 use crate::api::levels::{OnBehind, Session};
 use crate::api::request::Read;
 use crate::catalog::ends;
-use crate::consensus::Group;
-use crate::desk::{Desk, Lent, Routed};
+use crate::core::Core;
+use crate::desk::{Desk, Routed};
 use crate::error::Error;
 use crate::ids::NodeId;
 use crate::node::Node;
+use crate::replica::Replica;
 use crate::shard::Shard;
 use crate::store::meta::ShardMeta;
 
-impl Group {
+impl Core {
     /// Hands a read back unless the replica here lacks what its session has seen: then it waits, or fails as it asks to.
-    pub(crate) fn heed_session(
-        &mut self,
-        (node, desk): Lent<'_>,
-        routed: &Routed,
-        read: Read,
-    ) -> Option<Read> {
+    pub(crate) fn heed_session(&mut self, routed: &Routed, read: Read) -> Option<Read> {
+        let replica = self.groups.get_mut(&routed.group)?;
+        let (node, desk) = (&self.node, &mut self.desk);
         let Some(session) = read.session.clone() else {
             return Some(read);
         };
-        let Some(shard) = self.whole() else {
+        let Some(shard) = replica.group.whole() else {
             return Some(read);
         };
         if node.has_seen(shard, Some(&session)) {
@@ -44,44 +42,47 @@ impl Group {
         }
         let further = match session.behind {
             OnBehind::Wait => {
-                self.wait_for_replica((node, desk), routed, read);
+                replica.readers.wait_for_replica(node, desk, routed, read);
                 return None;
             }
-            OnBehind::Redirect => self.further((node, &*desk), &after),
+            OnBehind::Redirect => further(replica, node, desk, &after),
             OnBehind::Fail => None,
         };
         let error = Error::Stale {
-            behind_ms: self.age_ms(node),
+            behind_ms: replica.age_ms(node),
             node: further,
         };
         desk.answer(routed.origin, Err(error));
         None
     }
+}
 
-    /// A node that is surely further than this one, if one is known: a replica of the zone's leader, or of a zone that
-    /// has said that it has received everything, or of one that wrote what is missing.
-    fn further(&self, (node, desk): (&Node, &Desk), after: &VersionVector) -> Option<NodeId> {
-        let leader = self.leader().filter(|leader| *leader != node.config.node);
-        if leader.is_some() {
-            return leader;
-        }
-        let received = &self.shard()?.meta().received;
-        let missing: Vec<Incarnation> = after
-            .iter()
-            .filter(|(incarnation, counter)| *counter > received.get(*incarnation))
-            .map(|(incarnation, _)| incarnation)
-            .collect();
-        let others: Vec<_> = ends::others(&node.catalog, self.id).collect();
-        let has_all = others.iter().find(|other| {
-            let known = self.replication.known(other.incarnation);
-            known.is_some_and(|known| known.includes(after))
-        });
-        let wrote = || {
-            let wrote = |incarnation: &Incarnation| missing.first() == Some(incarnation);
-            others.iter().find(|other| wrote(&other.incarnation))
-        };
-        desk.leader(node, has_all.or_else(wrote)?.id)
+/// A node that is surely further than this one, if one is known: a replica of the zone's leader, or of a zone that
+/// has said that it has received everything, or of one that wrote what is missing.
+fn further(replica: &Replica, node: &Node, desk: &Desk, after: &VersionVector) -> Option<NodeId> {
+    let leader = replica
+        .group
+        .leader()
+        .filter(|leader| *leader != node.config.node);
+    if leader.is_some() {
+        return leader;
     }
+    let received = &replica.group.shard()?.meta().received;
+    let missing: Vec<Incarnation> = after
+        .iter()
+        .filter(|(incarnation, counter)| *counter > received.get(*incarnation))
+        .map(|(incarnation, _)| incarnation)
+        .collect();
+    let others: Vec<_> = ends::others(&node.catalog, replica.group.id).collect();
+    let has_all = others.iter().find(|other| {
+        let known = replica.replication.known(other.incarnation);
+        known.is_some_and(|known| known.includes(after))
+    });
+    let wrote = || {
+        let wrote = |incarnation: &Incarnation| missing.first() == Some(incarnation);
+        others.iter().find(|other| wrote(&other.incarnation))
+    };
+    desk.leader(node, has_all.or_else(wrote)?.id)
 }
 
 impl Node {

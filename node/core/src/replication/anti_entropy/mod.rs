@@ -5,4 +5,4 @@
 mod receiver;
 mod sender;
 
-pub(super) use receiver::Comparing;
+pub(super) use receiver::AntiEntropy;

@@ -17,12 +17,15 @@ use crate::api::message::Replication;
 use crate::api::output::Notice;
 use crate::catalog::ends::{ends, peer};
 use crate::catalog::{Catalog, GroupRecord};
-use crate::consensus::Group;
+use crate::consensus::{Group, Proposer};
 use crate::ids::Side;
 use crate::limits::COMPARE_FETCH_RANGES;
 use crate::log::command::{JoinAt, Op};
 use crate::replication::ReplicationContext;
-use crate::replication::seeding::seed_of;
+use crate::replication::compared::Compared;
+use crate::replication::ended::{Ended, revives};
+use crate::replication::receiver::Receiver;
+use crate::replication::seeding::{Seeding, seed_of};
 use crate::shard::anti_entropy;
 use crate::time::Now;
 use crate::time::clocks::APART_MS;
@@ -36,8 +39,17 @@ const LOG_MS: u64 = 10_000;
 /// Times a question is asked before anti-entropy starts over.
 const ASKED_MAX: u32 = 10;
 
+/// The receiving side of anti-entropy for one shard: the round under way, the completed rounds, and the reasons to start one.
+#[derive(Default)]
+pub(in crate::replication) struct AntiEntropy {
+    comparing: Option<Comparing>,
+    pub(in crate::replication) compared: Compared,
+    pub(in crate::replication) seeding: Seeding,
+    ended: Ended,
+}
+
 /// A round of anti-entropy as the receiving leader drives it.
-pub(in crate::replication) struct Comparing {
+struct Comparing {
     side: Side,
     session: u64,
     phase: Phase,
@@ -83,14 +95,55 @@ enum Phase {
     Ending,
 }
 
-impl Group {
+impl AntiEntropy {
+    /// Whether a round is under way.
+    pub(in crate::replication) const fn is_running(&self) -> bool {
+        self.comparing.is_some()
+    }
+
+    /// Drops the round under way. If it is logged, the next tick starts it again.
+    pub(in crate::replication) fn cancel_round(&mut self) {
+        self.comparing = None;
+    }
+
+    /// Starts the round that a group of a successor needs in order to be filled, if any.
+    pub(in crate::replication) fn start_seeding(
+        &mut self,
+        group: &Group,
+        receiver: &mut Receiver,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        let gives_up = |side| gives_up_opening(&mut self.comparing, group, side);
+        if let Some(side) = self.seeding.seed_tick(group, context, gives_up) {
+            self.compare_start(group, receiver, side, context);
+        }
+    }
+
+    /// Starts a round with a zone that may still have versions that expired here too early, if any.
+    pub(in crate::replication) fn start_expiry_repair(
+        &mut self,
+        group: &Group,
+        receiver: &mut Receiver,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        if let Some(side) = self.ended.seek_ended(group, receiver, context) {
+            self.compare_start(group, receiver, side, context);
+        }
+    }
+
     /// Starts to compare with `side`, unless anti-entropy is under way.
-    pub(crate) fn compare_start(&mut self, side: Side, context: &mut ReplicationContext<'_>) {
-        if self.replication.receiver.comparing.is_some() {
+    pub(in crate::replication) fn compare_start(
+        &mut self,
+        group: &Group,
+        receiver: &mut Receiver,
+        side: Side,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        if self.comparing.is_some() {
             return;
         }
-        self.replication.compared.begins(context.catalog);
-        self.replication.receiver.comparing = Some(Comparing {
+        self.compared.begins(context.catalog);
+        self.comparing = Some(Comparing {
             side,
             session: context.rng.random(),
             phase: Phase::Opening,
@@ -101,16 +154,21 @@ impl Group {
         context
             .out
             .notices
-            .push(Notice::Comparing { group: self.id });
-        self.compare_ask(context);
+            .push(Notice::Comparing { group: group.id });
+        self.compare_ask(group, receiver, context);
     }
 
     /// Asks what the phase waits for.
-    fn compare_ask(&mut self, context: &mut ReplicationContext<'_>) {
-        let received = self.shard().map(|shard| shard.meta().received.clone());
+    fn compare_ask(
+        &mut self,
+        group: &Group,
+        receiver: &mut Receiver,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        let received = group.shard().map(|shard| shard.meta().received.clone());
         let received = received.unwrap_or_default();
-        let recalls_all = self.replication.seeding.recalls_all();
-        let Some(comparing) = self.replication.receiver.comparing.as_mut() else {
+        let recalls_all = self.seeding.recalls_all();
+        let Some(comparing) = self.comparing.as_mut() else {
             return;
         };
         comparing.asked_at = context.now;
@@ -131,39 +189,26 @@ impl Group {
             },
             Phase::Beginning(_) | Phase::Ending => return,
         };
-        let mirror = seed_of(context.catalog, self.id).filter(|(seed, _)| *seed == side);
+        let mirror = seed_of(context.catalog, group.id).filter(|(seed, _)| *seed == side);
         let node = mirror.map(|(_, node)| node);
-        if let Some(node) = node.or_else(|| self.node_of(side, context)) {
-            self.send((side, node), body, context);
+        if let Some(node) = node.or_else(|| receiver.node_of(group.id, side, context)) {
+            context.send(group.id, side, node, body);
         }
-    }
-
-    /// Gives up on anti-entropy with `side` that has not been opened. False: it has, or is with another end.
-    pub(in crate::replication) fn gives_up_opening(&mut self, side: Side) -> bool {
-        let logged = self.snapshot().is_some();
-        let comparing = &mut self.replication.receiver.comparing;
-        let opening = comparing
-            .as_ref()
-            .is_none_or(|comparing| comparing.side == side && comparing.phase == Phase::Opening);
-        if opening && !logged {
-            *comparing = None;
-        }
-        opening && !logged
     }
 
     /// An answer of the zone compared with.
     pub(in crate::replication) fn compare_answered(
         &mut self,
+        proposer: &mut Proposer<'_>,
+        receiver: &mut Receiver,
         side: Side,
         body: Replication,
         context: &mut ReplicationContext<'_>,
     ) {
-        if self.compare_turned(side, &body, context) {
+        if self.compare_turned(proposer.group(), receiver, side, &body, context) {
             return;
         }
         let Some(comparing) = self
-            .replication
-            .receiver
             .comparing
             .as_mut()
             .filter(|comparing| comparing.side == side)
@@ -180,8 +225,8 @@ impl Group {
                 Phase::Opening,
             ) if of == session => {
                 comparing.phase = Phase::Beginning(snapshot.clone());
-                self.replication.receiver.forget_proposed();
-                self.enqueue(Op::CompareBegin {
+                receiver.forget_proposed();
+                proposer.enqueue(Op::CompareBegin {
                     source: side.zone,
                     snapshot,
                 });
@@ -195,7 +240,7 @@ impl Group {
                 Phase::Hashing(asked),
             ) if of == session && from == asked => {
                 let end = comparing.look_at(from, ranges);
-                self.compare_next(&end, context);
+                self.compare_next(proposer.group(), receiver, &end, context);
             }
             (
                 Replication::CompareStates {
@@ -207,16 +252,22 @@ impl Group {
                 Phase::Fetching(asked, end),
             ) if of == session && from == asked => {
                 comparing.asked = 0;
-                self.compare_joined(Fetched { from, to, states }, end, context);
+                self.compare_joined(
+                    proposer,
+                    receiver,
+                    Fetched { from, to, states },
+                    end,
+                    context,
+                );
             }
             (answer @ Replication::CompareRecalled { .. }, Phase::Recalling(asked)) => {
-                self.compare_recalled(&asked, answer, context);
+                self.compare_recalled(proposer, receiver, &asked, answer, context);
             }
             // There is no place for a view yet, or it is not needed any more.
             (Replication::CompareLost { .. }, Phase::Opening | Phase::Ending) => {}
             (Replication::CompareLost { session: of }, _) if of == session => {
                 // Taken up again by the next tick if it is logged, else by the next `MustCompare`.
-                self.replication.receiver.comparing = None;
+                self.comparing = None;
             }
             // Answers to questions that were answered before.
             (_, _) => {}
@@ -226,52 +277,53 @@ impl Group {
     /// An answer with which anti-entropy begins, or is found to be needless.
     fn compare_turned(
         &mut self,
+        group: &Group,
+        receiver: &mut Receiver,
         side: Side,
         body: &Replication,
         context: &mut ReplicationContext<'_>,
     ) -> bool {
         if *body == Replication::MustCompare {
-            self.compare_start(side, context);
+            self.compare_start(group, receiver, side, context);
             return true;
         }
         let Replication::CompareOpened { snapshot, .. } = body else {
             return false;
         };
-        let needless = self.has_seed(side, snapshot, context.catalog);
+        let needless = self
+            .seeding
+            .has_seed(group, side, snapshot, context.catalog);
         if needless {
-            self.replication.receiver.comparing = None;
+            self.comparing = None;
         }
         needless
-    }
-
-    fn snapshot(&self) -> Option<VersionVector> {
-        let compare = self.shard()?.meta().compare.as_ref()?;
-        Some(compare.snapshot.clone())
     }
 
     /// Joins the states fetched and goes on.
     fn compare_joined(
         &mut self,
+        proposer: &mut Proposer<'_>,
+        receiver: &mut Receiver,
         fetched: Fetched,
         end: Bytes,
         context: &mut ReplicationContext<'_>,
     ) {
         let Fetched { from, to, states } = fetched;
-        let Some(snapshot) = self.snapshot() else {
+        let Some(snapshot) = snapshot(proposer.group()) else {
             // The log has ended this round.
-            self.replication.receiver.comparing = None;
+            self.comparing = None;
             return;
         };
         if !anti_entropy::states_are_valid(&states) {
-            self.replication.receiver.comparing = None;
+            self.comparing = None;
             let detail = format!(
                 "anti-entropy repair of Raft group {} failed: cannot decode the keys and versions received from another zone",
-                self.id
+                proposer.id()
             );
             context.out.notices.push(Notice::Damaged { detail });
             return;
         }
-        self.enqueue(if self.revives() {
+        proposer.enqueue(if revives(proposer.group()) {
             Op::CompareJoinAt(Box::new(JoinAt {
                 ends_after_ms: ends_after_ms(context),
                 snapshot,
@@ -287,21 +339,27 @@ impl Group {
                 states,
             }
         });
-        let Some(comparing) = self.replication.receiver.comparing.as_mut() else {
+        let Some(comparing) = self.comparing.as_mut() else {
             return;
         };
         if to == end {
-            self.compare_next(&end, context);
+            self.compare_next(proposer.group(), receiver, &end, context);
         } else {
             comparing.phase = Phase::Fetching(to, end);
-            self.compare_ask(context);
+            self.compare_ask(proposer.group(), receiver, context);
         }
     }
 
     /// Looks at ranges until some differ, one behind the other; at the last one told, asks for more or ends.
-    fn compare_next(&mut self, last_end: &Bytes, context: &mut ReplicationContext<'_>) {
-        let (id, engine) = (self.id, context.engine);
-        let Some(comparing) = self.replication.receiver.comparing.as_mut() else {
+    fn compare_next(
+        &mut self,
+        group: &Group,
+        receiver: &mut Receiver,
+        last_end: &Bytes,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        let (id, engine) = (group.id, context.engine);
+        let Some(comparing) = self.comparing.as_mut() else {
             return;
         };
         let mut differs: Option<(Bytes, Bytes)> = None;
@@ -333,24 +391,19 @@ impl Group {
         } else {
             Phase::Hashing(last_end.clone())
         };
-        self.compare_ask(context);
-    }
-
-    /// The floor of op ids to take over. A zone's own retries are its own affair; what takes over from another keyspace has all
-    /// of them.
-    fn floor_of(&self, side: Side, floor_ms: u64) -> u64 {
-        let takes_over = side.keyspace != self.id.keyspace;
-        if takes_over { floor_ms } else { 0 }
+        self.compare_ask(group, receiver, context);
     }
 
     /// Remembers what the view does, and asks for more or ends.
     fn compare_recalled(
         &mut self,
+        proposer: &mut Proposer<'_>,
+        receiver: &mut Receiver,
         asked: &Bytes,
         answer: Replication,
         context: &mut ReplicationContext<'_>,
     ) {
-        let comparing = self.replication.receiver.comparing.as_mut();
+        let comparing = self.comparing.as_mut();
         let (
             Some(comparing),
             Replication::CompareRecalled {
@@ -369,52 +422,57 @@ impl Group {
         }
         comparing.asked = 0;
         let side = comparing.side;
-        let floor_ms = self.floor_of(side, floor_ms);
-        let Some(snapshot) = self.snapshot() else {
+        let floor_ms = floor_of(proposer.group(), side, floor_ms);
+        let Some(snapshot) = snapshot(proposer.group()) else {
             // The log has ended this round.
-            self.replication.receiver.comparing = None;
+            self.comparing = None;
             return;
         };
-        self.enqueue(Op::CompareRemember {
+        proposer.enqueue(Op::CompareRemember {
             snapshot: snapshot.clone(),
             floor_ms,
             operations,
         });
-        let Some(comparing) = self.replication.receiver.comparing.as_mut() else {
+        let Some(comparing) = self.comparing.as_mut() else {
             return;
         };
         if next.is_empty() {
             comparing.phase = Phase::Ending;
-            self.enqueue(Op::CompareEnd { snapshot });
+            proposer.enqueue(Op::CompareEnd { snapshot });
         } else {
             comparing.phase = Phase::Recalling(next);
-            self.compare_ask(context);
+            self.compare_ask(proposer.group(), receiver, context);
         }
     }
 
     /// After a turn: what was waited for may have been applied.
-    pub(in crate::replication) fn compare_proceed(&mut self, context: &mut ReplicationContext<'_>) {
-        let applied = self.snapshot();
-        let Some(comparing) = self.replication.receiver.comparing.as_mut() else {
+    pub(in crate::replication) fn compare_proceed(
+        &mut self,
+        group: &Group,
+        receiver: &mut Receiver,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        let applied = snapshot(group);
+        let Some(comparing) = self.comparing.as_mut() else {
             return;
         };
         match &comparing.phase {
             Phase::Beginning(snapshot) if applied.as_ref() == Some(snapshot) => {
                 comparing.phase = Phase::Hashing(Bytes::new());
                 comparing.asked = 0;
-                self.compare_ask(context);
+                self.compare_ask(group, receiver, context);
             }
             Phase::Ending if applied.is_none() => {
                 let side = comparing.side;
-                self.replication.receiver.comparing = None;
-                self.replication.ended.asked(side);
-                self.replication.compared.ends(side);
-                self.compared_with(side, context.catalog);
-                self.replication.receiver.forget_proposed();
+                self.comparing = None;
+                self.ended.asked(side);
+                self.compared.ends(side);
+                self.seeding.compared_with(group, side, context.catalog);
+                receiver.forget_proposed();
                 context
                     .out
                     .notices
-                    .push(Notice::Compared { group: self.id });
+                    .push(Notice::Compared { group: group.id });
             }
             Phase::Opening
             | Phase::Beginning(_)
@@ -426,28 +484,33 @@ impl Group {
     }
 
     /// Asks again what was not answered, and takes up the round that a former leader left open.
-    pub(in crate::replication) fn compare_retry(&mut self, context: &mut ReplicationContext<'_>) {
-        let logged = self
+    pub(in crate::replication) fn compare_retry(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        receiver: &mut Receiver,
+        context: &mut ReplicationContext<'_>,
+    ) {
+        let logged = proposer
             .shard()
             .and_then(|shard| shard.meta().compare.as_ref())
             .map(|compare| compare.source);
-        self.compare_with_none(context.catalog);
-        let Some(comparing) = self.replication.receiver.comparing.as_ref() else {
+        self.compare_with_none(proposer.group(), context.catalog);
+        let Some(comparing) = self.comparing.as_ref() else {
             // The log names the zone only: any end that holds the shard is as good, as the view will be another one.
             let side = logged.and_then(|zone| {
-                if let Some((seed, _)) = seed_of(context.catalog, self.id)
+                if let Some((seed, _)) = seed_of(context.catalog, proposer.id())
                     && seed.zone == zone
                 {
                     return Some(seed);
                 }
                 let at = |group: &&GroupRecord| group.id.zone == zone;
-                let named = ends(context.catalog, self.id).find(at);
-                let any = || ends(context.catalog, self.id).next();
+                let named = ends(context.catalog, proposer.id()).find(at);
+                let any = || ends(context.catalog, proposer.id()).next();
                 named.or_else(any).map(|group| Side::from(group.id))
             });
             match (side, logged) {
-                (Some(side), _) => self.compare_start(side, context),
-                (None, Some(zone)) => self.compare_abandon(zone),
+                (Some(side), _) => self.compare_start(proposer.group(), receiver, side, context),
+                (None, Some(zone)) => compare_abandon(proposer, zone),
                 (None, None) => {}
             }
             return;
@@ -460,45 +523,70 @@ impl Group {
         if waits_for_log {
             // Apply may have refused it: then nothing more will come of it.
             if context.now.mono_ns >= comparing.asked_at.after_ms(LOG_MS) {
-                self.replication.receiver.comparing = None;
+                self.comparing = None;
             }
         } else if comparing.asked < ASKED_MAX {
-            self.compare_ask(context);
+            self.compare_ask(proposer.group(), receiver, context);
         } else if comparing.asked >= ASKED_MAX {
             // Another zone may be nearer to an answer; without a logged round any `MustCompare` starts a new one.
-            let next = others_in_turn(context, self, side);
-            self.replication.receiver.comparing = None;
+            let next = others_in_turn(context, proposer.group(), side);
+            self.comparing = None;
             if logged.is_some() {
-                self.compare_start(next, context);
+                self.compare_start(proposer.group(), receiver, next, context);
             }
         }
     }
 
     /// Ends anti-entropy with an end that is gone: the keyspace that was being taken over is.
-    fn compare_with_none(&mut self, catalog: &Catalog) {
-        let comparing = self.replication.receiver.comparing.as_ref();
+    fn compare_with_none(&mut self, group: &Group, catalog: &Catalog) {
+        let comparing = self.comparing.as_ref();
         let gone = comparing.is_some_and(|comparing| {
-            let is_seed = seed_of(catalog, self.id).is_some_and(|(seed, _)| seed == comparing.side);
-            !is_seed && peer(catalog, self.id, comparing.side).is_none()
+            let is_seed =
+                seed_of(catalog, group.id).is_some_and(|(seed, _)| seed == comparing.side);
+            !is_seed && peer(catalog, group.id, comparing.side).is_none()
         });
         if gone {
-            self.replication.receiver.comparing = None;
+            self.comparing = None;
         }
     }
+}
 
-    /// Nobody is left to compare with: the name has moved, which it does when everything is here, and a round had begun
-    /// once more meanwhile. Another one, with a view that has nothing, ends at once.
-    fn compare_abandon(&mut self, source: ZoneId) {
-        if self.queued() > 0 {
-            return;
-        }
-        let snapshot = VersionVector::new();
-        self.enqueue(Op::CompareBegin {
-            source,
-            snapshot: snapshot.clone(),
-        });
-        self.enqueue(Op::CompareEnd { snapshot });
+/// Gives up on anti-entropy with `side` that has not been opened. False: it has, or is with another end.
+fn gives_up_opening(comparing: &mut Option<Comparing>, group: &Group, side: Side) -> bool {
+    let logged = snapshot(group).is_some();
+    let opening = comparing
+        .as_ref()
+        .is_none_or(|comparing| comparing.side == side && comparing.phase == Phase::Opening);
+    if opening && !logged {
+        *comparing = None;
     }
+    opening && !logged
+}
+
+fn snapshot(group: &Group) -> Option<VersionVector> {
+    let compare = group.shard()?.meta().compare.as_ref()?;
+    Some(compare.snapshot.clone())
+}
+
+/// The floor of op ids to take over. A zone's own retries are its own affair; what takes over from another keyspace has all
+/// of them.
+fn floor_of(group: &Group, side: Side, floor_ms: u64) -> u64 {
+    let takes_over = side.keyspace != group.id.keyspace;
+    if takes_over { floor_ms } else { 0 }
+}
+
+/// Nobody is left to compare with: the name has moved, which it does when everything is here, and a round had begun
+/// once more meanwhile. Another one, with a view that has nothing, ends at once.
+fn compare_abandon(proposer: &mut Proposer<'_>, source: ZoneId) {
+    if proposer.queued() > 0 {
+        return;
+    }
+    let snapshot = VersionVector::new();
+    proposer.enqueue(Op::CompareBegin {
+        source,
+        snapshot: snapshot.clone(),
+    });
+    proposer.enqueue(Op::CompareEnd { snapshot });
 }
 
 /// Versions that end later are still to live, whatever clock of another zone goes by; none, while nobody knows what time it is.

@@ -4,31 +4,33 @@
 //! the other end drives (`receiver`).
 
 use crate::api::message::Replication;
-use crate::consensus::Group;
+use crate::consensus::Proposer;
 use crate::error::Error;
-use crate::ids::{NodeId, Side};
+use crate::ids::{GroupId, NodeId, Side};
 use crate::limits::{
     COMPARE_OP_IDS_MAX, COMPARE_RANGE_KEYS, COMPARE_RANGES_MAX, COMPARE_STATES_BYTES_MAX,
     VIEW_IDLE_MS_MAX, VIEW_TOLD_MS_MAX,
 };
 use crate::replication::ReplicationContext;
-use crate::replication::sender::CompareView;
+use crate::replication::quarantine::may_offer;
+use crate::replication::sender::{CompareView, Sender};
 use crate::shard::anti_entropy;
 use crate::time::Now;
 
-impl Group {
+impl Sender {
     /// A question of a zone that compares with this one.
     pub(in crate::replication) fn compare_asked(
         &mut self,
+        proposer: &mut Proposer<'_>,
         side: Side,
         node: NodeId,
         body: Replication,
         context: &mut ReplicationContext<'_>,
     ) {
         let answer = match body {
-            Replication::CompareOpen { session } => self.compare_open(session, context),
+            Replication::CompareOpen { session } => self.compare_open(proposer, session, context),
             Replication::CompareHashes { session, from } => {
-                self.with_view(session, context.now, |group, view| {
+                self.with_view(proposer.id(), session, context.now, |group, view| {
                     let ranges = anti_entropy::range_hashes(
                         &*view.view,
                         group,
@@ -44,7 +46,7 @@ impl Group {
                 })
             }
             Replication::CompareFetch { session, from, to } => {
-                self.with_view(session, context.now, |group, view| {
+                self.with_view(proposer.id(), session, context.now, |group, view| {
                     let (states, end) = anti_entropy::states(
                         &*view.view,
                         group,
@@ -64,7 +66,7 @@ impl Group {
                 session,
                 from,
                 received,
-            } => self.with_view(session, context.now, |group, view| {
+            } => self.with_view(proposer.id(), session, context.now, |group, view| {
                 let asked = (from.as_ref(), &received);
                 let recalled = anti_entropy::recall(&*view.view, group, asked, COMPARE_OP_IDS_MAX)?;
                 view.told |= recalled.next.is_empty();
@@ -86,33 +88,34 @@ impl Group {
             | Replication::CompareLost { .. } => return,
         };
         match answer {
-            Ok(answer) => self.send((side, node), answer, context),
+            Ok(answer) => context.send(proposer.id(), side, node, answer),
             Err(error) => context.out.unreadable(&error),
         }
     }
 
     fn compare_open(
         &mut self,
+        proposer: &mut Proposer<'_>,
         session: u64,
         context: &ReplicationContext<'_>,
     ) -> Result<Replication, Error> {
-        if let Some(open) = self.replication.sender.views.get(&session) {
+        if let Some(open) = self.views.get(&session) {
             return Ok(Replication::CompareOpened {
                 session,
                 snapshot: open.snapshot.clone(),
             });
         }
-        let Some(snapshot) = self.shard().map(|shard| shard.meta().received.clone()) else {
+        let Some(snapshot) = proposer.shard().map(|shard| shard.meta().received.clone()) else {
             return Ok(Replication::CompareLost { session });
         };
         // A shard that compares itself is as good a source as any: each key holds at least what the vector says, and what
         // it holds beyond that is in its context. (Were it none, two zones that compare with each other would wait for
         // ever.)
-        if context.views_left == 0 || !self.may_offer(context) {
+        if context.views_left == 0 || !may_offer(proposer.group(), context) {
             return Ok(Replication::CompareLost { session });
         }
-        if let Some(own) = self.shard().map(|shard| shard.meta().incarnation) {
-            self.offered(own, snapshot.get(own));
+        if let Some(own) = proposer.shard().map(|shard| shard.meta().incarnation) {
+            proposer.offered(own, snapshot.get(own));
         }
         let view = context.engine.view().map_err(Error::from)?;
         let open = CompareView {
@@ -121,18 +124,18 @@ impl Group {
             used_at: context.now,
             told: false,
         };
-        self.replication.sender.views.insert(session, open);
+        self.views.insert(session, open);
         Ok(Replication::CompareOpened { session, snapshot })
     }
 
     fn with_view(
         &mut self,
+        id: GroupId,
         session: u64,
         now: Now,
-        answer: impl FnOnce(crate::ids::GroupId, &mut CompareView) -> Result<Replication, Error>,
+        answer: impl FnOnce(GroupId, &mut CompareView) -> Result<Replication, Error>,
     ) -> Result<Replication, Error> {
-        let id = self.id;
-        let Some(view) = self.replication.sender.views.get_mut(&session) else {
+        let Some(view) = self.views.get_mut(&session) else {
             return Ok(Replication::CompareLost { session });
         };
         view.used_at = now;
@@ -141,7 +144,7 @@ impl Group {
 
     /// Closes views that nobody has asked for a while: an open view keeps old files on disk.
     pub(in crate::replication) fn close_idle_views(&mut self, now: Now) {
-        self.replication.sender.views.retain(|_, view| {
+        self.views.retain(|_, view| {
             let kept_ms = if view.told {
                 VIEW_TOLD_MS_MAX
             } else {

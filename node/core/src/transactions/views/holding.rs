@@ -13,13 +13,13 @@ use crate::api::output::{Observation, Pinned, Stage};
 use crate::api::request::{Query, Response};
 use crate::api::transaction::{TransactionId, Verdict};
 use crate::consensus::gate::Asked;
-use crate::consensus::groups::Groups;
 use crate::desk::pending::What;
 use crate::desk::{Desk, Lent, Routed};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use crate::limits::{HOLD_ACROSS_MS_MAX, HOLD_MS_MAX, READ_VIEWS_MAX, VIEW_MS_MAX};
 use crate::node::Node;
+use crate::replica::groups::Groups;
 use crate::shard::{PreparedPart, Resolved};
 use crate::time::Now;
 
@@ -111,7 +111,7 @@ impl Views {
         (routed, id): (&Routed, u64),
     ) {
         let of = routed.group;
-        let here = groups.get(&of).ok_or(Error::NotLeader { leader: None });
+        let here = groups.group(of).ok_or(Error::NotLeader { leader: None });
         let gate = here.and_then(|group| group.gate(node, Asked::Newest));
         let taken = gate.and_then(|()| {
             if self.held.contains_key(&id) {
@@ -123,7 +123,7 @@ impl Views {
             desk.answer(routed.origin, Err(error));
             return;
         }
-        let holds = groups.get(&of).map(|group| &group.lead.holds);
+        let holds = groups.get(&of).map(|replica| &replica.lead.holds);
         let ahead = holds.map(|holds| holds.ahead_of(id)).unwrap_or_default();
         if ahead.iter().any(|other| *other <= id) {
             self.drop_view(groups, id);
@@ -132,9 +132,9 @@ impl Views {
             let result = self.pinned_at((node, &*desk), of, id);
             desk.answer(routed.origin, result);
         } else if let Some(ticket) = desk.ticket(routed, What::Pin(of, id))
-            && let Some(group) = groups.get_mut(&of)
+            && let Some(replica) = groups.get_mut(&of)
         {
-            group.lead.holds.defer(id, ticket);
+            replica.lead.holds.defer(id, ticket);
         }
     }
 
@@ -175,8 +175,9 @@ impl Views {
             over: BTreeMap::new(),
         };
         let of_keyspace = groups.values_mut();
-        let of_keyspace = of_keyspace.filter(|group| group.id.keyspace == keyspace);
-        for group in of_keyspace {
+        let of_keyspace = of_keyspace.filter(|replica| replica.group.id.keyspace == keyspace);
+        for replica in of_keyspace {
+            let group = &replica.group;
             let whole = !group.quarantined() && !group.disk_lost;
             if !group.is_current() || !whole {
                 continue;
@@ -203,8 +204,8 @@ impl Views {
             } else {
                 HOLD_MS_MAX
             };
-            group.lead.holds.begin(id, now.after_ms(hold_ms));
-            group.wake();
+            replica.lead.holds.begin(id, now.after_ms(hold_ms));
+            replica.group.wake();
         }
         self.held.insert(id, held);
         desk.stage(node, TransactionId(0), Stage::Pinned);
@@ -214,20 +215,20 @@ impl Views {
     /// All parts are taken: the group may speak again, and shows that it was led from here all the while.
     pub(crate) fn confirm(
         &mut self,
-        (node, desk): Lent<'_>,
+        (_, desk): Lent<'_>,
         groups: &mut Groups,
         routed: &Routed,
         (id, pins): (u64, Vec<(NodeId, u64)>),
     ) {
         let of = routed.group;
-        let Some(group) = groups.all.get_mut(&of) else {
+        let Some(replica) = groups.all.get_mut(&of) else {
             return;
         };
-        group.lead.holds.end(id);
-        if group.lead.holds.is_due() {
+        replica.lead.holds.end(id);
+        if replica.lead.holds.is_due() {
             groups.active.insert(of);
         }
-        let term = group.term();
+        let term = replica.group.term();
         let named = pins.get(usize::from(of.shard.0)).map(|(_, index)| *index);
         let taken = self.held.get_mut(&id).and_then(|held| {
             held.pins = pins;
@@ -236,21 +237,23 @@ impl Views {
         });
         // A part that was given up and taken again is not the one that was told.
         let same = |(index, taken)| taken == term && Some(index) == named;
-        if !taken.is_some_and(same) || !group.leads() {
+        if !taken.is_some_and(same) || !replica.group.leads() {
             self.held.remove(&id);
             desk.answer(routed.origin, Err(Error::ViewLost));
             return;
         }
         let what = What::Confirm(of, term);
-        groups.at(of, |group| group.await_index((node, desk), routed, what));
+        groups.at(of, |replica| {
+            replica.group.proposer().await_index(desk, routed, what);
+        });
     }
 
     /// A view is given up: groups hold nothing back for it any longer.
     pub(crate) fn drop_view(&mut self, groups: &mut Groups, id: u64) {
         self.held.remove(&id);
-        for (of, group) in &mut groups.all {
-            group.lead.holds.end(id);
-            if group.lead.holds.is_due() {
+        for (of, replica) in &mut groups.all {
+            replica.lead.holds.end(id);
+            if replica.lead.holds.is_due() {
                 groups.active.insert(*of);
             }
         }
@@ -267,11 +270,11 @@ impl Views {
     pub(crate) fn tick(&mut self, now: Now, groups: &mut Groups, awake: &[GroupId]) {
         let mut broken = Vec::new();
         for of in awake {
-            let Some(group) = groups.all.get_mut(of) else {
+            let Some(replica) = groups.all.get_mut(of) else {
                 continue;
             };
-            broken.extend(group.lead.holds.expire(now));
-            if group.lead.holds.is_due() {
+            broken.extend(replica.lead.holds.expire(now));
+            if replica.lead.holds.is_due() {
                 groups.active.insert(*of);
             }
         }

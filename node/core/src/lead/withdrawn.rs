@@ -6,41 +6,50 @@
 //! Invariant: no lease ends here that another attempt of the same acquisition has heard of, or is about to. Its client has lost an answer
 //! and asked again: it is the holder.
 
+use super::leases::Leases;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
-use crate::consensus::Group;
-use crate::desk::{Desk, Lent, Routed};
+use crate::consensus::{Group, Proposer};
+use crate::desk::{Desk, Routed};
 use crate::error::Error;
 use crate::node::Node;
 use crate::shard::leases;
 
-impl Group {
+impl Leases {
     /// Answered as the end of a lease: with `LEASE_LOST` where there is none to end.
     pub(super) fn withdraw(
         &mut self,
-        (node, desk): Lent<'_>,
+        proposer: &mut Proposer<'_>,
+        node: &Node,
+        desk: &mut Desk,
         routed: &Routed,
         attempt: &LeaseAcquire,
     ) {
-        if let Some(left) = self.lead.leases.leave(attempt) {
+        if let Some(left) = self.leave(attempt) {
             desk.answer(left.origin, Err(Error::LeaseHeld));
         }
-        match self.unheard((node, &*desk), attempt) {
-            Some(lease) => self.end_lease((node, desk), routed, lease),
+        match self.unheard(proposer.group(), node, desk, attempt) {
+            Some(lease) => self.end_lease(proposer, node, desk, routed, lease),
             None => desk.answer(routed.origin, Err(Error::LeaseLost)),
         }
     }
 
     /// The lease that was granted to an attempt, if nobody else can know of it.
-    fn unheard(&self, (node, desk): (&Node, &Desk), attempt: &LeaseAcquire) -> Option<LeaseRef> {
-        let held = node.reported(leases::load(&*node.engine, self.id.into(), &attempt.name))??;
+    fn unheard(
+        &self,
+        group: &Group,
+        node: &Node,
+        desk: &Desk,
+        attempt: &LeaseAcquire,
+    ) -> Option<LeaseRef> {
+        let held = node.reported(leases::load(&*node.engine, group.id.into(), &attempt.name))??;
         let lease = LeaseRef {
             name: attempt.name.clone(),
             token: held.token,
         };
         let (owner, stamp_ms) = (attempt.op_id.id, attempt.op_id.stamp_ms);
         let is_unheard = held.owner == owner
-            && self.lead.leases.is_unheard(&lease, stamp_ms)
-            && !desk.waiting.is_asked_again(self.id, attempt);
+            && self.is_unheard(&lease, stamp_ms)
+            && !desk.waiting.is_asked_again(group.id, attempt);
         is_unheard.then_some(lease)
     }
 }

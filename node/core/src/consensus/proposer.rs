@@ -1,0 +1,125 @@
+//! The handle through which the components above a group queue work for it.
+
+use meridian_causal::Incarnation;
+
+use super::history::History;
+use super::members::Wanted;
+use super::{Group, Machine};
+use crate::api::write::Effect;
+use crate::control::ControlCommand;
+use crate::desk::pending::What;
+use crate::desk::{Desk, Routed};
+use crate::ids::GroupId;
+use crate::log::command::Op;
+use crate::shard::Shard;
+use crate::time::stamps::Stamped;
+
+/// Write access to a group's queues, and read access to its state.
+///
+/// A component that holds it cannot step Raft, change the members or apply entries. What it queues is proposed in the next turn; the
+/// caller of the component marks the group as active for that.
+pub(crate) struct Proposer<'a> {
+    group: &'a mut Group,
+}
+
+impl Group {
+    /// Returns the handle that components use to queue work for this group.
+    pub(crate) const fn proposer(&mut self) -> Proposer<'_> {
+        Proposer { group: self }
+    }
+}
+
+impl Proposer<'_> {
+    /// The group, for reading.
+    pub(crate) const fn group(&self) -> &Group {
+        self.group
+    }
+
+    /// The group's id.
+    pub(crate) const fn id(&self) -> GroupId {
+        self.group.id
+    }
+
+    /// The shard, if this is a data group.
+    pub(crate) fn shard(&self) -> Option<&Shard> {
+        self.group.shard()
+    }
+
+    /// The shard, for index scans that cache their position in it. Nothing else may be changed through it.
+    pub(crate) fn shard_mut(&mut self) -> Option<&mut Shard> {
+        match &mut self.group.machine {
+            Machine::Data(shard) => Some(shard),
+            Machine::Control(_) => None,
+        }
+    }
+
+    /// Whether this replica is the leader.
+    pub(crate) fn leads(&self) -> bool {
+        self.group.leads()
+    }
+
+    /// Whether this replica is the leader and has applied an entry of its own term.
+    pub(crate) fn is_current(&self) -> bool {
+        self.group.is_current()
+    }
+
+    /// The number of operations that are queued and not yet proposed, without merges.
+    pub(crate) fn queued(&self) -> usize {
+        self.group.queued()
+    }
+
+    /// Queues an operation for the next turn.
+    pub(crate) fn enqueue(&mut self, op: Op) {
+        self.group.queue.push(op);
+    }
+
+    /// Queues a command of the control group for the next turn.
+    pub(crate) fn enqueue_control(&mut self, command: ControlCommand) {
+        self.group.control_queue.push(command);
+    }
+
+    /// Queues effects of another incarnation, starting at the counter `first`, to be merged over the next turns.
+    pub(crate) fn enqueue_merge(
+        &mut self,
+        incarnation: Incarnation,
+        first: u64,
+        effects: Vec<Effect>,
+    ) {
+        self.group.merges.push(incarnation, first, effects);
+    }
+
+    /// Registers a request and queues it for the group's next read index.
+    pub(crate) fn await_index(&mut self, desk: &mut Desk, routed: &Routed, what: What) {
+        if let Some(ticket) = desk.ticket(routed, what) {
+            self.group.reads.waiting.push(ticket);
+        }
+    }
+
+    /// Queues the entry that marks older op ids as possibly forgotten: see [`Group::forget_before`].
+    pub(crate) fn forget_before(&mut self, stamped: Stamped) -> bool {
+        self.group.forget_before(stamped)
+    }
+
+    /// Whether the members are confirmed to be those wanted. Proposes the confirming entry if there is none: see [`Group::has_settled`].
+    pub(crate) fn has_settled(&mut self, wanted: &Wanted) -> bool {
+        self.group.has_settled(wanted)
+    }
+
+    /// Ends the group's rest, so that the next tick visits it.
+    pub(crate) fn wake(&mut self) {
+        self.group.wake();
+    }
+
+    /// The record of what other zones can have of this group's writes, which detects an outdated copy of the store.
+    pub(crate) const fn history_mut(&mut self) -> &mut History {
+        &mut self.group.history
+    }
+
+    /// Own writes up to `counter` go to another zone.
+    pub(crate) fn offered(&mut self, incarnation: Incarnation, counter: u64) {
+        let own = self.shard().map(|shard| shard.meta().incarnation);
+        if own == Some(incarnation) {
+            self.group.history.offer(counter);
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! What a leader does as time passes: it ends leases whose TTL is over, and expires versions.
+
+use super::leases::Leases;
+use crate::consensus::{Group, Proposer};
+use crate::desk::Desk;
+use crate::limits::EXPIRE_KEYS_MAX;
+use crate::log::command::Op;
+use crate::node::Node;
+use crate::store::keys::Place;
+
+/// Time between two looks for versions that are due.
+const EXPIRE_MS: u64 = 1_000;
+
+/// The same after a look that found more than it could take.
+const EXPIRE_MORE_MS: u64 = 100;
+
+impl Leases {
+    /// Ends what has had its time: the waiting of requests, and leases. Whether this replica leads and grants any.
+    pub(crate) fn tend_leases(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        node: &Node,
+        desk: &mut Desk,
+    ) -> bool {
+        for waits in self.overdue(node.now) {
+            desk.answer(
+                waits.origin,
+                Err(self.forgotten.not_granted_yet(proposer.group(), node)),
+            );
+        }
+        if is_adopting(proposer.group(), node) {
+            return proposer.group().established() && !proposer.group().quarantined();
+        }
+        let leads =
+            self.take_over_leases(proposer.group(), node) && !proposer.group().quarantined();
+        if leads {
+            let leases = self.due(node.now);
+            if !leases.is_empty() {
+                let waiter = None;
+                proposer.enqueue(Op::LeaseEnd { leases, waiter });
+            }
+        }
+        leads
+    }
+
+    /// Gives each lease that stands its full time, once per leadership. False for a group that does not lead, or does
+    /// not know yet what it leads.
+    pub(super) fn take_over_leases(&mut self, group: &Group, node: &Node) -> bool {
+        let place = Place::from(group.id);
+        group.is_current()
+            && !is_adopting(group, node)
+            && group.shard().is_some()
+            && node
+                .reported(self.take_over(node.now, &*node.engine, place))
+                .is_some()
+    }
+
+    /// Proposes the expiry of versions whose TTL is over, at most `clears_left` of them, and subtracts their number.
+    pub(crate) fn expire_due(
+        &mut self,
+        proposer: &mut Proposer<'_>,
+        node: &Node,
+        clears_left: &mut usize,
+    ) {
+        let now = node.now;
+        let may = node.time_told.is_certain && *clears_left > 0;
+        if !may || self.expire_due_ns > now.mono_ns {
+            return;
+        }
+        let limit = EXPIRE_KEYS_MAX.min(*clears_left);
+        let shard = proposer.shard_mut();
+        let keys = shard.map(|shard| shard.due(&*node.engine, now.wall_ms, limit));
+        let keys = keys
+            .and_then(|keys| node.reported(keys))
+            .unwrap_or_default();
+        *clears_left = clears_left.saturating_sub(keys.len());
+        let more = keys.len() >= limit;
+        let after_ms = if more { EXPIRE_MORE_MS } else { EXPIRE_MS };
+        self.expire_due_ns = now.after_ms(after_ms);
+        if !keys.is_empty() {
+            proposer.enqueue(Op::Expire { keys });
+        }
+    }
+}
+
+/// Whether this is a successor group that has not opened. Its leases are incomplete and the old groups may renew them, so it must
+/// neither time them nor look for keys whose lease has ended.
+pub(super) fn is_adopting(group: &Group, node: &Node) -> bool {
+    node.catalog.handover_source(group.id.keyspace).is_some()
+}

@@ -1,0 +1,122 @@
+//! How far the other zones are with a group's writes.
+//!
+//! A group that spans zones knows it from Raft, and any other group from the vectors that replication has received.
+
+use meridian_causal::{VersionVector, ZoneId};
+
+use crate::api::request::{Response, ZoneLag};
+use crate::catalog::ends;
+use crate::consensus::Group;
+use crate::desk::pending::Reach;
+use crate::error::Error;
+use crate::node::Node;
+use crate::replication::Replicator;
+use crate::shard::{Shard, outbox};
+
+/// A read-only view of which zones hold a group's writes, and of how far the others lag.
+pub(crate) struct ZoneProgress<'a> {
+    pub(super) node: &'a Node,
+    pub(super) group: &'a Group,
+    replication: &'a Replicator,
+}
+
+impl<'a> ZoneProgress<'a> {
+    /// Creates the view over the components of one replica.
+    pub(crate) const fn new(node: &'a Node, group: &'a Group, replication: &'a Replicator) -> Self {
+        Self {
+            node,
+            group,
+            replication,
+        }
+    }
+
+    /// The zones that hold a write, once they are enough, and whether a majority was for want of the others.
+    pub(super) fn enough(&self, reach: &Reach) -> Option<(Vec<ZoneId>, bool)> {
+        if self.group.waits_for_all() && !(self.group.leads() && self.group.all_hold(reach.index)) {
+            return None;
+        }
+        let zones = self.zones_with(reach);
+        if reach.zones > 1 && zones.len() < usize::from(reach.zones) {
+            return None;
+        }
+        Some((zones, !self.group.degraded().is_empty()))
+    }
+
+    /// The zones that are known to hold a write durably.
+    fn zones_with(&self, reach: &Reach) -> Vec<ZoneId> {
+        if self.group.id.spans_zones() {
+            let holders = self.group.leads().then(|| self.group.holders(reach.index));
+            return holders.unwrap_or_default();
+        }
+        let mut zones = vec![self.group.id.zone];
+        if let Response::Written(receipt) = &reach.response
+            && reach.zones > 1
+        {
+            let others = ends::others(&self.node.catalog, self.group.id).filter(|other| {
+                let known = self.replication.known(other.incarnation);
+                known.is_some_and(|known| known.covers(receipt.dot))
+            });
+            zones.extend(others.map(|other| other.id.zone));
+            zones.sort();
+            zones.dedup();
+        }
+        zones
+    }
+
+    /// What is said of a write whose time is over, or whose group is led from here no longer.
+    pub(crate) fn not_reached(&self, reach: &Reach) -> Error {
+        let all = self
+            .group
+            .waits_for_all()
+            .then(|| self.group.zones_of_keyspace());
+        let need = all.unwrap_or_default().max(reach.zones);
+        reach.not_reached(self.zones_with(reach), need)
+    }
+
+    /// How far the other zones are behind.
+    pub(crate) fn lag(&self) -> Result<Vec<ZoneLag>, Error> {
+        let now = self.node.now;
+        let Some(meta) = self.group.shard().map(Shard::meta) else {
+            return Err(Error::NotLeader { leader: None });
+        };
+        if let Some(lags) = self.group.behind(now) {
+            return Ok(lags);
+        }
+        let nothing = VersionVector::default();
+        let others = ends::others(&self.node.catalog, self.group.id);
+        others
+            .map(|other| {
+                let told = self.replication.known(other.incarnation);
+                let acked = told.unwrap_or(&nothing).get(meta.incarnation);
+                let (entries, bytes, oldest) = outbox::pending(
+                    &*self.node.engine,
+                    meta,
+                    self.group.id,
+                    meta.incarnation,
+                    acked,
+                )?;
+                let lag_ms =
+                    oldest.map_or(0, |oldest| now.wall_ms.saturating_sub(oldest.wall_ms()));
+                let lag = ZoneLag {
+                    to: other.id.zone,
+                    lag_ms,
+                    entries,
+                    bytes,
+                };
+                Ok(if told.is_some() { lag } else { lag.untold() })
+            })
+            .collect()
+    }
+
+    /// What every other zone has acknowledged of this group's writes.
+    pub(super) fn taken_in(&self) -> u64 {
+        let Some(own) = self.group.shard().map(|shard| shard.meta().incarnation) else {
+            return 0;
+        };
+        let acked = ends::others(&self.node.catalog, self.group.id).map(|other| {
+            let known = self.replication.known(other.incarnation);
+            known.map_or(0, |known| known.get(own))
+        });
+        acked.min().unwrap_or(0)
+    }
+}

@@ -1,0 +1,68 @@
+//! Reads that wait until the local replica has applied more, or is known to be fresh enough. `reads::levels` decides when that is.
+
+use std::collections::BTreeSet;
+
+use crate::api::request::Read;
+use crate::desk::pending::{LevelWait, What};
+use crate::desk::{Desk, Routed};
+use crate::ids::RequestId;
+use crate::node::Node;
+
+/// The reads that wait for one replica.
+#[derive(Default)]
+pub(crate) struct WaitingReads {
+    /// Their tickets at the desk, oldest first.
+    tickets: BTreeSet<RequestId>,
+}
+
+impl WaitingReads {
+    /// Whether no read waits.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tickets.is_empty()
+    }
+
+    /// The tickets of the waiting reads, oldest first.
+    pub(crate) fn tickets(&self) -> Vec<RequestId> {
+        self.tickets.iter().copied().collect()
+    }
+
+    /// Lets a read wait for the replica.
+    pub(crate) fn wait_for_replica(
+        &mut self,
+        node: &Node,
+        desk: &mut Desk,
+        routed: &Routed,
+        read: Read,
+    ) {
+        let wait = LevelWait::Read(routed.group, Box::new(read));
+        let deadline_ns = Node::answer_by(node.now, routed.deadline_ns);
+        self.wait_at_level(desk, routed, deadline_ns, wait);
+    }
+
+    /// Registers a request that waits for the replica until `deadline_ns`.
+    pub(crate) fn wait_at_level(
+        &mut self,
+        desk: &mut Desk,
+        routed: &Routed,
+        deadline_ns: u64,
+        wait: LevelWait,
+    ) {
+        let routed = Routed {
+            deadline_ns,
+            ..*routed
+        };
+        let ticket = desk.ticket(&routed, What::Level(Box::new(wait)));
+        self.tickets.extend(ticket);
+    }
+
+    /// Removes a read that waits no longer.
+    pub(crate) fn remove(&mut self, ticket: RequestId) {
+        self.tickets.remove(&ticket);
+    }
+
+    /// Removes the reads that were answered elsewhere, for example at their deadline.
+    pub(crate) fn remove_answered(&mut self, desk: &Desk) {
+        self.tickets
+            .retain(|ticket| desk.waiting.get(*ticket).is_some());
+    }
+}

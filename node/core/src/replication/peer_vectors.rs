@@ -1,0 +1,33 @@
+//! The version vectors that the groups of a shard have reported.
+
+use std::collections::BTreeMap;
+
+use meridian_causal::{Incarnation, VersionVector};
+
+/// What each group of the shard has reported to hold, by its incarnation. It is kept when the leadership changes.
+#[derive(Default)]
+pub(super) struct PeerVectors {
+    vectors: BTreeMap<Incarnation, VersionVector>,
+}
+
+impl PeerVectors {
+    /// What the group of that incarnation is known to hold.
+    pub(super) fn get(&self, incarnation: Incarnation) -> Option<&VersionVector> {
+        self.vectors.get(&incarnation)
+    }
+
+    /// All vectors, by incarnation.
+    pub(super) const fn all(&self) -> &BTreeMap<Incarnation, VersionVector> {
+        &self.vectors
+    }
+
+    /// Records that the group of that incarnation holds at least `vector`.
+    pub(super) fn learn(&mut self, incarnation: Incarnation, vector: &VersionVector) {
+        self.vectors.entry(incarnation).or_default().join(vector);
+    }
+
+    /// Forgets what the group of that incarnation has reported.
+    pub(super) fn remove(&mut self, incarnation: Incarnation) {
+        self.vectors.remove(&incarnation);
+    }
+}
