@@ -10,7 +10,7 @@ use crate::api::request::{Read, Request};
 use crate::api::write::Waiter as ProposalWaiter;
 use crate::catalog::level::Level;
 use crate::catalog::users::Users;
-use crate::catalog::{Catalog, GroupRecord, shard_of};
+use crate::catalog::{Catalog, GroupRecord, Mode, shard_of};
 use crate::config::CoreConfig;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
@@ -173,5 +173,18 @@ impl Node {
         self.catalog
             .serving(keyspace, shard, self.zone())
             .map(|record| record.id)
+    }
+
+    /// Whether clients of this node are served from a mirror of the keyspace.
+    pub(crate) fn mirrors(&self, keyspace: KeyspaceId) -> bool {
+        let found = self.catalog.keyspaces.get(&keyspace);
+        found.is_some_and(|found| {
+            found.policy.mode == Mode::Snapshot && found.policy.home != Some(self.zone())
+        })
+    }
+
+    /// The group that a mirror is of.
+    pub(crate) fn home_group(&self, keyspace: KeyspaceId, shard: ShardId) -> GroupId {
+        self.own_group(keyspace, shard).unwrap_or(GroupId::CONTROL)
     }
 }

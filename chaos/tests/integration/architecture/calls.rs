@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::rooms::{Source, core};
 
 /// Calls of methods that are defined in a room above. It only falls: whoever removes one lowers it.
-const CALLS_UPWARDS: usize = 25;
+const CALLS_UPWARDS: usize = 22;
 
 /// What a call begins with, and the type that it is made on. None: that of the block it stands in.
 const RECEIVERS: &[(&str, Option<&str>)] = &[

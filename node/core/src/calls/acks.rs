@@ -18,8 +18,7 @@
 use meridian_causal::ZoneId;
 
 use crate::api::inner::InnerResponse;
-use crate::api::origin::Origin;
-use crate::api::request::{Request, Response, Write};
+use crate::api::request::{Response, Write};
 use crate::api::write::Waiter as ProposalWaiter;
 use crate::calls::{answers, writable};
 use crate::catalog::policy::Mode;
@@ -90,7 +89,9 @@ pub(super) fn write_at(
     zones: u16,
 ) {
     match check_reach(proposer.group(), node, zones) {
-        Ok(()) => writable::write(proposer, node, desk, routed, write, zones),
+        Ok(()) => {
+            writable::write(proposer, node, desk, routed, write, zones);
+        }
         Err(error) => desk.answer(routed.origin, Err(error)),
     }
 }
@@ -123,25 +124,6 @@ fn check_reach(group: &Group, node: &Node, zones: u16) -> Result<(), Error> {
         });
     }
     Ok(())
-}
-
-/// A write or transaction has come to the leader: counts it for the zone whose node took it from its client.
-pub(super) fn count_demand(group: &mut Group, node: &Node, origin: Origin, request: &Request) {
-    let writes = matches!(
-        request,
-        Request::Write(_)
-            | Request::WriteAt { .. }
-            | Request::LeasedWrite { .. }
-            | Request::Transact(_)
-    );
-    let node = match origin {
-        Origin::Driver(_) => node.config.node,
-        Origin::Peer(node, _) => node,
-        Origin::Core | Origin::Inner(_) => return,
-    };
-    if writes {
-        group.count_write(node);
-    }
 }
 
 /// Whether a response says that something took effect, and is one that zones are waited for.

@@ -6,5 +6,6 @@ mod ask;
 mod backups;
 mod damaged_reads;
 mod handover;
+mod put;
 mod route;
 pub(crate) mod writable;

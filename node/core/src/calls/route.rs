@@ -20,6 +20,7 @@ use crate::desk::pending::What;
 use crate::desk::{Desk, Lent, Routed};
 use crate::error::Error;
 use crate::ids::{GroupId, ShardId};
+use crate::lead::backpressure::is_new_write;
 use crate::node::Node;
 use crate::replica::Replica;
 
@@ -30,6 +31,9 @@ impl Core {
             self.desk.answer(origin, Err(Error::NotAdmitted));
             return;
         }
+        let Some(request) = self.try_local_put(origin, deadline_ns, request) else {
+            return;
+        };
         let Some(request) = self.own_affair((origin, deadline_ns), request) else {
             return;
         };
@@ -136,7 +140,9 @@ impl Core {
             return;
         }
         let passed = self.in_group(routed.group, |replica, (node, desk)| {
-            acks::count_demand(&mut replica.group, node, routed.origin, &request);
+            if is_new_write(&request) {
+                replica.group.count_write(node, routed.origin);
+            }
             let backpressure = &mut replica.lead.backpressure;
             backpressure.hold_back(desk, (routed, request))
         });

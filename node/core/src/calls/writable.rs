@@ -19,7 +19,7 @@ use crate::log::command::{Op, WriteOp};
 use crate::node::Node;
 use crate::shard::versions;
 
-/// The write of a key, for somebody who waits until so many zones hold it.
+/// The write of a key, for somebody who waits until so many zones hold it. Returns whether it was queued; if not, it is answered.
 pub(super) fn write(
     proposer: &mut Proposer<'_>,
     node: &Node,
@@ -27,15 +27,17 @@ pub(super) fn write(
     routed: &Routed,
     write: Write,
     zones: u16,
-) {
+) -> bool {
     if let Err(error) = check_writable(proposer.group(), node, &write) {
         desk.answer(routed.origin, Err(error));
-        return;
+        return false;
     }
     let what = What::Write(proposer.id(), write.op_id, zones);
-    if let Some(ticket) = desk.ticket(routed, what) {
-        proposer.enqueue(Op::Write(WriteOp::of(write, node.proposer(ticket))));
-    }
+    let Some(ticket) = desk.ticket(routed, what) else {
+        return false;
+    };
+    proposer.enqueue(Op::Write(WriteOp::of(write, node.proposer(ticket))));
+    true
 }
 
 /// A put that vanishes with a lease.

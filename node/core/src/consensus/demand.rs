@@ -13,7 +13,9 @@ use std::collections::BTreeMap;
 use meridian_causal::ZoneId;
 
 use super::Group;
-use crate::ids::{NodeId, ReplicaId};
+use crate::api::origin::Origin;
+use crate::ids::ReplicaId;
+use crate::node::Node;
 
 /// Election timeouts after which counts are halved.
 const DECAY_TIMEOUTS: usize = 10;
@@ -84,10 +86,17 @@ impl Demand {
 }
 
 impl Group {
-    /// A write came, taken from a client by `node`.
-    pub(crate) fn count_write(&mut self, node: NodeId) {
-        let zone = self.zone_of(ReplicaId::new(node, 0));
-        if let (Some(spanning), Some(zone)) = (&mut self.spanning, zone) {
+    /// Counts a write or transaction for the zone whose node took it from its client.
+    pub(crate) fn count_write(&mut self, node: &Node, origin: Origin) {
+        let Some(spanning) = &mut self.spanning else {
+            return;
+        };
+        let entry_node = match origin {
+            Origin::Driver(_) => node.config.node,
+            Origin::Peer(peer, _) => peer,
+            Origin::Core | Origin::Inner(_) => return,
+        };
+        if let Some(zone) = spanning.zone_of(ReplicaId::new(entry_node, 0)) {
             spanning.demand.count(zone);
         }
     }

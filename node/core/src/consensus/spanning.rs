@@ -216,7 +216,7 @@ impl Group {
 }
 
 impl Spanning {
-    fn zone_of(&self, replica: ReplicaId) -> Option<ZoneId> {
+    pub(super) fn zone_of(&self, replica: ReplicaId) -> Option<ZoneId> {
         self.zones.get(&replica.node()).copied()
     }
 }

@@ -151,9 +151,16 @@ impl Node {
         request: &Request,
         deadline_ns: u64,
     ) -> (u64, bool) {
+        if matches!(request, Request::LeaseAcquire(_)) {
+            return (deadline_ns, false);
+        }
+        Self::bound_deadline(now, group, deadline_ns)
+    }
+
+    /// Limits the deadline of a request to a group that spans zones to [`STRONG_MS_MAX`]. Returns the deadline, and whether it was shortened.
+    pub(crate) fn bound_deadline(now: Now, group: GroupId, deadline_ns: u64) -> (u64, bool) {
         let bound_ns = now.after_ms(STRONG_MS_MAX);
-        let waits_for_a_lease = matches!(request, Request::LeaseAcquire(_));
-        if !group.spans_zones() || waits_for_a_lease || deadline_ns <= bound_ns {
+        if !group.spans_zones() || deadline_ns <= bound_ns {
             (deadline_ns, false)
         } else {
             (bound_ns, true)

@@ -168,8 +168,8 @@ impl Backpressure {
     }
 }
 
-/// Whether a request is a client's write, as far as lag is concerned.
-const fn is_new_write(request: &Request) -> bool {
+/// Whether a request is a client's write, as far as lag and the placement of leaders are concerned.
+pub(crate) const fn is_new_write(request: &Request) -> bool {
     match request {
         Request::Write(_)
         | Request::WriteAt { .. }

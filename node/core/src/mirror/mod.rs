@@ -51,7 +51,7 @@ use zone::Zone;
 
 use crate::api::request::Response;
 use crate::catalog::mirrors::mirror_zones;
-use crate::catalog::{AlterReport, Keyspace, Mode};
+use crate::catalog::{AlterReport, Keyspace};
 use crate::consensus::Group;
 use crate::core::Core;
 use crate::desk::pending::MirrorAsk;
@@ -240,16 +240,6 @@ impl Mirrors {
             MirrorAsk::NextHolder { round } => self.next_holder_shows(keyspace, round, result),
         }
         Vec::new()
-    }
-}
-
-impl Node {
-    /// Whether clients of this node are served from a mirror of the keyspace.
-    pub(crate) fn mirrors(&self, keyspace: KeyspaceId) -> bool {
-        let found = self.catalog.keyspaces.get(&keyspace);
-        found.is_some_and(|found| {
-            found.policy.mode == Mode::Snapshot && found.policy.home != Some(self.zone())
-        })
     }
 }
 

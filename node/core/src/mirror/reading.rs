@@ -20,7 +20,7 @@ use crate::api::request::{
 use crate::catalog::mirrors::{mirror_node, mirror_zones};
 use crate::desk::{Desk, Lent, Routed};
 use crate::error::Error;
-use crate::ids::{GroupId, KeyspaceId, ShardId};
+use crate::ids::{KeyspaceId, ShardId};
 use crate::node::Node;
 use crate::store::keys::mirror::place_of;
 use crate::store::keys::{Kind, MirrorVersionKey, VersionKey};
@@ -342,11 +342,6 @@ impl Node {
         let old = self.catalog.keyspaces.get(&before)?;
         let was_home = old.is_deposed() && old.policy.home == Some(self.zone());
         (self.config.planted.deposed_home_serves && was_home).then_some(before)
-    }
-
-    /// The group that a mirror is of.
-    pub(crate) fn home_group(&self, keyspace: KeyspaceId, shard: ShardId) -> GroupId {
-        self.own_group(keyspace, shard).unwrap_or(GroupId::CONTROL)
     }
 }
 

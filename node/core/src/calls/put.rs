@@ -1,0 +1,65 @@
+//! The fast path of the most common request: a plain put to a group that this core leads.
+//!
+//! It skips the steps of `route` that cannot apply to such a put, and shares the remaining ones with it, so both give the same result.
+//! It has no effect until it has decided to take the request.
+
+use meridian_causal::Content;
+
+use crate::api::origin::Origin;
+use crate::api::request::Request;
+use crate::calls::writable;
+use crate::core::Core;
+use crate::desk::Routed;
+use crate::node::Node;
+use crate::replica::Replica;
+use crate::shard::damaged_values::needs_value;
+
+impl Core {
+    /// Queues or rejects a plain put if this core leads its group. Returns any other request unchanged, for the general route.
+    pub(super) fn try_local_put(
+        &mut self,
+        origin: Origin,
+        deadline_ns: u64,
+        request: Request,
+    ) -> Option<Request> {
+        let Request::Write(write) = request else {
+            return Some(request);
+        };
+        let node = &self.node;
+        // Every feature level has plain values, and only a comparison with the stored value can meet damaged data.
+        let is_plain = matches!(write.content, Content::Value(_))
+            && !needs_value(&write.intent, &write.content);
+        if !is_plain || node.mirrors(write.keyspace) {
+            return Some(Request::Write(write));
+        }
+        let id = node.group_for(write.keyspace, &write.key).ok();
+        let replica = id.and_then(|id| self.groups.all.get_mut(&id));
+        // While other zones lag too far, backpressure queues or rejects the write.
+        let is_open = |replica: &&mut Replica| {
+            replica.group.leads() && replica.lead.backpressure.breach_ms.is_none()
+        };
+        let Some(Replica { group, .. }) = replica.filter(is_open) else {
+            return Some(Request::Write(write));
+        };
+
+        let (deadline_ns, bounded) = Node::bound_deadline(node.now, group.id, deadline_ns);
+        let routed = Routed {
+            origin,
+            deadline_ns,
+            bounded,
+            group: group.id,
+        };
+        group.count_write(node, origin);
+        if writable::write(
+            &mut group.proposer(),
+            node,
+            &mut self.desk,
+            &routed,
+            write,
+            1,
+        ) {
+            self.groups.active.insert(routed.group);
+        }
+        None
+    }
+}
