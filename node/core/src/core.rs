@@ -35,7 +35,7 @@ use crate::replication::{Arrived, ReplicationContext, Replicator};
 use crate::store::record_cache::RecordCache;
 use crate::time::Now;
 use crate::time::clocks::TimeTold;
-use crate::transactions::coordinator::Coordinations;
+use crate::transactions::attempts::Coordinations;
 use crate::transactions::views::Views;
 
 /// A node's state machine, or one of several of a node, each with shards of its own.
@@ -393,5 +393,16 @@ impl Core {
         self.poisoned = true;
         self.writing.clear();
         self.store_ended();
+    }
+
+    /// Whether most nodes have agreed on the wall clock that this core is told; they have until this is called. While they have not,
+    /// no version expires here.
+    pub const fn clock_is_certain(&mut self, is_certain: bool) {
+        self.node.time_told.is_certain = is_certain;
+    }
+
+    /// What new op ids are stamped with; told before each tick. Without that it is the wall clock.
+    pub const fn stamps_are(&mut self, stamp_ms: u64) {
+        self.node.time_told.issued_ms = stamp_ms;
     }
 }

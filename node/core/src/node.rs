@@ -16,6 +16,7 @@ use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId, ShardId};
 use crate::time::Now;
 use crate::time::clocks::TimeTold;
+use crate::time::stamps::Stamped;
 
 /// See the module. Rooms write the questions that they ask of it.
 pub(crate) struct Node {
@@ -186,5 +187,26 @@ impl Node {
     /// The group that a mirror is of.
     pub(crate) fn home_group(&self, keyspace: KeyspaceId, shard: ShardId) -> GroupId {
         self.own_group(keyspace, shard).unwrap_or(GroupId::CONTROL)
+    }
+
+    /// The agreed time, if it is certain.
+    pub(crate) fn certain_ms(&self) -> Option<u64> {
+        self.time_told.is_certain.then_some(self.now.wall_ms)
+    }
+
+    /// The largest stamp that the shards here have applied, or refuse everything below. To be asked after the start and after each
+    /// turn.
+    pub(crate) const fn stamp_ms(&self) -> u64 {
+        self.time_told.stamp_ms
+    }
+
+    /// The same as this core knows it.
+    pub(crate) fn stamped(&self) -> Stamped {
+        let told_ms = self.time_told.issued_ms.max(self.time_told.stamp_ms);
+        Stamped {
+            now: self.now,
+            stamp_ms: told_ms.max(self.now.wall_ms),
+            is_certain: self.time_told.is_certain,
+        }
     }
 }

@@ -17,6 +17,7 @@ const LARGEST: &[(&str, usize)] = &[
     ("client", 5),
     ("headline", 1),
     ("node", 5),
+    ("node/core", 13),
     ("tls", 1),
 ];
 

@@ -21,9 +21,8 @@ use crate::api::message::Admission as Said;
 use crate::api::origin::Origin;
 use crate::api::request::Request;
 use crate::catalog::Catalog;
-use crate::core::Core;
 use crate::desk::Lent;
-use crate::error::{EffectOf, Error};
+use crate::error::Error;
 use crate::ids::{Generation, NodeId};
 use crate::membership::Members;
 use crate::membership::admission::{Admission, Around, HELLO_MS};
@@ -88,53 +87,6 @@ pub(super) fn is_replaced(identity: &NodeIdentity, catalog: &Catalog) -> bool {
     other
         .zip(identity.admitted)
         .is_some_and(|(record, own)| record.generation >= own)
-}
-
-impl Core {
-    /// Whether this node may serve from its store.
-    pub const fn clearance(&self) -> Clearance {
-        self.members.clearance
-    }
-
-    /// What a node says of its store, or of this one.
-    pub(crate) fn admission_message(&mut self, from: NodeId, said: Said) {
-        let heard = self.members.hear((&self.node, &mut self.desk), from, said);
-        let Some((testimony, earlier)) = heard else {
-            return;
-        };
-        if testimony == Testimony::Replaced {
-            self.learn_clearance(Clearance::Denied(Denial::Replaced));
-        }
-        let lent = (&self.node, &mut self.desk);
-        if testimony == Testimony::OnRecord {
-            self.members
-                .compare_progress((lent.0, &mut *lent.1), &mut self.groups, earlier);
-        }
-        self.members.tick_clearance(lent);
-    }
-
-    /// Whether the node may serve is decided anew. Where it may not, nobody waits for an answer from this store any longer. What was proposed
-    /// may stand.
-    pub(crate) fn learn_clearance(&mut self, clearance: Clearance) {
-        let lent = (&self.node, &mut self.desk);
-        let is_denied = matches!(clearance, Clearance::Denied(_));
-        if !self.members.learn_clearance(lent, clearance) || !is_denied {
-            return;
-        }
-        for waiter in self.desk.waiting.of_clients(self.node.config.node) {
-            let unseen = waiter.what.unseen();
-            let is_undone = unseen.effect() == EffectOf::None;
-            let error = if is_undone {
-                Error::NotAdmitted
-            } else {
-                unseen
-            };
-            self.desk.answer(waiter.origin, Err(error));
-        }
-        for origin in self.without_ticket() {
-            self.desk.answer(origin, Err(Error::NotAdmitted));
-        }
-    }
 }
 
 impl Members {
@@ -206,7 +158,12 @@ impl Members {
     }
 
     /// A node has said something of a store: what of this one, and how far it knew that before.
-    fn hear(&mut self, lent: Lent<'_>, from: NodeId, said: Said) -> Option<(Testimony, u64)> {
+    pub(super) fn hear(
+        &mut self,
+        lent: Lent<'_>,
+        from: NodeId,
+        said: Said,
+    ) -> Option<(Testimony, u64)> {
         // Who answers is reached directly, whatever way led there before.
         if matches!(said, Said::Known { .. }) {
             self.strangers.remove(&from);
@@ -240,7 +197,7 @@ impl Members {
     }
 
     /// There is no way back from a denial. False: nothing changes.
-    pub(crate) fn learn_clearance(&mut self, (node, desk): Lent<'_>, clearance: Clearance) -> bool {
+    pub(super) fn learn_clearance(&mut self, (node, desk): Lent<'_>, clearance: Clearance) -> bool {
         let known = self.clearance;
         if node.config.planted.old_disk_serves
             || known == clearance

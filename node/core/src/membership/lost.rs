@@ -9,16 +9,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_causal::ZoneId;
-use rand::Rng;
-
-use crate::api::request::Response;
 use crate::catalog::level::Level;
 use crate::catalog::{AlterReport, Catalog};
 use crate::consensus::Group;
-use crate::control::ControlOp;
-use crate::core::Core;
-use crate::desk::Routed;
 use crate::ids::{GroupId, ReplicaId};
 
 /// The replicas that have said that they are empty, at the leader of the control group.
@@ -30,7 +23,7 @@ pub(super) struct Empty {
 
 impl Empty {
     /// True when nobody has anything of the group.
-    fn hear(&mut self, catalog: &Catalog, group: GroupId, replica: ReplicaId) -> bool {
+    pub(super) fn hear(&mut self, catalog: &Catalog, group: GroupId, replica: ReplicaId) -> bool {
         if self.revision != catalog.revision {
             self.revision = catalog.revision;
             self.replicas.clear();
@@ -43,46 +36,6 @@ impl Empty {
         };
         let mut members = record.voters.iter().copied().chain(catalog.leaving(group));
         members.all(|member| said.contains(&member) || catalog.is_of_former_disk(member))
-    }
-}
-
-impl Core {
-    /// At the leader of the control group: what one of another group says of that.
-    pub(crate) fn hear_report(&mut self, routed: &Routed, group: GroupId, report: AlterReport) {
-        if let AlterReport::Retired { zone, since } = report {
-            return self.hear_retired(routed, group, (zone, since));
-        }
-        let AlterReport::Empty { replica, revision } = report else {
-            return self.control(routed, ControlOp::AlterReport { group, report });
-        };
-        let catalog = &self.node.catalog;
-        let counts = revision == catalog.revision && catalog.level >= Level::LOST_GROUPS;
-        let early = self.node.config.planted.found_anew_early;
-        if counts && (self.members.empty.hear(catalog, group, replica) || early) {
-            let nonce = self.rng.random();
-            let op = ControlOp::FoundAnew {
-                group,
-                revision,
-                nonce,
-            };
-            self.control(routed, op);
-        } else {
-            let heard = Response::NodeChanged(replica.node());
-            self.desk.answer(routed.origin, Ok(heard));
-        }
-    }
-}
-
-impl Core {
-    /// Of a zone that is lost for good, a group has done its part.
-    fn hear_retired(&mut self, routed: &Routed, group: GroupId, lost: (ZoneId, u64)) {
-        let catalog = &self.node.catalog;
-        if self.members.hear_through(catalog, group, lost) {
-            let by = group.zone;
-            return self.control(routed, ControlOp::Retired { lost, by });
-        }
-        let heard = Response::ZoneAdded(lost.0);
-        self.desk.answer(routed.origin, Ok(heard));
     }
 }
 

@@ -14,6 +14,7 @@ mod detours;
 pub(crate) mod fenced;
 pub(crate) mod fitness;
 mod groups;
+mod handlers;
 pub(crate) mod hearing;
 mod leftovers;
 mod lost;

@@ -8,8 +8,6 @@ use std::collections::BTreeMap;
 use crate::catalog::Catalog;
 use crate::catalog::level::{Announcement, Level};
 use crate::control::ControlOp;
-use crate::core::Core;
-use crate::desk::Routed;
 use crate::error::Error;
 use crate::ids::NodeId;
 use crate::membership::Members;
@@ -83,17 +81,6 @@ impl Upgrade {
         let waited = |since: Now| now.mono_ns >= since.after_ms(wait_ms);
         !self.nodes.values().any(|said| said.by_hand)
             && (is_new_cluster || self.ready_since.is_some_and(waited))
-    }
-}
-
-impl Core {
-    /// An operator says that the upgrade is finished.
-    pub(crate) fn finish_upgrade(&mut self, routed: &Routed) {
-        let level = self.node.config.announcement.level;
-        match self.members.refuse_rise(&self.node, level) {
-            Some(error) => self.desk.answer(routed.origin, Err(error)),
-            None => self.control(routed, ControlOp::Rise { level }),
-        }
     }
 }
 

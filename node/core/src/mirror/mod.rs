@@ -40,6 +40,7 @@ mod released;
 mod seed;
 mod source;
 mod stop;
+mod timers;
 mod zone;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,10 +51,8 @@ use seed::Seed;
 use zone::Zone;
 
 use crate::api::request::Response;
+use crate::catalog::AlterReport;
 use crate::catalog::mirrors::mirror_zones;
-use crate::catalog::{AlterReport, Keyspace};
-use crate::consensus::Group;
-use crate::core::Core;
 use crate::desk::pending::MirrorAsk;
 use crate::desk::{Lent, Question};
 use crate::error::Error;
@@ -87,75 +86,6 @@ type Due = Option<((GroupId, AlterReport), usize)>;
 
 /// Stored keys, from the first to before the last.
 type Range = (Vec<u8>, Vec<u8>);
-
-impl Core {
-    /// What happens with time.
-    pub(crate) fn tick_mirrors(&mut self) {
-        if self.node.catalog.revision == 0 {
-            return;
-        }
-        let lent = (&self.node, &mut self.desk);
-        self.mirrors.load(lent);
-        self.dropped.extend(self.mirrors.drop_gone(&self.node));
-        self.dropped.extend(self.mirrors.drop_left(&self.node));
-        self.tick_cuts();
-        for told in self.mirrors.tick_stops(&self.node) {
-            self.tell_of_mirror(told);
-        }
-        self.tick_zones();
-        let pages = self.mirrors.tick_parts((&self.node, &self.groups));
-        self.ask_all(pages);
-        self.mirrors.tick_seeds(self.node.now);
-    }
-
-    /// Takes cuts where this core leads.
-    fn tick_cuts(&mut self) {
-        let keyspaces: Vec<KeyspaceId> = self.node.catalog.keyspaces.keys().copied().collect();
-        for keyspace in keyspaces {
-            if mirror_zones(&self.node.catalog, keyspace).is_empty() {
-                continue;
-            }
-            // What has yet to take over has a part of everything, and no point in time that was.
-            let found = self.node.catalog.keyspaces.get(&keyspace);
-            let is_open = found.is_some_and(Keyspace::is_open);
-            let group = self.node.own_group(keyspace, ShardId(0));
-            let group = group.and_then(|group| self.groups.group(group));
-            let questions = if is_open && group.is_some_and(Group::is_current) {
-                self.mirrors.tend_cuts(&self.node, keyspace)
-            } else {
-                let lent = (&self.node, &mut self.desk);
-                self.mirrors.abandon_cuts(lent, keyspace)
-            };
-            self.ask_all(questions);
-        }
-    }
-
-    /// Keeps up what this zone mirrors.
-    fn tick_zones(&mut self) {
-        let zone = self.node.zone();
-        let own = self.members.replica(&self.node);
-        let came_later = own.is_some_and(|own| own.generation() > 0);
-        let mut keyspaces: Vec<KeyspaceId> = self.node.catalog.keyspaces.keys().copied().collect();
-        keyspaces.retain(|keyspace| mirror_zones(&self.node.catalog, *keyspace).contains(&zone));
-        for keyspace in keyspaces {
-            let ahead = self.mirrors.ask_ahead(&self.node, (keyspace, came_later));
-            self.ask_all(Vec::from_iter(ahead));
-            if self.node.holds_pointer(keyspace) {
-                let parts = self.mirrors.ask_parts(&self.node, keyspace);
-                self.ask_all(parts);
-                let (next, told) = self.mirrors.tend_move(&self.node, keyspace);
-                self.ask_all(next);
-                self.tell_of_mirror(told);
-            }
-        }
-    }
-
-    fn tell_of_mirror(&mut self, told: Due) {
-        if let Some((report, attempt)) = told {
-            self.tell_alter(report, attempt);
-        }
-    }
-}
 
 impl Mirrors {
     /// What the store holds of mirrors, once.

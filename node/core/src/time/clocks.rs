@@ -16,9 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::reading::{NEAR_MS, Offset, Reading, Telling, offset};
-use crate::core::Core;
 use crate::ids::NodeId;
-use crate::node::Node;
 use crate::time::{MS, Now};
 
 /// Clocks further apart than this are told to operators, and do not agree.
@@ -219,21 +217,6 @@ impl Default for TimeTold {
             stamp_ms: 0,
             issued_ms: 0,
         }
-    }
-}
-
-impl Core {
-    /// Whether most nodes have agreed on the wall clock that this core is told; they have until this is called. While they have not,
-    /// no version expires here.
-    pub const fn clock_is_certain(&mut self, is_certain: bool) {
-        self.node.time_told.is_certain = is_certain;
-    }
-}
-
-impl Node {
-    /// The agreed time, if it is certain.
-    pub(crate) fn certain_ms(&self) -> Option<u64> {
-        self.time_told.is_certain.then_some(self.now.wall_ms)
     }
 }
 

@@ -7,8 +7,6 @@
 //!
 //! What it is not: a time. Read `docs/internals/leases.md`.
 
-use crate::core::Core;
-use crate::node::Node;
 use crate::time::{MS, Now};
 
 /// How long an op id is remembered at least, however many there are: nodes tell one another what they have seen once a second, and
@@ -60,31 +58,6 @@ impl Stamps {
     /// Whether what is issued has jumped from `before`.
     pub fn jumps(self, now: Now, before: Self) -> bool {
         self.issue_ms(now) > before.issue_ms(now).saturating_add(JUMP_MS)
-    }
-}
-
-impl Core {
-    /// What new op ids are stamped with; told before each tick. Without that it is the wall clock.
-    pub const fn stamps_are(&mut self, stamp_ms: u64) {
-        self.node.time_told.issued_ms = stamp_ms;
-    }
-}
-
-impl Node {
-    /// The largest stamp that the shards here have applied, or refuse everything below. To be asked after the start and after each
-    /// turn.
-    pub(crate) const fn stamp_ms(&self) -> u64 {
-        self.time_told.stamp_ms
-    }
-
-    /// The same as this core knows it.
-    pub(crate) fn stamped(&self) -> Stamped {
-        let told_ms = self.time_told.issued_ms.max(self.time_told.stamp_ms);
-        Stamped {
-            now: self.now,
-            stamp_ms: told_ms.max(self.now.wall_ms),
-            is_certain: self.time_told.is_certain,
-        }
     }
 }
 

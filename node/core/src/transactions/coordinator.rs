@@ -25,11 +25,10 @@ use rand::Rng;
 
 use crate::api::fitness::take_room;
 use crate::api::inner::{InnerRequest, InnerResponse, Prepare};
-use crate::api::origin::Origin;
 use crate::api::output::Stage;
 use crate::api::request::Response;
 use crate::api::transaction::{
-    ActionResult, Part, Transacted, Transaction, TransactionId, Verdict, Vote,
+    ActionResult, Part, Transacted, Transaction, TransactionId, Verdict,
 };
 use crate::calls::writable::may_begin;
 use crate::catalog::shard_of;
@@ -39,74 +38,17 @@ use crate::desk::pending::{Own, What};
 use crate::desk::waiting::Waiter;
 use crate::desk::{Desk, Question, Routed, To};
 use crate::error::{EffectOf, Error};
-use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
+use crate::ids::{GroupId, NodeId, ShardId};
 use crate::lead::zone_progress::ZoneProgress;
 use crate::limits::{COORDINATIONS_MAX, PREPARE_MS_MAX};
 use crate::log::command::Op;
 use crate::log::two_phase::{DecideOp, TransactOp};
 use crate::node::Node;
 use crate::shard::results;
+use crate::transactions::attempts::Coordination;
 
 /// How often a prepare follows a shard that has another leader than was thought.
 const VOTE_ATTEMPTS_MAX: u32 = 3;
-
-/// One attempt under way.
-#[derive(Debug)]
-pub(crate) struct Coordination {
-    /// Who waits: the client, and its retries that came meanwhile.
-    origins: Vec<Origin>,
-    /// When the client no longer waits.
-    deadline_ns: u64,
-    anchor: GroupId,
-    term: u64,
-    transaction: Transaction,
-    parts: BTreeMap<ShardId, Part>,
-    votes: BTreeMap<ShardId, Vote>,
-    deciding: bool,
-}
-
-/// Transactions that this core brings together: not by group, as they are told of and bounded all together.
-#[derive(Default)]
-pub(crate) struct Coordinations {
-    open: BTreeMap<TransactionId, Coordination>,
-    by_operation: BTreeMap<(KeyspaceId, u128), TransactionId>,
-}
-
-impl Coordinations {
-    pub(crate) fn has(&self, id: TransactionId) -> bool {
-        self.open.contains_key(&id)
-    }
-
-    /// The attempt is no longer coordinated.
-    fn close(&mut self, id: TransactionId) -> Option<Coordination> {
-        let open = self.open.remove(&id)?;
-        let transaction = &open.transaction;
-        self.by_operation
-            .remove(&(transaction.keyspace, transaction.op_id.id));
-        Some(open)
-    }
-
-    /// The store failed: who waits.
-    pub(crate) fn take_origins(&mut self) -> Vec<Origin> {
-        let ended = std::mem::take(self).open.into_values();
-        ended.flat_map(|open| open.origins).collect()
-    }
-}
-
-impl Coordination {
-    fn others(&self) -> Vec<ShardId> {
-        let others = self.parts.keys().copied();
-        others.filter(|shard| *shard != self.anchor.shard).collect()
-    }
-
-    fn refuse(&self) -> bool {
-        self.transaction.otherwise.is_empty()
-    }
-
-    fn others_hold(&self) -> bool {
-        self.votes.values().all(|vote| vote.holds)
-    }
-}
 
 impl Core {
     /// A transaction at the leader of its anchor.

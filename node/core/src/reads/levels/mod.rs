@@ -200,6 +200,14 @@ impl Core {
             self.desk.late(&self.node, waiter)
         }
     }
+
+    /// Starts a read that is sent to several zones.
+    fn read_zones(&mut self, routed: &Routed, (read, count): (Read, u16)) {
+        match self.zone_reads.begin(&self.node, routed, (read, count)) {
+            Ok(questions) => self.ask_all(questions),
+            Err(error) => self.desk.answer(routed.origin, Err(error)),
+        }
+    }
 }
 
 /// Whether the replica is as far as a read asks for.

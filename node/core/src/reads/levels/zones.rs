@@ -21,7 +21,6 @@ use crate::api::request::{Answer, Query, Read, ReadLevel, Response};
 use crate::catalog::mirrors::{mirror_node, mirror_zones};
 use crate::catalog::policy::Mode;
 use crate::catalog::{Policy, ends};
-use crate::core::Core;
 use crate::desk::pending::{Asked, Own, ZoneAnswer};
 use crate::desk::{Lent, Question, Routed, To};
 use crate::error::Error;
@@ -116,18 +115,9 @@ impl ZoneReads {
     }
 }
 
-impl Core {
-    pub(super) fn read_zones(&mut self, routed: &Routed, (read, count): (Read, u16)) {
-        match self.zone_reads.begin(&self.node, routed, (read, count)) {
-            Ok(questions) => self.ask_all(questions),
-            Err(error) => self.desk.answer(routed.origin, Err(error)),
-        }
-    }
-}
-
 impl ZoneReads {
     /// Begins a read: what is to be asked.
-    fn begin(
+    pub(super) fn begin(
         &mut self,
         node: &Node,
         routed: &Routed,

@@ -1,0 +1,109 @@
+//! The core's handlers for membership messages and requests: store validity (`clearance`), reports of lost groups and zones (`lost`,
+//! `retired`), and the end of an upgrade (`upgrade`).
+
+use meridian_causal::ZoneId;
+use rand::Rng;
+
+use crate::api::clearance::{Clearance, Denial};
+use crate::api::message::Admission as Said;
+use crate::api::request::Response;
+use crate::catalog::AlterReport;
+use crate::catalog::level::Level;
+use crate::control::ControlOp;
+use crate::core::Core;
+use crate::desk::Routed;
+use crate::error::{EffectOf, Error};
+use crate::ids::{GroupId, NodeId};
+use crate::membership::clearance::Testimony;
+
+impl Core {
+    /// Whether this node may serve from its store.
+    pub const fn clearance(&self) -> Clearance {
+        self.members.clearance
+    }
+
+    /// What a node says of its store, or of this one.
+    pub(crate) fn admission_message(&mut self, from: NodeId, said: Said) {
+        let heard = self.members.hear((&self.node, &mut self.desk), from, said);
+        let Some((testimony, earlier)) = heard else {
+            return;
+        };
+        if testimony == Testimony::Replaced {
+            self.learn_clearance(Clearance::Denied(Denial::Replaced));
+        }
+        let lent = (&self.node, &mut self.desk);
+        if testimony == Testimony::OnRecord {
+            self.members
+                .compare_progress((lent.0, &mut *lent.1), &mut self.groups, earlier);
+        }
+        self.members.tick_clearance(lent);
+    }
+
+    /// Whether the node may serve is decided anew. Where it may not, nobody waits for an answer from this store any longer. What was proposed
+    /// may stand.
+    pub(crate) fn learn_clearance(&mut self, clearance: Clearance) {
+        let lent = (&self.node, &mut self.desk);
+        let is_denied = matches!(clearance, Clearance::Denied(_));
+        if !self.members.learn_clearance(lent, clearance) || !is_denied {
+            return;
+        }
+        for waiter in self.desk.waiting.of_clients(self.node.config.node) {
+            let unseen = waiter.what.unseen();
+            let is_undone = unseen.effect() == EffectOf::None;
+            let error = if is_undone {
+                Error::NotAdmitted
+            } else {
+                unseen
+            };
+            self.desk.answer(waiter.origin, Err(error));
+        }
+        for origin in self.without_ticket() {
+            self.desk.answer(origin, Err(Error::NotAdmitted));
+        }
+    }
+
+    /// At the leader of the control group: what one of another group says of that.
+    pub(crate) fn hear_report(&mut self, routed: &Routed, group: GroupId, report: AlterReport) {
+        if let AlterReport::Retired { zone, since } = report {
+            return self.hear_retired(routed, group, (zone, since));
+        }
+        let AlterReport::Empty { replica, revision } = report else {
+            return self.control(routed, ControlOp::AlterReport { group, report });
+        };
+        let catalog = &self.node.catalog;
+        let counts = revision == catalog.revision && catalog.level >= Level::LOST_GROUPS;
+        let early = self.node.config.planted.found_anew_early;
+        if counts && (self.members.empty.hear(catalog, group, replica) || early) {
+            let nonce = self.rng.random();
+            let op = ControlOp::FoundAnew {
+                group,
+                revision,
+                nonce,
+            };
+            self.control(routed, op);
+        } else {
+            let heard = Response::NodeChanged(replica.node());
+            self.desk.answer(routed.origin, Ok(heard));
+        }
+    }
+
+    /// Of a zone that is lost for good, a group has done its part.
+    fn hear_retired(&mut self, routed: &Routed, group: GroupId, lost: (ZoneId, u64)) {
+        let catalog = &self.node.catalog;
+        if self.members.hear_through(catalog, group, lost) {
+            let by = group.zone;
+            return self.control(routed, ControlOp::Retired { lost, by });
+        }
+        let heard = Response::ZoneAdded(lost.0);
+        self.desk.answer(routed.origin, Ok(heard));
+    }
+
+    /// An operator says that the upgrade is finished.
+    pub(crate) fn finish_upgrade(&mut self, routed: &Routed) {
+        let level = self.node.config.announcement.level;
+        match self.members.refuse_rise(&self.node, level) {
+            Some(error) => self.desk.answer(routed.origin, Err(error)),
+            None => self.control(routed, ControlOp::Rise { level }),
+        }
+    }
+}
