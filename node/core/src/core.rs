@@ -312,7 +312,7 @@ impl Core {
             return;
         };
         let group = &mut replica.group;
-        if group.has_work() || group.has_pages() {
+        if group.has_work() || group.download.has_pages() {
             self.groups.active.insert(id);
         }
         self.snapshots.note(group);

@@ -26,7 +26,7 @@ impl Core {
             return;
         }
         replica.group.drop_undecided();
-        let reads = replica.group.fail_reads();
+        let reads = replica.group.reads.fail_reads();
         self.drop_coordinations(id, leader);
         for waiter in self.desk.waiting.writes_in(id) {
             let unseen = self.unseen(&waiter);

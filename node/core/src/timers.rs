@@ -92,7 +92,10 @@ impl Core {
         group.tend_acks();
         group.seek_place();
         group.request_snapshot();
-        self.desk.out.messages.extend(group.ask_page(now));
+        self.desk
+            .out
+            .messages
+            .extend(group.download.ask_page(id, now));
         self.after_raft(id);
         self.reroute_failed_reads(id);
         self.with_replication(id, Replicator::replication_tick);

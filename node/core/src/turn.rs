@@ -83,7 +83,7 @@ impl Core {
             let Some(replica) = self.groups.get_mut(&id) else {
                 continue;
             };
-            if replica.group.has_pages() {
+            if replica.group.download.has_pages() {
                 sync = true;
                 replica.group.write_pages(&mut work)?;
             }
@@ -214,7 +214,8 @@ impl Core {
 
     /// After a write: a group whose snapshot is complete goes on from it.
     fn finish_snapshot(&mut self, id: GroupId) {
-        if !self.groups.group(id).is_some_and(Group::installed) {
+        let group = self.groups.group(id);
+        if !group.is_some_and(|group| group.download.installed()) {
             return;
         }
         match self.node.load_machine(id) {

@@ -38,7 +38,7 @@ enum Content {
 impl Group {
     /// No Raft snapshot is under way: what is stored here is the state that entries follow. Such a replica may lead meanwhile.
     pub(super) fn may_apply(&self) -> bool {
-        !self.needs_snapshot() && !self.installed()
+        !self.needs_snapshot() && !self.download.installed()
     }
 
     /// Applies entries from the log, in order, up to what Raft handed out.

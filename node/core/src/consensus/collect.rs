@@ -84,7 +84,11 @@ impl Group {
             let agreed_ms = context.is_certain.then_some(context.now.wall_ms);
             self.propose_queue((context.now, agreed_ms), &mut collected);
         }
-        self.ask_read_index();
+        // A leader that has not committed in its term yet lets reads wait.
+        if !self.reads.waiting.is_empty() && self.established() {
+            let is_alone = self.alone();
+            self.reads.ask_read_index(&mut self.raft, is_alone);
+        }
         let mut save = false;
         if self.raft.has_ready() {
             collected.active = true;
@@ -106,7 +110,7 @@ impl Group {
             self.raft.mut_store().save(context.work);
             collected.active = true;
         }
-        collected.active |= self.has_confirmed_reads();
+        collected.active |= self.reads.has_confirmed_reads();
         Ok(collected)
     }
 
@@ -214,8 +218,9 @@ impl Group {
     /// Takes what Raft has ready; true when the Raft state must be saved.
     fn take_ready(&mut self, context: &mut TurnContext<'_, '_>, collected: &mut Collected) -> bool {
         let mut ready = self.raft.ready();
-        self.post(ready.take_messages(), context.out);
-        self.take_read_states(ready.take_read_states());
+        self.telling
+            .post(self.id, ready.take_messages(), context.out);
+        self.reads.take_read_states(ready.take_read_states());
         collected.sync |= ready.must_sync();
         let mut save = false;
         if !ready.snapshot().is_empty() {
@@ -226,8 +231,10 @@ impl Group {
         }
         let entries = ready.take_entries();
         if !entries.is_empty() {
-            if context.observe {
-                self.note_entries(&entries);
+            if context.observe
+                && let Some(spanning) = &mut self.spanning
+            {
+                spanning.note_entries(&entries);
             }
             self.take_entries(entries, context.work);
             save = true;
@@ -302,14 +309,17 @@ impl Group {
     /// The turn's batch is written: everything that depended on it may go.
     pub(crate) fn settle(&mut self, out: &mut Outputs) -> Settled {
         if let Some(mut ready) = self.ready.take() {
-            self.post(ready.take_persisted_messages(), out);
+            self.telling
+                .post(self.id, ready.take_persisted_messages(), out);
             let mut light = self.raft.advance_append(ready);
-            self.post(light.take_messages(), out);
+            self.telling.post(self.id, light.take_messages(), out);
             self.hand_out(&light.take_committed_entries());
             self.commit_alone();
             self.commit_by_learners();
         }
-        self.tell_durable(out);
+        if let Some(spanning) = &mut self.spanning {
+            spanning.tell_durable(self.id, out);
+        }
         // Right after a Raft snapshot is installed the machine is ahead of what Raft has seen persisted: the next turn tells it.
         let log = &self.raft.raft.raft_log;
         let applied = self.machine.applied().min(log.committed).min(log.persisted);
@@ -319,7 +329,7 @@ impl Group {
         self.forget_unlogged();
         Settled {
             outcomes: std::mem::take(&mut self.outcomes),
-            reads: self.release_reads(),
+            reads: self.reads.release_reads(self.machine.applied()),
             resolved: self.take_resolved(),
             again: self.has_work(),
         }

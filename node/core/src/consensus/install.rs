@@ -29,7 +29,7 @@ const PAGE_RETRY_MS: u64 = 500;
 const PAGE_ASKED_MAX: u32 = 20;
 
 /// A Raft snapshot on its way to this replica.
-pub(crate) struct Install {
+struct Install {
     /// The message that Raft will be shown at the end.
     message: Message,
     snapshot: u64,
@@ -43,6 +43,89 @@ pub(crate) struct Install {
     done: bool,
     /// All of it is in the turn under way.
     written: bool,
+}
+
+/// The download of a Raft snapshot from the leader, page by page. At most one is in progress.
+#[derive(Default)]
+pub(crate) struct SnapshotDownload {
+    install: Option<Install>,
+}
+
+impl SnapshotDownload {
+    /// Asks for the next page, or again for the same.
+    pub(crate) fn ask_page(&mut self, group: GroupId, now: Now) -> Option<(NodeId, PeerMessage)> {
+        let install = self.install.as_mut()?;
+        if install.done || now.mono_ns < install.ask_again_ns {
+            return None;
+        }
+        if install.asked >= PAGE_ASKED_MAX {
+            self.install = None;
+            return None;
+        }
+        install.asked = install.asked.saturating_add(1);
+        install.ask_again_ns = now.after_ms(PAGE_RETRY_MS);
+        let body = RaftSnapshot::Fetch {
+            snapshot: install.snapshot,
+            after: install.after.clone(),
+        };
+        Some((
+            ReplicaId(install.message.from).node(),
+            PeerMessage::RaftSnapshot { group, body },
+        ))
+    }
+
+    /// A page came.
+    pub(crate) fn take_page(
+        &mut self,
+        group: GroupId,
+        body: RaftSnapshot,
+        now: Now,
+    ) -> Option<(NodeId, PeerMessage)> {
+        match body {
+            RaftSnapshot::Page {
+                snapshot,
+                after,
+                records,
+                done,
+            } => {
+                let install = self.install.as_mut()?;
+                if install.snapshot != snapshot || install.after != after || install.done {
+                    return None;
+                }
+                if let Some((last, _)) = records.last() {
+                    install.after = last.clone();
+                }
+                install.pages.extend(records);
+                install.done = done;
+                install.asked = 0;
+                install.ask_again_ns = 0;
+                self.ask_page(group, now)
+            }
+            RaftSnapshot::Lost { snapshot } => {
+                if self
+                    .install
+                    .as_ref()
+                    .is_some_and(|install| install.snapshot == snapshot)
+                {
+                    self.install = None;
+                }
+                None
+            }
+            RaftSnapshot::Fetch { .. } => None,
+        }
+    }
+
+    /// Pages wait to be written.
+    pub(crate) fn has_pages(&self) -> bool {
+        self.install
+            .as_ref()
+            .is_some_and(|install| install.done || !install.pages.is_empty())
+    }
+
+    /// The last page is in the turn being written.
+    pub(crate) fn installed(&self) -> bool {
+        self.install.as_ref().is_some_and(|install| install.written)
+    }
 }
 
 impl Group {
@@ -130,12 +213,12 @@ impl Group {
         {
             return None;
         }
-        if self.install.as_ref().is_some_and(|install| {
+        if self.download.install.as_ref().is_some_and(|install| {
             install.snapshot == snapshot && install.message.from == message.from
         }) {
             return None;
         }
-        self.install = Some(Install {
+        self.download.install = Some(Install {
             message,
             snapshot,
             after: Bytes::new(),
@@ -146,93 +229,18 @@ impl Group {
             done: false,
             written: false,
         });
-        self.ask_page(now)
-    }
-
-    /// Asks for the next page, or again for the same.
-    pub(crate) fn ask_page(&mut self, now: Now) -> Option<(NodeId, PeerMessage)> {
-        let group = self.id;
-        let install = self.install.as_mut()?;
-        if install.done || now.mono_ns < install.ask_again_ns {
-            return None;
-        }
-        if install.asked >= PAGE_ASKED_MAX {
-            self.install = None;
-            return None;
-        }
-        install.asked = install.asked.saturating_add(1);
-        install.ask_again_ns = now.after_ms(PAGE_RETRY_MS);
-        let body = RaftSnapshot::Fetch {
-            snapshot: install.snapshot,
-            after: install.after.clone(),
-        };
-        Some((
-            ReplicaId(install.message.from).node(),
-            PeerMessage::RaftSnapshot { group, body },
-        ))
-    }
-
-    /// A page came.
-    pub(crate) fn take_page(
-        &mut self,
-        body: RaftSnapshot,
-        now: Now,
-    ) -> Option<(NodeId, PeerMessage)> {
-        match body {
-            RaftSnapshot::Page {
-                snapshot,
-                after,
-                records,
-                done,
-            } => {
-                let install = self.install.as_mut()?;
-                if install.snapshot != snapshot || install.after != after || install.done {
-                    return None;
-                }
-                if let Some((last, _)) = records.last() {
-                    install.after = last.clone();
-                }
-                install.pages.extend(records);
-                install.done = done;
-                install.asked = 0;
-                install.ask_again_ns = 0;
-                self.ask_page(now)
-            }
-            RaftSnapshot::Lost { snapshot } => {
-                if self
-                    .install
-                    .as_ref()
-                    .is_some_and(|install| install.snapshot == snapshot)
-                {
-                    self.install = None;
-                }
-                None
-            }
-            RaftSnapshot::Fetch { .. } => None,
-        }
-    }
-
-    /// Pages wait to be written.
-    pub(crate) fn has_pages(&self) -> bool {
-        self.install
-            .as_ref()
-            .is_some_and(|install| install.done || !install.pages.is_empty())
-    }
-
-    /// The last page is in the turn being written.
-    pub(crate) fn installed(&self) -> bool {
-        self.install.as_ref().is_some_and(|install| install.written)
+        self.download.ask_page(self.id, now)
     }
 
     /// Puts the pages received into the turn's writes; with the last one the state is whole again.
     pub(crate) fn write_pages(&mut self, work: &mut Workspace<'_>) -> Result<(), Error> {
         let applied = self.machine.applied();
-        let Some(install) = self.install.as_mut() else {
+        let Some(install) = self.download.install.as_mut() else {
             return Ok(());
         };
         if install.fresh && install.message.get_snapshot().get_metadata().index <= applied {
             // Entries that were appended meanwhile have brought this replica past the snapshot: it would roll the state back.
-            self.install = None;
+            self.download.install = None;
             return Ok(());
         }
         if install.fresh {
@@ -262,7 +270,7 @@ impl Group {
 
     /// The completed snapshot is written: the machine is read from it, and Raft goes on from its index.
     pub(crate) fn finish_install(&mut self, machine: Machine) -> u64 {
-        let Some(install) = self.install.take() else {
+        let Some(install) = self.download.install.take() else {
             return self.machine.applied();
         };
         self.machine = machine;
@@ -280,7 +288,7 @@ impl Group {
 
     /// A replica whose state is not whole and that pulls no snapshot asks its leader for one.
     pub(crate) fn request_snapshot(&mut self) {
-        if self.needs_snapshot() && self.install.is_none() {
+        if self.needs_snapshot() && self.download.install.is_none() {
             // Refused while there is no leader or a request is under way: the next tick asks again.
             ignore_refusal(&self.raft.request_snapshot());
         }

@@ -38,6 +38,7 @@ pub(crate) mod log;
 pub(crate) mod members;
 mod merges;
 pub(crate) mod past;
+mod peer_activity;
 mod proposed;
 mod proposer;
 mod reads;
@@ -50,18 +51,19 @@ pub(crate) mod telling;
 mod tests;
 mod unlogged;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use confirming::Confirming;
 use damage::Damage;
 use handover::Handover;
 use history::History;
-use install::Install;
+use install::SnapshotDownload;
 use log::GroupLog;
 use merges::Merges;
 use meridian_causal::Hlc;
 use past::Past;
+use peer_activity::PeerActivity;
 use proposed::Proposed;
 use raft::eraftpb::{ConfState, Message, MessageType};
 use raft::{Config, RawNode, Ready, StateRole};
@@ -155,19 +157,19 @@ pub(crate) struct Group {
     unwritten: VecDeque<(u64, Command)>,
     proposed: Proposed,
     hlc: Hlc,
-    reads: Reads,
+    pub(crate) reads: Reads,
     /// The machine may apply up to this index.
     apply_to: u64,
     ready: Option<Ready>,
     /// Outcomes of writes in the batch being written.
     outcomes: Vec<Outcome>,
-    install: Option<Install>,
+    pub(crate) download: SnapshotDownload,
     /// Prepared parts resolved in the batch being written.
     resolved: Vec<Resolved>,
     /// `None` in a group whose walls are a zone.
     spanning: Option<Spanning>,
     /// Ticks since each replica was last heard, as long as this one leads.
-    silent: BTreeMap<ReplicaId, usize>,
+    activity: PeerActivity,
     /// Who should not lead.
     pub(crate) unfit: Arc<Unfit>,
     /// The planted bug: learners count in a majority.
@@ -263,10 +265,10 @@ impl Group {
             reads: Reads::default(),
             ready: None,
             outcomes: Vec::new(),
-            install: None,
+            download: SnapshotDownload::default(),
             resolved: Vec::new(),
             spanning: None,
-            silent: BTreeMap::new(),
+            activity: PeerActivity::default(),
             unfit: Arc::default(),
             counts_learners: config.planted.count_learners,
             handover: Handover::default(),
@@ -373,15 +375,17 @@ impl Group {
         let applied = self.machine.applied();
         self.settled.note(now, applied);
         self.aged.note(now, applied);
-        self.tick_silence();
-        self.tick_spanning();
+        self.activity.tick();
+        if let Some(spanning) = &mut self.spanning {
+            spanning.demand.tick();
+        }
         self.raft.tick();
         self.impose_timeout(rng);
     }
 
     /// A message of consensus.
     pub(crate) fn receive(&mut self, mut message: Message, rng: &mut StdRng) {
-        self.hear(message.from);
+        self.activity.record_message(ReplicaId(message.from));
         let last = self.raft.raft.raft_log.last_index();
         if message.get_msg_type() == MessageType::MsgHeartbeat && message.commit > last {
             // The leader counts on entries that this log no longer has: its store is an older copy. raft-rs would
@@ -439,7 +443,7 @@ impl Group {
             (true, true) | (false, false) => None,
         };
         if change.is_some() {
-            self.all_heard();
+            self.activity = PeerActivity::new(self.voters());
             self.telling.forget();
             self.locked.clear();
             self.spanning_role();

@@ -8,7 +8,9 @@
 
 use std::collections::BTreeMap;
 
-use super::Group;
+use raft::RawNode;
+
+use super::log::GroupLog;
 use crate::ids::RequestId;
 
 /// Reads on their way.
@@ -23,22 +25,17 @@ pub(crate) struct Reads {
     confirmed: Vec<(u64, Vec<RequestId>)>,
 }
 
-impl Group {
-    /// Asks for the read index of everything that waits. A leader that has not committed in its term yet lets it wait.
-    pub(super) fn ask_read_index(&mut self) {
-        if self.reads.waiting.is_empty() || !self.established() {
+impl Reads {
+    /// Asks for the read index of everything that waits. The only voter (`is_alone`) needs no confirmation.
+    pub(super) fn ask_read_index(&mut self, raft: &mut RawNode<GroupLog>, is_alone: bool) {
+        let tickets = std::mem::take(&mut self.waiting);
+        if is_alone {
+            self.confirmed.push((raft.raft.raft_log.committed, tickets));
             return;
         }
-        let tickets = std::mem::take(&mut self.reads.waiting);
-        if self.alone() {
-            self.reads
-                .confirmed
-                .push((self.raft.raft.raft_log.committed, tickets));
-            return;
-        }
-        self.reads.next = self.reads.next.saturating_add(1);
-        self.reads.asked.insert(self.reads.next, tickets);
-        self.raft.read_index(self.reads.next.to_be_bytes().to_vec());
+        self.next = self.next.saturating_add(1);
+        self.asked.insert(self.next, tickets);
+        raft.read_index(self.next.to_be_bytes().to_vec());
     }
 
     /// Takes the confirmations Raft has ready.
@@ -49,20 +46,19 @@ impl Group {
             else {
                 continue;
             };
-            if let Some(tickets) = self.reads.asked.remove(&number) {
-                self.reads.confirmed.push((state.index, tickets));
+            if let Some(tickets) = self.asked.remove(&number) {
+                self.confirmed.push((state.index, tickets));
             }
         }
     }
 
     /// The reads whose index is applied and written.
-    pub(super) fn release_reads(&mut self) -> Vec<RequestId> {
-        if self.reads.confirmed.is_empty() {
+    pub(super) fn release_reads(&mut self, applied: u64) -> Vec<RequestId> {
+        if self.confirmed.is_empty() {
             return Vec::new();
         }
-        let applied = self.machine.applied();
         let mut released = Vec::new();
-        self.reads.confirmed.retain_mut(|(index, tickets)| {
+        self.confirmed.retain_mut(|(index, tickets)| {
             let done = *index <= applied;
             if done {
                 released.append(tickets);
@@ -74,8 +70,8 @@ impl Group {
 
     /// This replica no longer leads: the tickets that will not be confirmed.
     pub(crate) fn fail_reads(&mut self) -> Vec<RequestId> {
-        let mut tickets = std::mem::take(&mut self.reads.waiting);
-        for asked in std::mem::take(&mut self.reads.asked).into_values() {
+        let mut tickets = std::mem::take(&mut self.waiting);
+        for asked in std::mem::take(&mut self.asked).into_values() {
             tickets.extend(asked);
         }
         tickets
@@ -83,6 +79,6 @@ impl Group {
 
     /// Reads or queued operations wait for a turn.
     pub(super) fn has_confirmed_reads(&self) -> bool {
-        !self.reads.confirmed.is_empty()
+        !self.confirmed.is_empty()
     }
 }

@@ -136,7 +136,9 @@ impl Snapshots {
                 let Some(group) = group else {
                     return false;
                 };
-                desk.out.messages.extend(group.take_page(body, node.now));
+                desk.out
+                    .messages
+                    .extend(group.download.take_page(id, body, node.now));
                 true
             }
         }

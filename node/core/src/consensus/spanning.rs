@@ -39,7 +39,7 @@ pub(crate) struct Spanning {
     pub(super) relax_pause: usize,
     pub(super) demand: Demand,
     /// For observers: entries in the batch being written, by index and term.
-    pub(super) entered: Vec<(u64, u64)>,
+    entered: Vec<(u64, u64)>,
     /// The planted bug: commits do not wait for other zones.
     commit_in_one_zone: bool,
 }
@@ -106,29 +106,6 @@ impl Group {
         }
     }
 
-    /// A replica was heard.
-    pub(super) fn hear(&mut self, from: u64) {
-        self.silent.insert(ReplicaId(from), 0);
-    }
-
-    pub(super) fn tick_silence(&mut self) {
-        for ticks in self.silent.values_mut() {
-            *ticks = ticks.saturating_add(1);
-        }
-    }
-
-    /// Leadership came or went: everybody counts as heard just now.
-    pub(super) fn all_heard(&mut self) {
-        self.silent = self.voters().map(|replica| (replica, 0)).collect();
-    }
-
-    /// Time passed.
-    pub(super) fn tick_spanning(&mut self) {
-        if let Some(spanning) = &mut self.spanning {
-            spanning.demand.tick();
-        }
-    }
-
     /// Leadership came or went.
     pub(super) fn spanning_role(&mut self) {
         if let Some(spanning) = &mut self.spanning {
@@ -144,8 +121,7 @@ impl Group {
 
     /// Whether a voter said something within an election timeout; the leader itself always does.
     pub(super) fn is_heard(&self, replica: ReplicaId) -> bool {
-        let silent = self.silent.get(&replica);
-        replica == self.replica || silent.is_some_and(|ticks| *ticks < self.election_ticks)
+        replica == self.replica || self.activity.is_active_within(replica, self.election_ticks)
     }
 
     /// What a replica is known to hold durably.
@@ -180,28 +156,6 @@ impl Group {
             .collect()
     }
 
-    /// Notes for observers what the batch under way brings into the log.
-    pub(super) fn note_entries(&mut self, entries: &[Entry]) {
-        if let Some(spanning) = &mut self.spanning {
-            let noted = entries.iter().map(|entry| (entry.index, entry.term));
-            spanning.entered.extend(noted);
-        }
-    }
-
-    /// The batch is written: observers are told.
-    pub(super) fn tell_durable(&mut self, out: &mut Outputs) {
-        let group = self.id;
-        let Some(spanning) = &mut self.spanning else {
-            return;
-        };
-        let entered = std::mem::take(&mut spanning.entered);
-        out.observations.extend(
-            entered
-                .into_iter()
-                .map(|(index, term)| Observation::Durable { group, index, term }),
-        );
-    }
-
     /// The planted bug: what is durable here counts as committed.
     pub(super) fn commit_alone(&mut self) {
         let planted = self
@@ -218,5 +172,18 @@ impl Group {
 impl Spanning {
     pub(super) fn zone_of(&self, replica: ReplicaId) -> Option<ZoneId> {
         self.zones.get(&replica.node()).copied()
+    }
+
+    /// Notes for observers what the batch under way brings into the log.
+    pub(super) fn note_entries(&mut self, entries: &[Entry]) {
+        let noted = entries.iter().map(|entry| (entry.index, entry.term));
+        self.entered.extend(noted);
+    }
+
+    /// The batch is written: observers are told.
+    pub(super) fn tell_durable(&mut self, group: GroupId, out: &mut Outputs) {
+        let entered = std::mem::take(&mut self.entered).into_iter();
+        let durable = entered.map(|(index, term)| Observation::Durable { group, index, term });
+        out.observations.extend(durable);
     }
 }

@@ -67,22 +67,22 @@ impl Telling {
     pub(super) fn forget(&mut self) {
         self.told.clear();
     }
-}
 
-impl Group {
     /// Hands Raft's messages out.
-    pub(super) fn post(&mut self, messages: Vec<Message>, out: &mut Outputs) {
+    pub(super) fn post(&mut self, id: GroupId, messages: Vec<Message>, out: &mut Outputs) {
         for message in messages {
             if matches!(
                 message.get_msg_type(),
                 MessageType::MsgAppend | MessageType::MsgHeartbeat
             ) {
-                self.telling.told.insert(message.to, message.commit);
+                self.told.insert(message.to, message.commit);
             }
-            out.messages.push(addressed(self.id, message));
+            out.messages.push(addressed(id, message));
         }
     }
+}
 
+impl Group {
     /// Whether a replica has an entry up to `index` that is committed, and was not told.
     fn is_untold(&self, index: u64) -> bool {
         let index = index.min(self.raft.raft.raft_log.committed);

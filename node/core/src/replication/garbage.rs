@@ -44,7 +44,7 @@ fn hears_of_older(catalog: &Catalog, id: GroupId) -> bool {
 pub(super) struct GarbageCollector {
     stability: Stability,
     /// What the groups of other zones have said of their expiries, and what of that holds in all.
-    pub(super) endings: BTreeMap<Incarnation, Said>,
+    endings: BTreeMap<Incarnation, Said>,
     endings_stable: Stability,
     /// When the next round is due.
     due_ns: u64,
@@ -53,6 +53,20 @@ pub(super) struct GarbageCollector {
 }
 
 impl GarbageCollector {
+    /// Records the report of another zone's group that none of the live versions it has `received` expires by `nothing_ends_by_ms`.
+    pub(super) fn record_expiries(
+        &mut self,
+        incarnation: Incarnation,
+        received: &VersionVector,
+        nothing_ends_by_ms: u64,
+    ) {
+        let said = Said {
+            received: received.clone(),
+            nothing_ends_by_ms,
+        };
+        self.endings.insert(incarnation, said);
+    }
+
     pub(super) fn collect_garbage(
         &mut self,
         proposer: &mut Proposer<'_>,

@@ -48,7 +48,6 @@ use crate::consensus::events::AppliedCommand;
 use crate::consensus::{Group, Proposer};
 use crate::ids::{GroupId, KeyspaceId, NodeId, Side};
 use crate::limits::REPLICATION_CHUNKS_READ;
-use crate::shard::garbage::Said;
 use crate::time::Now;
 
 pub(crate) use context::{Arrived, ReplicationContext};
@@ -139,11 +138,8 @@ impl Replicator {
                     self.known.learn(*group, vector);
                 }
                 if let Some(nothing_ends_by_ms) = nothing_ends_by_ms {
-                    let said = Said {
-                        received: received.clone(),
-                        nothing_ends_by_ms,
-                    };
-                    self.garbage.endings.insert(incarnation, said);
+                    self.garbage
+                        .record_expiries(incarnation, &received, nothing_ends_by_ms);
                 }
                 let subscription = sender::Subscription {
                     received,
@@ -173,13 +169,8 @@ impl Replicator {
             | Replication::CompareRecalled { .. }
             | Replication::CompareLost { .. } => {
                 self.receiver.heard(from, reply_to, context.now);
-                self.anti_entropy.compare_answered(
-                    proposer,
-                    &mut self.receiver,
-                    from,
-                    body,
-                    context,
-                );
+                let (anti_entropy, receiver) = (&mut self.anti_entropy, &mut self.receiver);
+                anti_entropy.compare_answered(proposer, receiver, from, body, context);
             }
             Replication::CompareOpen { .. }
             | Replication::CompareHashes { .. }
