@@ -1,7 +1,7 @@
 //! An attempt to get a lease, for a client that may leave before it has heard of it.
 //!
 //! A client that is stopped, cut off or out of time drops its call. The attempt is withdrawn then, and so is one whose outcome is not known:
-//! what was granted and heard of by nobody ends at once (`meridian_core`, `leases/withdrawn.rs`).
+//! what was granted and heard of by nobody ends at once (`meridian_core`, `lead/withdrawn.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
