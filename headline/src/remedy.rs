@@ -1,4 +1,4 @@
-//! What a suggested command needs to know: which zone to name, and whether the command can work.
+//! Checks for suggested recovery commands: which zone to name, and whether the command can succeed.
 
 use meridian_proto::admin::v1 as pb;
 

@@ -163,7 +163,7 @@ pub(super) fn unconnected(status: &wire::StatusResponse) -> Vec<&str> {
     peers.map(|peer| peer.node.as_str()).collect()
 }
 
-/// What to do about a keyspace of which a zone has lost its replicas.
+/// Returns the advice for a keyspace whose replicas in one zone were lost with their disks.
 fn after_disk_loss(
     keyspace: &wire::Keyspace,
     topology: &wire::TopologyResponse,

@@ -189,7 +189,7 @@ impl Core {
         self.members.take_detours((&self.node, &mut self.desk));
     }
 
-    /// Tells followers of the commits that are due and that no append has told.
+    /// Sends followers the commit indexes that are due and that no append has carried.
     fn send_commit_notices(&mut self) {
         let now = self.node.now;
         while let Some((id, index)) = self.untold.pop_due(now) {
@@ -200,7 +200,7 @@ impl Core {
         }
     }
 
-    /// Opens views for the groups whose Raft asked for a snapshot.
+    /// Opens views for the groups that requested a Raft snapshot.
     fn open_snapshot_views(&mut self) {
         let wants = |id| self.groups.group(id).is_some_and(Group::wants_snapshot);
         for id in self.snapshots.retain_wanted(wants) {

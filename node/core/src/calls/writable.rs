@@ -19,7 +19,8 @@ use crate::log::command::{Op, WriteOp};
 use crate::node::Node;
 use crate::shard::versions;
 
-/// The write of a key, for somebody who waits until so many zones hold it. Returns whether it was queued; if not, it is answered.
+/// Validates and queues a write whose response waits until the requested number of zones store it.
+/// Returns `true` if it was queued; otherwise the client has received an error.
 pub(super) fn write(
     proposer: &mut Proposer<'_>,
     node: &Node,

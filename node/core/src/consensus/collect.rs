@@ -42,7 +42,7 @@ pub(crate) struct Collected {
     pub(crate) refused: Vec<Waiter>,
     /// The catalog changed.
     pub(crate) catalog_changed: bool,
-    /// What the components above the group must be told, in order.
+    /// The events that the components above the group must handle, in order.
     pub(crate) events: Vec<GroupEvent>,
 }
 

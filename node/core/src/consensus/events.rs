@@ -19,7 +19,8 @@ pub(crate) enum Outcome {
 /// Something that happened while a group collected its part of a turn. Events must be handled in order, before the turn is written.
 #[derive(Debug)]
 pub(crate) enum GroupEvent {
-    /// Raft refused a proposal. The operations and merges that were queued behind it are dropped as well.
+    /// Raft rejected a proposal. The operations and merges that were queued behind it are dropped
+    /// as well.
     ProposalsLost,
     /// The shard applied a command.
     Applied(AppliedCommand),
@@ -32,7 +33,7 @@ pub(crate) enum GroupEvent {
 pub(crate) struct AppliedCommand {
     /// The effects that entered the outbox, in order.
     pub(crate) effects: Vec<(Dot, Effect)>,
-    /// Incarnations whose merges were refused and must be requested again.
+    /// Incarnations whose merges were rejected and must be requested again.
     pub(crate) rewind: Vec<Incarnation>,
     /// Leases that were granted or ended, in order.
     pub(crate) lease_changes: Vec<LeaseChange>,

@@ -11,7 +11,8 @@ pub(super) struct PeerActivity {
 }
 
 impl PeerActivity {
-    /// Starts anew after a change of leadership: each of the `voters` counts as having just sent a message.
+    /// Resets the tracker after a leadership change: each of the `voters` counts as having just
+    /// sent a message.
     pub(super) fn new(voters: impl Iterator<Item = ReplicaId>) -> Self {
         let silent_ticks = voters.map(|replica| (replica, 0)).collect();
         Self { silent_ticks }

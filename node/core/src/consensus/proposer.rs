@@ -16,8 +16,9 @@ use crate::time::stamps::Stamped;
 
 /// Write access to a group's queues, and read access to its state.
 ///
-/// A component that holds it cannot step Raft, change the members or apply entries. What it queues is proposed in the next turn; the
-/// caller of the component marks the group as active for that.
+/// A component that holds it cannot step Raft, change the members or apply entries. Queued
+/// operations are proposed in the next turn; the caller of the component marks the group as active
+/// for that.
 pub(crate) struct Proposer<'a> {
     group: &'a mut Group,
 }
@@ -110,7 +111,8 @@ impl Proposer<'_> {
         self.group.wake();
     }
 
-    /// The record of what other zones can have of this group's writes, which detects an outdated copy of the store.
+    /// Returns the record of which writes other zones may have received. It is used to detect an
+    /// outdated copy of the store.
     pub(crate) const fn history_mut(&mut self) -> &mut History {
         &mut self.group.history
     }

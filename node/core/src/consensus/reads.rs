@@ -26,7 +26,8 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    /// Asks for the read index of everything that waits. The only voter (`is_alone`) needs no confirmation.
+    /// Requests one read index for all pending reads. A sole voter (`is_alone`) needs no
+    /// confirmation.
     pub(super) fn ask_read_index(&mut self, raft: &mut RawNode<GroupLog>, is_alone: bool) {
         let tickets = std::mem::take(&mut self.waiting);
         if is_alone {

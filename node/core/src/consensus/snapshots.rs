@@ -59,7 +59,8 @@ impl Snapshots {
 }
 
 impl Snapshots {
-    /// Returns the groups whose Raft asked for a snapshot and still `wants` one, and forgets the others.
+    /// Returns the groups that requested a Raft snapshot and for which `wants` still holds, and
+    /// forgets the others.
     pub(crate) fn retain_wanted(&mut self, wants: impl Fn(GroupId) -> bool) -> BTreeSet<GroupId> {
         self.wanted.retain(|id| wants(*id));
         self.wanted.clone()

@@ -44,7 +44,8 @@ impl Untold {
         due.map(|(_, id, index)| (id, index))
     }
 
-    /// Tells a commit if no append has told it. Returns whether the group then needs a turn.
+    /// Sends the commit index to the followers, unless an append has already carried it. Returns
+    /// whether the group then needs a turn.
     pub(crate) fn tell(&mut self, now: Now, group: &mut Group, index: u64) -> bool {
         group.telling.is_awaited = false;
         let is_untold = group.is_untold(index);

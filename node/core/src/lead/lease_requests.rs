@@ -78,7 +78,8 @@ impl Leases {
         Ok(())
     }
 
-    /// Queues a request until its lease is free. Answers the attempt that it replaces, or the request itself if the queue is full.
+    /// Queues a request until its lease is free. Responds to the attempt that it replaces, or to
+    /// the request itself if the queue is full.
     pub(crate) fn wait_for_lease(&mut self, desk: &mut Desk, waits: Waits) {
         match self.wait(waits) {
             Ok(earlier) => {
@@ -222,7 +223,7 @@ impl Node {
     }
 }
 
-/// Refuses an empty or overlong lease name.
+/// Rejects an empty or overlong lease name.
 pub(crate) fn check_name(name: &Bytes) -> Result<(), Error> {
     if name.is_empty() {
         return Err(Error::InvalidArgument {

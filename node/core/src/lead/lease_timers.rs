@@ -1,4 +1,4 @@
-//! What a leader does as time passes: it ends leases whose TTL is over, and expires versions.
+//! The leader's timers, which end leases and expire versions once their TTL has passed.
 
 use super::leases::Leases;
 use crate::consensus::{Group, Proposer};

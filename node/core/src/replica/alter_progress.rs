@@ -27,8 +27,8 @@ pub(crate) struct AlterProgress {
 }
 
 impl AlterProgress {
-    /// Proposes the next step of the alter, if any, and returns what the control group must be told. `is_shown_in` returns whether a
-    /// mirror zone shows something of a keyspace.
+    /// Proposes the next step of the alter, if any, and returns the report for the control group.
+    /// `is_shown_in` returns whether a mirror zone serves a snapshot of a keyspace.
     pub(crate) fn alter_report(
         &mut self,
         proposer: &mut Proposer<'_>,

@@ -36,7 +36,8 @@ pub(crate) struct Replica {
     pub(crate) group: Group,
     /// Replication to and from other zones.
     pub(crate) replication: Replicator,
-    /// What only the leader keeps: leases, view barriers, transaction decisions, backpressure and waits for other zones.
+    /// Leader-only state: leases, view barriers, transaction decisions, backpressure and waits for
+    /// other zones.
     pub(crate) lead: Lead,
     /// How stale the local data may be.
     pub(crate) ages: Ages,
@@ -105,7 +106,7 @@ impl Replica {
         }
     }
 
-    /// Answers the waiting writes that enough zones hold by now.
+    /// Responds to the pending writes that enough zones have stored.
     pub(crate) fn say_held(&mut self, node: &Node, desk: &mut Desk) {
         let progress = ZoneProgress::new(node, &self.group, &self.replication);
         self.lead.zone_acks.say_held(&progress, desk);

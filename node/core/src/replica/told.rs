@@ -1,4 +1,4 @@
-//! What a group has told of an alter of its keyspace.
+//! The last report that a group sent to the control group during an alter of its keyspace.
 
 use std::mem::Discriminant;
 

@@ -1,4 +1,5 @@
-//! What replication borrows from the core for one call, and the messages that it receives and sends.
+//! The core's state that replication borrows for one call, and the messages that it receives and
+//! sends.
 
 use meridian_storage::Engine;
 use rand::rngs::StdRng;

@@ -29,7 +29,8 @@ impl Ended {
         self.unasked.retain(|other| *other != side);
     }
 
-    /// Returns a zone to compare with that may have what was expired here too early.
+    /// Returns a zone for an anti-entropy round that may still store versions which expired here
+    /// too early.
     pub(super) fn seek_ended(
         &mut self,
         group: &Group,

@@ -39,7 +39,7 @@ fn hears_of_older(catalog: &Catalog, id: GroupId) -> bool {
     own.and_then(before).and_then(before).is_some()
 }
 
-/// Finds what a shard no longer needs, and proposes its removal.
+/// Finds the records that a shard no longer needs, and proposes their removal.
 #[derive(Default)]
 pub(super) struct GarbageCollector {
     stability: Stability,

@@ -99,8 +99,8 @@ impl Replicator {
         };
     }
 
-    /// Proposals were refused by Raft: what was taken as proposed must be asked for again. They may have been the joins of anti-entropy:
-    /// it begins anew.
+    /// Handles proposals that Raft rejected: their effects must be requested again. They may have
+    /// included joins of anti-entropy, so a running round restarts.
     pub(crate) fn proposals_lost(&mut self) {
         self.anti_entropy.cancel_round();
         self.receiver.forget_proposed();
@@ -334,7 +334,7 @@ impl Replicator {
     }
 }
 
-// What the other components read of replication.
+// Read-only accessors for the other components.
 impl Replicator {
     /// Views held open for zones that compare with this one.
     pub(crate) fn views(&self) -> usize {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use meridian_causal::{Incarnation, VersionVector};
 
-/// What each group of the shard has reported to hold, by its incarnation. It is kept when the leadership changes.
+/// The version vector that each group of the shard has reported, by incarnation. It is kept when
+/// the leadership changes.
 #[derive(Default)]
 pub(super) struct PeerVectors {
     vectors: BTreeMap<Incarnation, VersionVector>,
@@ -26,7 +27,7 @@ impl PeerVectors {
         self.vectors.entry(incarnation).or_default().join(vector);
     }
 
-    /// Forgets what the group of that incarnation has reported.
+    /// Removes the reported vector of the group with that incarnation.
     pub(super) fn remove(&mut self, incarnation: Incarnation) {
         self.vectors.remove(&incarnation);
     }

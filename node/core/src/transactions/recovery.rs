@@ -15,7 +15,8 @@ use crate::core::Core;
 use crate::ids::GroupId;
 
 impl Core {
-    /// Sends the decisions of a group that are due, and asks about its prepared parts that have waited too long.
+    /// Sends a group's transaction decisions that are due, and queries the outcome of prepared
+    /// parts that have waited too long.
     pub(crate) fn tick_decisions(&mut self, id: GroupId) {
         let coordinations = &self.coordinations;
         let questions = self.groups.at(id, |replica| {
