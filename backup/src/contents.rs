@@ -126,7 +126,7 @@ mod tests {
     }
 
     fn object(made_on: u64, keyspace: &str) -> String {
-        paths::layer(day(made_on), keyspace, (0, 0)) + "0"
+        paths::layer(day(made_on), keyspace, 0, 0) + "0"
     }
 
     /// A backup of one day, with an object of each of these days.

@@ -28,7 +28,7 @@ pub fn running(id: Id) -> String {
 }
 
 /// Where the objects of a layer lie that backup `id` has made: each has a number behind this.
-pub fn layer(id: Id, keyspace: &str, (shard, layer): (u32, u32)) -> String {
+pub fn layer(id: Id, keyspace: &str, shard: u32, layer: u32) -> String {
     let keyspace = folder_of(keyspace);
     format!("{BACKUPS}/{id}/{keyspace}/{shard:03}-{layer}-")
 }
@@ -78,7 +78,7 @@ mod tests {
         let id = Id::at(1_000);
         assert_eq!(part(&manifest(id)), Some(Part::Manifest(id)));
         assert_eq!(part(&running(id)), Some(Part::Running(id)));
-        let object = layer(id, "running", (3, 0)) + "0";
+        let object = layer(id, "running", 3, 0) + "0";
         assert_eq!(object, "backups/19700101T000001Z/running/003-0-0");
         assert_eq!(part(&object), Some(Part::Object(id)));
     }
@@ -87,7 +87,7 @@ mod tests {
     fn keyspaces_whose_names_differ_in_case_alone_have_folders_that_differ_in_more() {
         let id = Id::at(1_000);
         let folders = ["orders", "Orders", "ORders", "oRders"];
-        let folders = folders.map(|name| layer(id, name, (0, 0)).to_ascii_lowercase());
+        let folders = folders.map(|name| layer(id, name, 0, 0).to_ascii_lowercase());
         let distinct: std::collections::BTreeSet<_> = folders.iter().collect();
         assert_eq!(distinct.len(), folders.len(), "{folders:?}");
     }

@@ -24,9 +24,7 @@ impl From<TlsError> for Failure {
 pub(crate) fn run(command: CertsCommand, out: &mut Out) -> Outcome {
     match command {
         CertsCommand::Init { cluster, made } => init(&cluster, &made, out),
-        CertsCommand::Node { name, host, made } => {
-            make((&name, Role::Node, None), (&host, &made), out)
-        }
+        CertsCommand::Node { name, host, made } => make(&name, Role::Node, None, &host, &made, out),
         CertsCommand::User {
             name,
             admin,
@@ -34,7 +32,7 @@ pub(crate) fn run(command: CertsCommand, out: &mut Out) -> Outcome {
             made,
         } => {
             let role = if admin { Role::Operator } else { Role::User };
-            make((&name, role, life), (&[], &made), out)
+            make(&name, role, life, &[], &made, out)
         }
         CertsCommand::Show { folder } => show(&folder.dir, out),
     }
@@ -95,8 +93,11 @@ fn init(cluster: &str, made: &MadeArgs, out: &mut Out) -> Outcome {
 }
 
 fn make(
-    (name, role, life): (&str, Role, Option<u32>),
-    (hosts, made): (&[String], &MadeArgs),
+    name: &str,
+    role: Role,
+    life: Option<u32>,
+    hosts: &[String],
+    made: &MadeArgs,
     out: &mut Out,
 ) -> Outcome {
     let folder = &made.folder.dir;

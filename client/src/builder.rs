@@ -169,12 +169,12 @@ impl ClientBuilder {
         let links = Links::new(self.wire()?);
         let endpoints = Endpoints::new(&self.endpoints)?;
         let finds_zone = self.zone.is_none();
-        let topology = first_contact(&endpoints, (&links, self.timeout), finds_zone).await?;
+        let topology = first_contact(&endpoints, &links, self.timeout, finds_zone).await?;
         let routes = Routes::new(&topology, self.zone.as_deref(), |place| links.to(place))?;
         links.retain(&routes);
         let keyspace = self.keyspace.clone();
         Ok(Client::from_parts(
-            Inner::new(self, endpoints, (links, routes)),
+            Inner::new(self, endpoints, links, routes),
             &keyspace,
         ))
     }

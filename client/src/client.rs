@@ -91,7 +91,8 @@ impl Inner {
     pub(crate) fn new(
         builder: ClientBuilder,
         endpoints: Endpoints,
-        (links, routes): (Links, Routes),
+        links: Links,
+        routes: Routes,
     ) -> Self {
         Self {
             endpoints,
@@ -155,7 +156,7 @@ impl Inner {
         let nodes: Vec<Place> = nodes
             .map(|node| Place::of(&node.name, &node.addr))
             .collect();
-        let topology = discover(&self.endpoints, &nodes, (&self.links, self.timeout)).await?;
+        let topology = discover(&self.endpoints, &nodes, &self.links, self.timeout).await?;
         // The home zone is kept even if it was retired, because it may be rebuilt.
         let routes = Routes::with_home(&topology, &known.home, |place| self.links.to(place))?;
         self.links.retain(&routes);

@@ -38,7 +38,8 @@ const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);
 pub(crate) async fn discover(
     endpoints: &Endpoints,
     known: &[Place],
-    (links, time): (&Links, Duration),
+    links: &Links,
+    time: Duration,
 ) -> Result<wire::TopologyResponse, Error> {
     let mut places = [known, endpoints.places()].concat();
     places.dedup();
@@ -56,7 +57,8 @@ pub(crate) async fn discover(
 /// `finds_zone` is true if the responding node's zone will become the client's zone.
 pub(crate) async fn first_contact(
     endpoints: &Endpoints,
-    (links, time): (&Links, Duration),
+    links: &Links,
+    time: Duration,
     finds_zone: bool,
 ) -> Result<wire::TopologyResponse, Error> {
     let until = Instant::now() + time;

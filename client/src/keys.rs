@@ -129,7 +129,7 @@ impl Client {
             Some(value) => Operation::Put(put_of(key.clone(), value, options, &borne)),
             None => Operation::Delete(delete_of(key.clone(), options, &borne)),
         };
-        self.written(key, (operation, borne), reach).await
+        self.written(key, operation, borne, reach).await
     }
 
     /// Stores a value that expires at `expires_at_ms`, in milliseconds since the Unix epoch.
@@ -152,13 +152,14 @@ impl Client {
             expires_at_ms,
             ..put_of(key.clone(), value, options, &borne)
         };
-        self.written(key, (Operation::Put(put), borne), None).await
+        self.written(key, Operation::Put(put), borne, None).await
     }
 
     async fn written(
         &self,
         key: Bytes,
-        (operation, borne): (Operation, Borne),
+        operation: Operation,
+        borne: Borne,
         reach: Option<Reach>,
     ) -> Result<Written, Error> {
         let reach = reach.unwrap_or_else(|| self.inner().reach(&operation));

@@ -38,7 +38,8 @@ pub(crate) struct Whom<'a> {
 /// Makes one attempt at one node.
 pub(crate) async fn once<T, F>(
     inner: &Arc<Inner>,
-    (whom, time): (Whom<'_>, Duration),
+    whom: Whom<'_>,
+    time: Duration,
     call: impl FnOnce(Attempt) -> F,
 ) -> Result<T, Error>
 where
@@ -77,7 +78,7 @@ where
     let (mut turn, mut attempts) = (inner.next_turn(), 0);
     let mut failures = Failures::default();
     loop {
-        let error = match once(inner, (Whom { name, turn }, attempt_time(left())), &call).await {
+        let error = match once(inner, Whom { name, turn }, attempt_time(left()), &call).await {
             Ok(answer) => {
                 inner.budget.succeeded();
                 return Ok(answer);

@@ -25,12 +25,12 @@ fn zones(survey: &Survey<'_>) -> Vec<Finding> {
             !survey.is_seen_from_island()
         }
     };
-    let (mut found, mut rest) = (Vec::new(), Vec::new());
+    let (mut found, mut rest) = (Vec::new(), Vec::<&str>::new());
     for zone in zones.iter().copied() {
         if let Some(ms) = survey.isolation(zone).filter(|_| is_named(zone)) {
             found.push(isolated(survey, zone, ms).at(zone));
         } else {
-            found.extend(rest.iter().filter_map(|other| pair(survey, (*other, zone))));
+            found.extend(rest.iter().filter_map(|other| pair(survey, other, zone)));
             rest.push(zone);
         }
     }
@@ -54,7 +54,7 @@ fn isolated(survey: &Survey<'_>, zone: &str, ms: u64) -> Finding {
     Finding::bad(what, advice).by(format!("kv zone retire {zone}"))
 }
 
-fn pair(survey: &Survey<'_>, (one, other): (&str, &str)) -> Option<Finding> {
+fn pair(survey: &Survey<'_>, one: &str, other: &str) -> Option<Finding> {
     let since = survey.since(survey.cut(one, other)?);
     Some(Finding::bad(
         format!("The network link between zones {one} and {other} has been down {since}"),

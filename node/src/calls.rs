@@ -222,7 +222,8 @@ impl Calls {
     pub(crate) fn count(&self, done: &Done) {
         let outcome = done.result.as_ref().map_or_else(Error::reason, |_| "ok");
         self.answered(
-            (done.ticket.keyspace, done.ticket.kind),
+            done.ticket.keyspace,
+            done.ticket.kind,
             outcome,
             done.ticket.started.elapsed(),
         );
@@ -231,14 +232,13 @@ impl Calls {
     /// The same by its parts: `ok`, or a reason.
     pub(crate) fn answered(
         &self,
-        (keyspace, kind): (KeyspaceId, Kind),
+        keyspace: KeyspaceId,
+        kind: Kind,
         outcome: &'static str,
         took: Duration,
     ) {
         self.shared.metrics.answered(kind, outcome, took);
-        self.shared
-            .history
-            .answered((keyspace, kind), outcome, took);
+        self.shared.history.answered(keyspace, kind, outcome, took);
     }
 
     /// Tells the cores how this node is.

@@ -98,7 +98,8 @@ impl DataDir {
     pub fn open(
         path: &Path,
         cluster: &str,
-        (node, name): (NodeId, &str),
+        node: NodeId,
+        name: &str,
         timeout: Duration,
     ) -> Result<Self, DataDirError> {
         create_folder(path).map_err(|source| failed("create", path, source))?;
@@ -243,7 +244,7 @@ mod tests {
     use super::*;
 
     fn open(path: &Path, cluster: &str, id: u64, name: &str) -> Result<DataDir, String> {
-        DataDir::open(path, cluster, (NodeId(id), name), Duration::ZERO)
+        DataDir::open(path, cluster, NodeId(id), name, Duration::ZERO)
             .map_err(|error| error.to_string())
     }
 

@@ -96,7 +96,7 @@ mod tests {
 
     const LINKED: Option<Level> = Some(Level::NEWEST);
 
-    fn silence(is_heard: bool, (after, level): (Duration, Option<Level>)) -> Option<Duration> {
+    fn silence(is_heard: bool, after: Duration, level: Option<Level>) -> Option<Duration> {
         let at = Instant::now();
         Contact { at, is_heard }.silence(at + after, level)
     }
@@ -104,18 +104,18 @@ mod tests {
     #[test]
     fn a_node_that_says_nothing_for_a_while_is_silent_since_its_last_message() {
         let (short, long) = (SILENT / 2, SILENT * 2);
-        assert_eq!(silence(true, (short, LINKED)), None);
+        assert_eq!(silence(true, short, LINKED), None);
         // A link that swallows everything may stand, from the first message on.
-        assert_eq!(silence(true, (long, LINKED)), Some(long));
-        assert_eq!(silence(false, (long, LINKED)), Some(long));
-        assert_eq!(silence(true, (long, None)), Some(long));
+        assert_eq!(silence(true, long, LINKED), Some(long));
+        assert_eq!(silence(false, long, LINKED), Some(long));
+        assert_eq!(silence(true, long, None), Some(long));
     }
 
     #[test]
     fn a_node_of_the_first_release_is_silent_once_its_link_is_gone() {
         let long = SILENT * 2;
-        assert_eq!(silence(false, (long, None)), Some(long));
-        assert_eq!(silence(false, (long, Some(Level::FIRST))), None);
+        assert_eq!(silence(false, long, None), Some(long));
+        assert_eq!(silence(false, long, Some(Level::FIRST)), None);
     }
 
     #[test]

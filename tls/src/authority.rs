@@ -180,12 +180,12 @@ fn params(name: &str, ends: SystemTime) -> Result<CertificateParams, TlsError> {
 pub fn write(folder: &Path, name: &str, made: &Made, replace: bool) -> Result<PathBuf, TlsError> {
     let cert = folder.join(format!("{name}.crt"));
     let key = folder.join(format!("{name}.key"));
-    put(&key, &made.key, (0o600, replace))?;
-    put(&cert, &made.cert, (0o644, replace))?;
+    put(&key, &made.key, 0o600, replace)?;
+    put(&cert, &made.cert, 0o644, replace)?;
     Ok(cert)
 }
 
-fn put(path: &Path, text: &str, (mode, replace): (u32, bool)) -> Result<(), TlsError> {
+fn put(path: &Path, text: &str, mode: u32, replace: bool) -> Result<(), TlsError> {
     let written = || {
         if !replace && path.exists() {
             return Err(io::Error::from(io::ErrorKind::AlreadyExists));

@@ -24,7 +24,7 @@ use crate::sim::violation::{Checked, Violation};
 /// A backup has what the groups held at the point in time of its view.
 pub(super) fn check_cut(cuts: &Cuts, now: u64, whole: &Whole) -> Checked {
     for (shard, part) in &whole.parts {
-        if let Some(wrong) = wrong_part(cuts, whole, (*shard, part)) {
+        if let Some(wrong) = wrong_part(cuts, whole, *shard, part) {
             let message = format!(
                 "a backup does not match its source (snapshot {} of keyspace {}, shard {}): {wrong}",
                 whole.view, whole.keyspace.0, shard.0
@@ -35,9 +35,9 @@ pub(super) fn check_cut(cuts: &Cuts, now: u64, whole: &Whole) -> Checked {
     Ok(())
 }
 
-fn wrong_part(cuts: &Cuts, whole: &Whole, (shard, part): (ShardId, &Part)) -> Option<String> {
+fn wrong_part(cuts: &Cuts, whole: &Whole, shard: ShardId, part: &Part) -> Option<String> {
     let told = part.place.index;
-    cuts.at_no_pin((whole.keyspace, shard, whole.view), |past| {
+    cuts.at_no_pin(whole.keyspace, shard, whole.view, |past| {
         if past.index == told {
             past.holds_page(&Bytes::new(), &part.keys, false)
         } else {
@@ -52,8 +52,11 @@ fn wrong_part(cuts: &Cuts, whole: &Whole, (shard, part): (ShardId, &Part)) -> Op
 /// A zone shows what is in the backup that was restored, each as its keyspace shows conflicts.
 pub fn check_restored(
     now: u64,
-    (whole, showed): (&Whole, Conflicts),
-    (zone, held, shows): (ZoneId, &[(Bytes, SiblingSet)], Conflicts),
+    whole: &Whole,
+    showed: Conflicts,
+    zone: ZoneId,
+    held: &[(Bytes, SiblingSet)],
+    shows: Conflicts,
 ) -> Checked {
     let saved = whole.parts.values().flat_map(|part| &part.keys);
     let saved = contents(saved, showed);
@@ -173,7 +176,7 @@ mod tests {
         let whole = backup(5, vec![(key("k"), set(&[1, 2]))]);
         let siblings = Conflicts::Siblings;
         let shows =
-            |held: &[_]| check_restored(0, (&whole, siblings), (ZoneId(1), held, siblings)).is_ok();
+            |held: &[_]| check_restored(0, &whole, siblings, ZoneId(1), held, siblings).is_ok();
         assert!(shows(&[(key("k"), set(&[1, 2]))]));
         assert!(!shows(&[(key("k"), set(&[1]))]));
         assert!(!shows(&[(key("k"), set(&[1, 3]))]));
@@ -185,9 +188,8 @@ mod tests {
     fn a_restored_keyspace_that_shows_what_had_lost_is_found() {
         let whole = backup(5, vec![(key("k"), set(&[1, 2]))]);
         let newest = Conflicts::Newest { keep_ms: 0 };
-        let shows = |held: &[_], shows| {
-            check_restored(0, (&whole, newest), (ZoneId(1), held, shows)).is_ok()
-        };
+        let shows =
+            |held: &[_], shows| check_restored(0, &whole, newest, ZoneId(1), held, shows).is_ok();
         assert!(shows(&[(key("k"), set(&[1, 2]))], newest));
         assert!(shows(&[(key("k"), set(&[2]))], newest));
         assert!(!shows(&[(key("k"), set(&[1, 2]))], Conflicts::Siblings));

@@ -87,7 +87,9 @@ impl Cuts {
     /// What is wrong with an answer at every index at which its part of the view was taken.
     pub(super) fn at_no_pin(
         &self,
-        (keyspace, shard, view): (KeyspaceId, ShardId, u64),
+        keyspace: KeyspaceId,
+        shard: ShardId,
+        view: u64,
         check: impl Fn(At<'_>) -> Option<String>,
     ) -> Option<String> {
         let nothing = BTreeMap::new();

@@ -65,7 +65,7 @@ impl Evidence {
         let mut by_key: BTreeMap<Bytes, KeyHistory<'a>> = BTreeMap::new();
         let ops = op_index(history);
         for (name, effects) in &self.keys {
-            let writes = self.writes(history, (name, effects), &ops, at_ns)?;
+            let writes = self.writes(history, name, effects, &ops, at_ns)?;
             by_key.insert(name.clone(), KeyHistory::new(name.clone(), writes));
         }
         for (number, operation) in history.operations.iter().enumerate() {
@@ -96,7 +96,8 @@ impl Evidence {
     fn writes<'a>(
         &self,
         history: &'a History,
-        (name, effects): (&Bytes, &BTreeMap<Dot, Effect>),
+        name: &Bytes,
+        effects: &BTreeMap<Dot, Effect>,
         ops: &BTreeMap<OpId, usize>,
         at_ns: u64,
     ) -> Result<Vec<WriteFact<'a>>, Box<Violation>> {

@@ -58,9 +58,11 @@ impl Ends {
 
 /// A client's write was judged by a key of which this version ends first, at a time that most nodes agreed on.
 pub(super) fn check_judged(
-    (now, node): (u64, usize),
+    now: u64,
+    node: usize,
     key: &Bytes,
-    (agreed_ms, ends_ms): (u64, Option<u64>),
+    agreed_ms: u64,
+    ends_ms: Option<u64>,
 ) -> Checked {
     let Some(ends_ms) = ends_ms.filter(|ends_ms| *ends_ms <= agreed_ms) else {
         return Ok(());
@@ -126,7 +128,7 @@ mod tests {
     #[test]
     fn a_write_that_finds_what_is_over_is_found() {
         let key = Bytes::from_static(b"k");
-        let check = |ends_ms| check_judged((0, 0), &key, (5_000, ends_ms));
+        let check = |ends_ms| check_judged(0, 0, &key, 5_000, ends_ms);
         assert!(check(None).is_ok() && check(Some(5_001)).is_ok());
         assert_eq!(check(Some(5_000)).unwrap_err().check, "expiry");
     }

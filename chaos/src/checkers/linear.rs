@@ -59,7 +59,7 @@ pub(super) fn check_order(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
     }
     for (domain, reads) in &domains {
         check_chain(key, reads)?;
-        check_real_time(key, (*domain, &state.lineage), reads)?;
+        check_real_time(key, *domain, &state.lineage, reads)?;
     }
     check_dots(key)
 }
@@ -115,7 +115,8 @@ enum Moment<'a> {
 
 fn check_real_time(
     key: &KeyHistory<'_>,
-    (domain, lineage): (Domain, &Lineage),
+    domain: Domain,
+    lineage: &Lineage,
     reads: &[&ReadFact],
 ) -> Checked {
     let mut moments: Vec<(u64, u8, Moment<'_>)> = Vec::new();
@@ -133,7 +134,7 @@ fn check_real_time(
     let (mut known, mut gone) = (key.none(), key.none());
     for (_, _, moment) in moments {
         match moment {
-            Moment::Call(read) => check_read(key, read, (&known, &gone))?,
+            Moment::Call(read) => check_read(key, read, &known, &gone)?,
             Moment::ReadReturn(read) => {
                 known.add(&read.covered);
                 gone.add(&read.covered.minus(&read.held));
@@ -153,7 +154,7 @@ fn check_real_time(
     Ok(())
 }
 
-fn check_read(key: &KeyHistory<'_>, read: &ReadFact, (known, gone): (&Bits, &Bits)) -> Checked {
+fn check_read(key: &KeyHistory<'_>, read: &ReadFact, known: &Bits, gone: &Bits) -> Checked {
     let mut missed = known.minus(&read.covered);
     if missed.first().is_some() {
         missed = missed.minus(&key.forgettable(read.return_ns));

@@ -36,7 +36,7 @@ impl Losers {
     }
 
     /// A version went from this key, and no client had asked for that.
-    pub(super) fn dropped(&self, (now, now_ms): (u64, u64), key: &Bytes) -> Checked {
+    pub(super) fn dropped(&self, now: u64, now_ms: u64, key: &Bytes) -> Checked {
         let may_go = |(asked_ms, keep_ms): &(u64, u64)| asked_ms + keep_ms <= now_ms + EARLY_MS_MAX;
         if self.asked.is_empty() || self.asked.iter().any(may_go) {
             return Ok(());
@@ -57,7 +57,7 @@ mod tests {
     fn a_version_that_goes_before_its_time_is_found_however_old_it_is() {
         let key = Bytes::from_static(b"k");
         let mut losers = Losers::default();
-        let goes_at = |losers: &Losers, now_ms| losers.dropped((0, now_ms), &key).is_ok();
+        let goes_at = |losers: &Losers, now_ms| losers.dropped(0, now_ms, &key).is_ok();
         losers.shows(100_000, Conflicts::Newest { keep_ms: 60_000 }, 600);
         assert!(!goes_at(&losers, 101_000) && goes_at(&losers, 160_000));
         losers.shows(110_000, Conflicts::Newest { keep_ms: 500 }, 600);
@@ -68,7 +68,7 @@ mod tests {
     fn skewed_clocks_excuse_no_more_than_the_tolerance_of_the_agreed_clock() {
         let mut losers = Losers::default();
         losers.shows(100_000, Conflicts::Newest { keep_ms: 60_000 }, 40_000);
-        let goes_at = |now_ms| losers.dropped((0, now_ms), &"k".into()).is_ok();
+        let goes_at = |now_ms| losers.dropped(0, now_ms, &"k".into()).is_ok();
         assert!(!goes_at(154_000) && goes_at(155_000));
     }
 }

@@ -86,7 +86,7 @@ impl Maps {
     }
 
     /// Whether what an act did to a field must be there, and whether it may. After a promotion what was sent again may have been done twice.
-    fn fate(&self, (id, act): (u128, &Act), name: &Bytes, promoted: bool) -> (bool, bool) {
+    fn fate(&self, id: u128, act: &Act, name: &Bytes, promoted: bool) -> (bool, bool) {
         let others = self.acts.iter();
         let mut later = others.filter(|(by, other)| **by != id && other.replaces(&act.key, name));
         let is_twice = |act: &Act| promoted && act.repeated;
@@ -105,7 +105,7 @@ impl Maps {
         let mut all: BTreeMap<_, Allowed<'_>> = BTreeMap::new();
         for (id, act) in &self.acts {
             for (name, change) in &act.fields {
-                let (must, may) = self.fate((*id, act), name, promoted);
+                let (must, may) = self.fate(*id, act, name, promoted);
                 let allowed = all.entry((&act.key, name)).or_default();
                 allowed.must.extend(change.value().filter(|_| must));
                 allowed.may.extend(change.value().filter(|_| may));

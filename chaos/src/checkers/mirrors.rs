@@ -35,7 +35,7 @@ pub(super) struct Mirrors {
 pub(super) fn check_promoted(cuts: &Cuts, now: u64, shards: u16, promoted: &Promoted) -> Checked {
     let view = promoted.shown.view;
     for shard in (0..shards).map(ShardId) {
-        let wrong = cuts.at_no_pin((promoted.before, shard, view), |past| {
+        let wrong = cuts.at_no_pin(promoted.before, shard, view, |past| {
             past.differs(&cuts.newest(promoted.keyspace, shard))
         });
         if let Some(wrong) = wrong {
@@ -50,15 +50,34 @@ pub(super) fn check_promoted(cuts: &Cuts, now: u64, shards: u16, promoted: &Prom
     Ok(())
 }
 
+/// A read that a mirror has served.
+#[derive(Clone, Copy, Debug)]
+pub struct MirrorRead<'a> {
+    /// The simulated time at which the client received the response.
+    pub now: u64,
+    /// The index of the mirror's zone.
+    pub zone: usize,
+    /// The keyspace that was read.
+    pub keyspace: KeyspaceId,
+    /// The client's request.
+    pub action: &'a Action,
+    /// The mirror's response.
+    pub answer: &'a Answer,
+    /// The generation and the cut from which the response was read.
+    pub stamp: MirrorStamp,
+}
+
 impl Mirrors {
     /// Judges what a client was answered in a mirror zone.
-    pub(super) fn judge(
-        &mut self,
-        (cuts, shards): (&Cuts, u16),
-        (now, zone, keyspace): (u64, usize, KeyspaceId),
-        (action, answer): (&Action, &Answer),
-        stamp: MirrorStamp,
-    ) -> Checked {
+    pub(super) fn judge(&mut self, cuts: &Cuts, shards: u16, read: MirrorRead<'_>) -> Checked {
+        let MirrorRead {
+            now,
+            zone,
+            keyspace,
+            action,
+            answer,
+            stamp,
+        } = read;
         self.judged += 1;
         let generation = (keyspace, zone, stamp.generation);
         self.generations.insert(generation);
@@ -75,12 +94,13 @@ impl Mirrors {
         let wrong = match (action, answer) {
             (Action::Get { key, .. } | Action::Visit { key, .. }, Answer::Key(set)) => {
                 let shard = shard_of(key, shards);
-                cuts.at_no_pin((keyspace, shard, stamp.view), |past| past.holds(key, set))
+                cuts.at_no_pin(keyspace, shard, stamp.view, |past| past.holds(key, set))
             }
-            (Action::Scan { shard, from, .. }, Answer::Page { keys, more }) => cuts
-                .at_no_pin((keyspace, ShardId(*shard), stamp.view), |past| {
+            (Action::Scan { shard, from, .. }, Answer::Page { keys, more }) => {
+                cuts.at_no_pin(keyspace, ShardId(*shard), stamp.view, |past| {
                     past.holds_page(from, keys, *more)
-                }),
+                })
+            }
             (
                 Action::Get { .. }
                 | Action::Scan { .. }
@@ -170,7 +190,18 @@ mod tests {
             age_ms: 0,
         };
         let keyspace = GroupId::default().keyspace;
-        mirrors.judge((&seen(), 1), (0, 1, keyspace), (&action, answer), stamp)
+        mirrors.judge(
+            &seen(),
+            1,
+            MirrorRead {
+                now: 0,
+                zone: 1,
+                keyspace,
+                action: &action,
+                answer,
+                stamp,
+            },
+        )
     }
 
     #[test]

@@ -46,7 +46,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use evidence::{Evidence, describe_key};
 use meridian_causal::{OpId, ZoneId};
-use meridian_core::api::mirror::MirrorStamp;
 use meridian_core::api::output::Observation;
 use meridian_core::api::request::{Answer, Write};
 use meridian_core::catalog::conflicts::Conflicts;
@@ -65,6 +64,7 @@ pub use backups::check_restored;
 pub use caches::Cached;
 pub use counts::Act;
 pub use locks::{Holder, Lock};
+pub use mirrors::MirrorRead;
 pub use placement::misplaced;
 pub use state::{Cut, FinalState, Listed, ReplicaState};
 pub use zones::Acked;
@@ -257,11 +257,11 @@ impl Observer {
                 }
                 if seen.op_id.is_none() {
                     let now_ms = now / MS + self.ends.passed_ms;
-                    self.losers.dropped((now, now_ms), &seen.key)?;
+                    self.losers.dropped(now, now_ms, &seen.key)?;
                     self.lost.insert(seen.key);
                     return Ok(());
                 }
-                moves::check_opened(now, &seen, (&self.evidence, &self.lineage))?;
+                moves::check_opened(now, &seen, &self.evidence, &self.lineage)?;
                 self.op_ids.effect(now, &seen, &self.lineage)?;
                 self.evidence.effect(now, seen);
                 Ok(())
@@ -275,27 +275,21 @@ impl Observer {
                 key,
                 agreed_ms,
                 ends_ms,
-            } => expiry::check_judged((now, node), &key, (agreed_ms, ends_ms)),
+            } => expiry::check_judged(now, node, &key, agreed_ms, ends_ms),
             Observation::Leads { group, term } => self.apply.leads(now, node, group, term),
             Observation::Stage { .. } | Observation::Stored { .. } | Observation::Pinned { .. } => {
                 Ok(())
             }
             Observation::Durable { group, index, term } => {
-                self.zones.durable(node, group, (index, term));
+                self.zones.durable(node, group, index, term);
                 Ok(())
             }
         }
     }
 
     /// Judges what a client was answered in a mirror zone.
-    pub fn mirrored(
-        &mut self,
-        at: (u64, usize, KeyspaceId),
-        shards: u16,
-        asked: (&Action, &Answer),
-        stamp: MirrorStamp,
-    ) -> Checked {
-        self.mirrors.judge((&self.cuts, shards), at, asked, stamp)
+    pub fn mirrored(&mut self, shards: u16, read: MirrorRead<'_>) -> Checked {
+        self.mirrors.judge(&self.cuts, shards, read)
     }
 
     /// Judges a backup that has come whole.

@@ -33,7 +33,8 @@ use crate::sim::violation::{Checked, Violation};
 pub(super) fn check_opened(
     now: u64,
     seen: &Seen,
-    (evidence, lineage): (&Evidence, &Lineage),
+    evidence: &Evidence,
+    lineage: &Lineage,
 ) -> Checked {
     let keyspace = seen.group.keyspace;
     if lineage.is_opened(keyspace) || evidence.knows(&seen.key, seen.dot) {

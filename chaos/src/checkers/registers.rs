@@ -56,7 +56,8 @@ pub(super) fn check(history: &History, lineage: &Lineage, emptied: &BTreeSet<usi
             let first_era = lineage.era(operation.keyspace) == 0;
             take(
                 registers.entry(key).or_default(),
-                (number, operation),
+                number,
+                operation,
                 first_era,
             )?;
         }
@@ -69,7 +70,8 @@ pub(super) fn check(history: &History, lineage: &Lineage, emptied: &BTreeSet<usi
 
 fn take(
     clusters: &mut BTreeMap<Bytes, Cluster>,
-    (number, operation): (usize, &Operation),
+    number: usize,
+    operation: &Operation,
     first_era: bool,
 ) -> Checked {
     match &operation.action {

@@ -53,7 +53,7 @@ pub(super) fn check(history: &History, lineage: &Lineage) -> Checked {
         let must = must_show(history, &visit, of_key, lineage)?;
         for (number, dot) in must {
             if !is_shown(history, &visit, of_key, dot) {
-                missing(history, &visit, (number, dot))?;
+                missing(history, &visit, number, dot)?;
             }
         }
     }
@@ -219,7 +219,7 @@ fn is_shown(history: &History, visit: &Visit<'_>, of_key: &[usize], dot: Dot) ->
     }
     of_key
         .iter()
-        .any(|number| deletes(number) && is_dropped_before(history, visit, of_key, (*number, dot)))
+        .any(|number| deletes(number) && is_dropped_before(history, visit, of_key, *number, dot))
 }
 
 /// Whether a delete that had seen a write may have been dropped everywhere before all that is shown came, from clients that
@@ -228,9 +228,10 @@ fn is_dropped_before(
     history: &History,
     visit: &Visit<'_>,
     of_key: &[usize],
-    (delete, dot): (usize, Dot),
+    delete: usize,
+    dot: Dot,
 ) -> bool {
-    let may_have_seen = may_have_seen(history, of_key, (delete, dot));
+    let may_have_seen = may_have_seen(history, of_key, delete, dot);
     let Some(delete) = history.operations.get(delete) else {
         return false;
     };
@@ -251,7 +252,7 @@ fn is_dropped_before(
 }
 
 /// Whether a write had seen a dot, or may have: itself, or by way of the writes that it had seen.
-fn may_have_seen(history: &History, of_key: &[usize], (write, dot): (usize, Dot)) -> bool {
+fn may_have_seen(history: &History, of_key: &[usize], write: usize, dot: Dot) -> bool {
     let receipt = |number: &usize| history.operations.get(*number)?.receipt();
     let (mut open, mut done) = (vec![write], BTreeSet::new());
     while let Some(number) = open.pop() {
@@ -271,7 +272,7 @@ fn may_have_seen(history: &History, of_key: &[usize], (write, dot): (usize, Dot)
     false
 }
 
-fn missing(history: &History, visit: &Visit<'_>, (number, dot): (usize, Dot)) -> Checked {
+fn missing(history: &History, visit: &Visit<'_>, number: usize, dot: Dot) -> Checked {
     let key = String::from_utf8_lossy(visit.key);
     let (check, level) = match visit.operation.level() {
         Some(ReadLevel::Bounded { .. }) => ("staleness", "bounded staleness"),

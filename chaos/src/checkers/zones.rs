@@ -54,7 +54,7 @@ pub struct Acked {
 
 impl Zones {
     /// An entry is in a replica's log, and replaces what stood there and behind it.
-    pub(super) fn durable(&mut self, node: usize, group: GroupId, (index, term): (u64, u64)) {
+    pub(super) fn durable(&mut self, node: usize, group: GroupId, index: u64, term: u64) {
         let log = self.log(group, node);
         log.entries.split_off(&index);
         log.entries.insert(index, term);
@@ -161,9 +161,9 @@ mod tests {
         let dot = Dot::new(Incarnation::new(ZoneId::GLOBAL, 7), 1);
         let mut zones = Zones::default();
         zones.effect(GROUP, 5, dot);
-        zones.durable(0, GROUP, (5, 2));
+        zones.durable(0, GROUP, 5, 2);
         for (node, term) in others {
-            zones.durable(*node, GROUP, (5, *term));
+            zones.durable(*node, GROUP, 5, *term);
         }
         let acked = Acked {
             dot,
@@ -198,9 +198,9 @@ mod tests {
             zones.acknowledged(9, 0, &acked, zone)
         };
         zones.effect(GROUP, 5, dot);
-        zones.durable(0, GROUP, (5, 2));
-        zones.durable(1, GROUP, (5, 2));
-        zones.durable(1, GROUP, (4, 3));
+        zones.durable(0, GROUP, 5, 2);
+        zones.durable(1, GROUP, 5, 2);
+        zones.durable(1, GROUP, 4, 3);
         assert!(judge(&mut zones).is_err());
         zones.took_snapshot(2, GROUP, 6);
         zones.wiped(2);

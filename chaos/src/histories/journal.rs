@@ -88,12 +88,12 @@ pub fn write(entries: &[Entry], out: &mut dyn Write) -> io::Result<()> {
     }
     lines.sort_by_key(|(time, rank, _)| (*time, *rank));
     for (index, (time, _, (entry, is_invoke))) in (0..).zip(lines) {
-        writeln!(out, "{}", line(entry, is_invoke, (time, index)))?;
+        writeln!(out, "{}", line(entry, is_invoke, time, index))?;
     }
     out.flush()
 }
 
-fn line(entry: &Entry, is_invoke: bool, (time, index): (u64, u64)) -> Edn {
+fn line(entry: &Entry, is_invoke: bool, time: u64, index: u64) -> Edn {
     let (kind, value) = match (is_invoke, entry.status) {
         (true, _) => ("invoke", &entry.asked),
         (false, Status::Ok) => ("ok", &entry.answered),
@@ -149,7 +149,7 @@ pub fn read(text: &str) -> Result<Vec<Entry>, BadHistory> {
             }
             entries.push(Entry {
                 line: number,
-                ..begun(process, time, (function, value))
+                ..begun(process, time, function, value)
             });
             continue;
         }
@@ -169,7 +169,7 @@ pub fn read(text: &str) -> Result<Vec<Entry>, BadHistory> {
     Ok(entries)
 }
 
-fn begun(process: u64, time: u64, (function, value): (&str, Edn)) -> Entry {
+fn begun(process: u64, time: u64, function: &str, value: Edn) -> Entry {
     Entry {
         process,
         invoke_ns: time,

@@ -15,7 +15,8 @@ const STEP_MS: usize = 50;
 
 /// The longest stretch of acknowledged writes that no zone but their own had, in a load that began at `begin_ns`.
 pub(super) fn longest_ms(
-    (experiment, keyspace): (&Experiment, &Keyspace),
+    experiment: &Experiment,
+    keyspace: &Keyspace,
     operations: &[Tried],
     begin_ns: u64,
 ) -> u64 {
@@ -63,7 +64,7 @@ fn times_alone(experiment: &Experiment, zone: usize) -> Vec<Range<u64>> {
     let is_alone = |at_ms: &u64| {
         let is_missed = |other| {
             let mut faults = faults.iter();
-            faults.any(|fault| parts(fault, place, (zone, other), *at_ms))
+            faults.any(|fault| parts(fault, place, zone, other, *at_ms))
         };
         others().count() > 0 && others().all(is_missed)
     };
@@ -79,7 +80,7 @@ fn times_alone(experiment: &Experiment, zone: usize) -> Vec<Range<u64>> {
 }
 
 /// Whether a fault keeps what one zone sends from another one at this time.
-fn parts(fault: &Fault, place: &Place, (from, to): (usize, usize), at_ms: u64) -> bool {
+fn parts(fault: &Fault, place: &Place, from: usize, to: usize, at_ms: u64) -> bool {
     let Some(since_ms) = at_ms.checked_sub(fault.at_ms) else {
         return false;
     };
@@ -129,7 +130,7 @@ mod tests {
         };
         let writes: Vec<Tried> = (0..200).map(write).collect();
         let experiment = read("", &text).unwrap();
-        longest_ms((&experiment, &experiment.keyspaces[0]), &writes, 0)
+        longest_ms(&experiment, &experiment.keyspaces[0], &writes, 0)
     }
 
     #[test]

@@ -32,7 +32,7 @@ const ANSWERS: [&str; 4] = [
 ];
 
 /// The outages of a zone, for each kind that its clients asked for, under a load that began at `begin_ns`.
-pub(super) fn of_zone(operations: &[&Tried], (begin_ns, length_ms): (u64, u64)) -> Vec<Outages> {
+pub(super) fn of_zone(operations: &[&Tried], begin_ns: u64, length_ms: u64) -> Vec<Outages> {
     let mut kinds: BTreeMap<Kind, Seen> = BTreeMap::new();
     for one in operations {
         if let Some(kind) = one.kind.filter(|_| one.sample.return_ns >= begin_ns) {
@@ -195,7 +195,7 @@ mod tests {
     const LENGTH_MS: u64 = 30_000;
     const NONE: [(u64, u64); 0] = [];
 
-    fn ended((call_ms, return_ms): (u64, u64), error: Option<&str>) -> Tried {
+    fn ended(call_ms: u64, return_ms: u64, error: Option<&str>) -> Tried {
         Tried {
             kind: Some(Kind::Writes),
             sample: Sample {
@@ -212,12 +212,12 @@ mod tests {
     /// Ten operations a second, each of 5 ms, that all succeed or all fail.
     fn steady(from_ms: u64, to_ms: u64, error: Option<&str>) -> Vec<Tried> {
         let calls = (from_ms..to_ms).step_by(100);
-        calls.map(|at| ended((at, at + 5), error)).collect()
+        calls.map(|at| ended(at, at + 5, error)).collect()
     }
 
     fn outages(operations: &[Vec<Tried>]) -> Vec<(u64, u64)> {
         let operations: Vec<&Tried> = operations.iter().flatten().collect();
-        let found = of_zone(&operations, (0, LENGTH_MS));
+        let found = of_zone(&operations, 0, LENGTH_MS);
         let times = found.iter().flat_map(|one| &one.times);
         times.map(|one| (one.from_ms, one.to_ms)).collect()
     }
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn total_silence_lasts_until_clients_give_up_for_the_last_time() {
-        let unanswered = (0..9).map(|n| ended((n * 3_000, n * 3_000 + 2_900), Some("TRANSPORT")));
+        let unanswered = (0..9).map(|n| ended(n * 3_000, n * 3_000 + 2_900, Some("TRANSPORT")));
         assert_eq!(outages(&[unanswered.collect()]), [(0, 26_900)]);
     }
 
@@ -254,15 +254,15 @@ mod tests {
     #[test]
     fn few_successes_amid_failures_do_not_end_an_outage() {
         let failures = steady(5_000, 20_000, Some("DEADLINE_EXCEEDED"));
-        let few = (6..20).map(|s| ended((s * 1_000, s * 1_000 + 10), None));
+        let few = (6..20).map(|s| ended(s * 1_000, s * 1_000 + 10, None));
         let calm = [steady(0, 5_000, None), steady(20_000, LENGTH_MS, None)].concat();
         assert_eq!(outages(&[failures, few.collect(), calm]), [(5_000, 20_005)]);
     }
 
     #[test]
     fn a_single_success_long_after_a_failure_ends_nothing_if_the_next_one_fails() {
-        let lost = |from| ended((from, from + 3_000), Some("OUTCOME_UNKNOWN"));
-        let single = ended((14_000, 14_005), None);
+        let lost = |from| ended(from, from + 3_000, Some("OUTCOME_UNKNOWN"));
+        let single = ended(14_000, 14_005, None);
         let calm = steady(22_000, LENGTH_MS, None);
         let sparse = vec![lost(10_000), single, lost(18_000)];
         assert_eq!(outages(&[sparse, calm]), [(10_000, 22_005)]);
@@ -272,9 +272,9 @@ mod tests {
     fn where_half_of_the_operations_succeed_each_time_without_one_counts_by_itself() {
         let each = (0..5).flat_map(|n| {
             let at = 5_000 + n * 3_000;
-            let failed = ended((at, at + 1_500), Some("DEADLINE_EXCEEDED"));
+            let failed = ended(at, at + 1_500, Some("DEADLINE_EXCEEDED"));
             let succeeded =
-                (0..2).map(move |n| ended((at + 1_600 + n * 500, at + 1_700 + n * 500), None));
+                (0..2).map(move |n| ended(at + 1_600 + n * 500, at + 1_700 + n * 500, None));
             std::iter::once(failed).chain(succeeded)
         });
         let calm = [steady(0, 5_000, None), steady(20_000, LENGTH_MS, None)].concat();
@@ -285,8 +285,8 @@ mod tests {
 
     #[test]
     fn few_failures_amid_successes_are_no_outage() {
-        let refused = (0..30).map(|s| ended((s * 1_000, s * 1_000 + 1), Some("OVERLOADED")));
-        let slow = ended((7_000, 10_000), Some("DEADLINE_EXCEEDED"));
+        let refused = (0..30).map(|s| ended(s * 1_000, s * 1_000 + 1, Some("OVERLOADED")));
+        let slow = ended(7_000, 10_000, Some("DEADLINE_EXCEEDED"));
         let calm = steady(0, LENGTH_MS, None);
         let all = [refused.collect(), vec![slow], calm];
         assert_eq!(outages(&all), NONE);
@@ -303,7 +303,7 @@ mod tests {
 
     #[test]
     fn who_waits_for_a_success_has_an_outage_unless_others_succeed() {
-        let late = vec![ended((5_000, 7_500), None)];
+        let late = vec![ended(5_000, 7_500, None)];
         let around = [steady(0, 5_000, None), steady(7_500, LENGTH_MS, None)].concat();
         assert_eq!(outages(&[late.clone(), around]), [(5_000, 7_500)]);
         assert_eq!(outages(&[late, steady(0, LENGTH_MS, None)]), NONE);
@@ -311,7 +311,7 @@ mod tests {
 
     #[test]
     fn where_every_operation_takes_long_the_zone_is_slow_and_has_no_outage() {
-        let slow = (0..10).map(|n| ended((n * 1_500, n * 1_500 + 1_400), None));
+        let slow = (0..10).map(|n| ended(n * 1_500, n * 1_500 + 1_400, None));
         let calm = steady(15_000, LENGTH_MS, None);
         assert_eq!(outages(&[slow.collect(), calm]), NONE);
     }
@@ -322,9 +322,8 @@ mod tests {
             kind: Some(Kind::Linearizable),
             ..one
         };
-        let reads =
-            (0..5).map(|n| ended((5_000 + n * 3_000, 7_900 + n * 3_000), Some("NO_QUORUM")));
-        let write = ended((14_100, 17_100), Some("NO_QUORUM"));
+        let reads = (0..5).map(|n| ended(5_000 + n * 3_000, 7_900 + n * 3_000, Some("NO_QUORUM")));
+        let write = ended(14_100, 17_100, Some("NO_QUORUM"));
         let calm = [steady(0, 4_000, None), steady(20_000, LENGTH_MS, None)].concat();
         let calm = [calm.clone(), calm.into_iter().map(read).collect()].concat();
         let found = outages(&[reads.map(read).collect(), vec![write], calm]);
@@ -335,7 +334,7 @@ mod tests {
     fn a_condition_that_does_not_hold_is_no_failure_and_one_that_nobody_could_look_at_is() {
         let told = steady(0, LENGTH_MS, Some("VERSION_MISMATCH"));
         assert_eq!(outages(&[told]), NONE);
-        let late = vec![ended((5_000, 8_000), Some("ABORTED"))];
+        let late = vec![ended(5_000, 8_000, Some("ABORTED"))];
         assert_eq!(outages(&[late]), [(5_000, 8_000)]);
     }
 
@@ -344,10 +343,7 @@ mod tests {
         let short = steady(5_000, 5_900, Some("NOT_LEADER"));
         let around = [steady(0, 5_000, None), steady(5_900, LENGTH_MS, None)].concat();
         assert_eq!(outages(&[short, around]), NONE);
-        let after = vec![ended(
-            (LENGTH_MS - 500, LENGTH_MS + 2_500),
-            Some("NO_QUORUM"),
-        )];
+        let after = vec![ended(LENGTH_MS - 500, LENGTH_MS + 2_500, Some("NO_QUORUM"))];
         assert_eq!(outages(&[after]), NONE);
     }
 }

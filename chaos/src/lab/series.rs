@@ -20,7 +20,8 @@ pub(super) fn step_ms(length_ms: u64) -> u64 {
 pub(super) fn zones(
     names: &[String],
     operations: &[Tried],
-    (begin_ns, length_ms): (u64, u64),
+    begin_ns: u64,
+    length_ms: u64,
 ) -> Vec<ZoneSeries> {
     let step_ms = step_ms(length_ms);
     let steps = usize::try_from(length_ms.div_ceil(step_ms)).unwrap_or(1);
@@ -32,7 +33,7 @@ pub(super) fn zones(
     let of_zone = |(zone, name): (usize, &String)| {
         let own = operations.iter().filter(|one| one.sample.zone == zone);
         let own: Vec<&Tried> = own.collect();
-        let outages = outages::of_zone(&own, (begin_ns, length_ms));
+        let outages = outages::of_zone(&own, begin_ns, length_ms);
         let samples = || own.iter().map(|one| &one.sample);
         let kind = |is_write: bool| {
             let of_kind = samples().filter(|one| one.is_write == is_write);
@@ -144,7 +145,8 @@ mod tests {
 
     fn tried(
         (zone, kind): (usize, Kind),
-        (call_ms, return_ms): (u64, u64),
+        call_ms: u64,
+        return_ms: u64,
         error: Option<&str>,
     ) -> Tried {
         Tried {
@@ -164,13 +166,12 @@ mod tests {
     fn a_zone_that_could_not_write_for_a_while_says_so_and_the_other_does_not() {
         let names = ["a".to_owned(), "b".to_owned()];
         let (in_a, in_b) = ((0, Kind::Writes), (1, Kind::Writes));
-        let each = |zone, from: u64, to| {
-            (from..to).map(move |n| tried(zone, (n * 100, n * 100 + 5), None))
-        };
+        let each =
+            |zone, from: u64, to| (from..to).map(move |n| tried(zone, n * 100, n * 100 + 5, None));
         let mut operations: Vec<Tried> = each(in_b, 0, 100).chain(each(in_a, 40, 100)).collect();
-        operations.push(tried(in_a, (100, 105), None));
-        operations.push(tried(in_a, (110, 3_110), Some("NO_QUORUM")));
-        let [a, b] = <[ZoneSeries; 2]>::try_from(zones(&names, &operations, (0, 10_000))).unwrap();
+        operations.push(tried(in_a, 100, 105, None));
+        operations.push(tried(in_a, 110, 3_110, Some("NO_QUORUM")));
+        let [a, b] = <[ZoneSeries; 2]>::try_from(zones(&names, &operations, 0, 10_000)).unwrap();
         let gap = a.writes.longest_gap.unwrap();
         assert_eq!((gap.from_ms, gap.to_ms), (110, 4_005));
         assert_eq!(b.writes.longest_gap, None);
@@ -184,10 +185,10 @@ mod tests {
     fn linearizable_reads_have_an_outage_while_eventual_ones_succeed() {
         let names = ["a".to_owned()];
         let each =
-            |kind, error| (0..100).map(move |n| tried((0, kind), (n * 100, n * 100 + 5), error));
+            |kind, error| (0..100).map(move |n| tried((0, kind), n * 100, n * 100 + 5, error));
         let refused = each(Kind::Linearizable, Some("NO_QUORUM"));
         let operations: Vec<Tried> = refused.chain(each(Kind::Eventual, None)).collect();
-        let [a] = <[ZoneSeries; 1]>::try_from(zones(&names, &operations, (0, 10_000))).unwrap();
+        let [a] = <[ZoneSeries; 1]>::try_from(zones(&names, &operations, 0, 10_000)).unwrap();
         let times = |kind| a.outages_of(kind).unwrap().times.len();
         assert_eq!((times(Kind::Linearizable), times(Kind::Eventual)), (1, 0));
         assert_eq!(a.reads.longest_gap.unwrap().ms(), 9_905);
@@ -197,16 +198,16 @@ mod tests {
     #[test]
     fn what_ended_before_the_load_counts_nowhere() {
         let names = ["a".to_owned()];
-        let early = [tried((0, Kind::Writes), (100, 105), None)];
+        let early = [tried((0, Kind::Writes), 100, 105, None)];
         let [a] =
-            <[ZoneSeries; 1]>::try_from(zones(&names, &early, (1_000_000_000, 10_000))).unwrap();
+            <[ZoneSeries; 1]>::try_from(zones(&names, &early, 1_000_000_000, 10_000)).unwrap();
         assert_eq!(a.writes.ok.iter().sum::<u64>(), 0);
     }
 
     #[test]
     fn what_is_never_asked_has_no_outage() {
         let names = ["a".to_owned()];
-        let [a] = <[ZoneSeries; 1]>::try_from(zones(&names, &[], (0, 10_000))).unwrap();
+        let [a] = <[ZoneSeries; 1]>::try_from(zones(&names, &[], 0, 10_000)).unwrap();
         assert_eq!((a.writes.longest_gap, a.reads.longest_gap), (None, None));
         assert_eq!(a.outages, []);
         assert_eq!(a.writes.ok.len(), 100);

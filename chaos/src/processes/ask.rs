@@ -41,11 +41,7 @@ impl Asker {
         request
     }
 
-    pub(super) async fn put(
-        &self,
-        keyspace: &str,
-        (key, value): (&str, &str),
-    ) -> Told<wire::Receipt> {
+    pub(super) async fn put(&self, keyspace: &str, key: &str, value: &str) -> Told<wire::Receipt> {
         let put = wire::Put {
             key: key.to_owned().into(),
             value: value.to_owned().into(),

@@ -144,7 +144,7 @@ async fn experiment_in(args: &BankArgs, folder: &Path) -> Result<Judgement, Stri
         write(path, &run).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
     }
     summary(&run);
-    Ok(judge(run, (&session, disturbed)))
+    Ok(judge(run, &session, disturbed))
 }
 
 async fn start(args: &BankArgs, folder: &Path) -> Result<Cluster, String> {
@@ -202,7 +202,7 @@ fn summary(run: &BankRun) {
     }
 }
 
-fn judge(run: BankRun, (session, disturbed): (&Session, Result<(), String>)) -> Judgement {
+fn judge(run: BankRun, session: &Session, disturbed: Result<(), String>) -> Judgement {
     let finding = |anomaly, what| Finding::new(anomaly, session.now_ns(), what);
     let strange = session.strange().into_iter();
     let mut findings: Vec<Finding> = strange

@@ -26,7 +26,8 @@ pub(super) struct MaximalRate {
 
 /// Finds both rates.
 pub(super) async fn maximal_rate(
-    (zones, puts): (&Zones, &Puts),
+    zones: &Zones,
+    puts: &Puts,
     in_flight: usize,
     seconds: u64,
 ) -> Result<MaximalRate, String> {

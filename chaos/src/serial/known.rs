@@ -51,7 +51,7 @@ impl<'a> Known<'a> {
                 is_last: true,
             };
             if let Some(first) = self.sources.insert((op.key(), value), source) {
-                wrong.push(self.reused(first.txn, number, (op.key(), value)));
+                wrong.push(self.reused(first.txn, number, op.key(), value));
             }
             let before = last.insert(op.key(), value);
             if let Some(earlier) = before.and_then(|value| self.sources.get_mut(&(op.key(), value)))
@@ -62,7 +62,7 @@ impl<'a> Known<'a> {
         wrong
     }
 
-    fn reused(&self, first: usize, second: usize, (key, value): (u64, u64)) -> Finding {
+    fn reused(&self, first: usize, second: usize, key: u64, value: u64) -> Finding {
         let message = format!(
             "invalid history: written values must be unique, but {value} was written to key {key} twice"
         );

@@ -108,7 +108,7 @@ pub fn check(key: &str, operations: &[Operation], name: &dyn Fn(u64) -> String) 
         if !returns {
             search.open.insert(number);
         } else if let Err(end) = search.returned(number) {
-            return search.verdict(end, (key, number), name);
+            return search.verdict(end, key, number, name);
         }
     }
     Verdict::Linearizable
@@ -166,12 +166,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn verdict(
-        &self,
-        end: End,
-        (key, number): (&str, usize),
-        name: &dyn Fn(u64) -> String,
-    ) -> Verdict {
+    fn verdict(&self, end: End, key: &str, number: usize, name: &dyn Fn(u64) -> String) -> Verdict {
         let returned = self.operations.get(number);
         let (End::NoOrder, Some(returned)) = (end, returned) else {
             return Verdict::Undecided;

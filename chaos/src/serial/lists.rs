@@ -147,7 +147,7 @@ impl<'a> List<'a> {
     }
 
     fn check(&self, key: u64, known: &Known<'_>) -> Vec<Finding> {
-        let mut wrong = Self::check_elements(key, (self.reader(), self.order), known);
+        let mut wrong = Self::check_elements(key, self.reader(), self.order, known);
         if let Some((number, read)) = self.strays().next() {
             let message = format!(
                 "key {key} was read in two incompatible orders: {read:?} and {:?}",
@@ -158,7 +158,7 @@ impl<'a> List<'a> {
                 &[number, self.reader()],
                 message,
             ));
-            wrong.extend(Self::check_elements(key, (number, read), known));
+            wrong.extend(Self::check_elements(key, number, read, known));
         }
         wrong.extend(self.check_ends(key, known));
         wrong.extend(self.check_lost(key, known));
@@ -166,11 +166,7 @@ impl<'a> List<'a> {
     }
 
     /// Elements that nobody wrote, that stand twice, or that were taken back.
-    fn check_elements(
-        key: u64,
-        (reader, read): (usize, &[u64]),
-        known: &Known<'_>,
-    ) -> Vec<Finding> {
+    fn check_elements(key: u64, reader: usize, read: &[u64], known: &Known<'_>) -> Vec<Finding> {
         let mut met = BTreeSet::new();
         let mut wrong = Vec::new();
         for (place, value) in read.iter().enumerate() {
@@ -192,12 +188,7 @@ impl<'a> List<'a> {
                     source.txn
                 );
                 wrong.push(known.finding(Anomaly::G1a, &[source.txn, reader], message));
-                wrong.extend(updated(
-                    key,
-                    (source.txn, *value),
-                    read.get(place + 1),
-                    known,
-                ));
+                wrong.extend(updated(key, source.txn, *value, read.get(place + 1), known));
             }
         }
         wrong
@@ -251,10 +242,7 @@ impl<'a> List<'a> {
         };
         for (from, to) in self.order.iter().zip(self.order.iter().skip(1)) {
             if let (Some(earlier), Some(later)) = (writer(*from), writer(*to)) {
-                graph.link(
-                    earlier,
-                    link(Kind::Ww, later, (key, Some(*from), Some(*to))),
-                );
+                graph.link(earlier, link(Kind::Ww, later, key, Some(*from), Some(*to)));
             }
         }
         let unread = Unread::new(key, self, known, graph);
@@ -263,7 +251,7 @@ impl<'a> List<'a> {
             .last()
             .and_then(|last| Some((*last, writer(*last)?)))
         {
-            unread.follow(graph, earlier, (Kind::Ww, Some(last)));
+            unread.follow(graph, earlier, Kind::Ww, Some(last));
         }
         for (number, base) in self
             .bases
@@ -272,15 +260,15 @@ impl<'a> List<'a> {
         {
             let last = base.last().copied();
             if let Some(earlier) = last.and_then(writer) {
-                graph.link(earlier, link(Kind::Wr, *number, (key, last, None)));
+                graph.link(earlier, link(Kind::Wr, *number, key, last, None));
             }
             match self.order.get(base.len()) {
                 Some(next) => {
                     if let Some(later) = writer(*next) {
-                        graph.link(*number, link(Kind::Rw, later, (key, last, Some(*next))));
+                        graph.link(*number, link(Kind::Rw, later, key, last, Some(*next)));
                     }
                 }
-                None => unread.follow(graph, *number, (Kind::Rw, last)),
+                None => unread.follow(graph, *number, Kind::Rw, last),
             }
         }
     }
@@ -318,15 +306,15 @@ impl Unread {
     }
 
     /// Puts them behind a transaction; over the relay, unless that leads back to it.
-    fn follow(&self, graph: &mut Builder, earlier: usize, (kind, value): (Kind, Option<u64>)) {
+    fn follow(&self, graph: &mut Builder, earlier: usize, kind: Kind, value: Option<u64>) {
         if !self.first.contains_key(&earlier) {
             if let Some(relay) = self.relay {
-                graph.link(earlier, link(kind, relay, (self.key, value, None)));
+                graph.link(earlier, link(kind, relay, self.key, value, None));
             }
             return;
         }
         for (later, to) in &self.first {
-            graph.link(earlier, link(kind, *later, (self.key, value, Some(*to))));
+            graph.link(earlier, link(kind, *later, self.key, value, Some(*to)));
         }
     }
 }
@@ -334,7 +322,8 @@ impl Unread {
 /// An effective append right after one without effect.
 fn updated(
     key: u64,
-    (failed, value): (usize, u64),
+    failed: usize,
+    value: u64,
     next: Option<&u64>,
     known: &Known<'_>,
 ) -> Option<Finding> {
@@ -349,7 +338,7 @@ fn updated(
     Some(known.finding(Anomaly::DirtyUpdate, &[failed, later], message))
 }
 
-const fn link(kind: Kind, to: usize, (key, from, value): (u64, Option<u64>, Option<u64>)) -> Link {
+const fn link(kind: Kind, to: usize, key: u64, from: Option<u64>, value: Option<u64>) -> Link {
     Link {
         to,
         kind,

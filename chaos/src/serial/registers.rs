@@ -219,21 +219,18 @@ impl<'a, 'b> Versions<'a, 'b> {
     fn link_access(&mut self, access: &Access, graph: &mut Builder) {
         if let Some(value) = access.written {
             let relay = self.relay(Some(value), graph);
-            graph.link(
-                access.txn,
-                self.values(Kind::Ww, relay, (Some(value), None)),
-            );
+            graph.link(access.txn, self.values(Kind::Ww, relay, Some(value), None));
         }
         let Some(version) = access.read else {
             return;
         };
         if let Some(writer) = version.and_then(|value| self.writers.get(&value)) {
-            graph.link(*writer, self.values(Kind::Wr, access.txn, (version, None)));
+            graph.link(*writer, self.values(Kind::Wr, access.txn, version, None));
         }
         // Who replaced what it read stands behind itself in no order: the others follow it as its own version's.
         if access.written.is_none() && self.is_known(version) {
             let relay = self.relay(version, graph);
-            graph.link(access.txn, self.values(Kind::Rw, relay, (version, None)));
+            graph.link(access.txn, self.values(Kind::Rw, relay, version, None));
         }
     }
 
@@ -245,7 +242,7 @@ impl<'a, 'b> Versions<'a, 'b> {
         *self.after.entry(version).or_insert_with(|| graph.relay())
     }
 
-    fn values(&self, kind: Kind, to: usize, (from, value): (Version, Version)) -> Link {
+    fn values(&self, kind: Kind, to: usize, from: Version, value: Version) -> Link {
         Link {
             to,
             kind,
@@ -299,7 +296,7 @@ impl<'a, 'b> Versions<'a, 'b> {
             for ((earlier, _), (later, written)) in all.iter().zip(all.iter().cycle().skip(1)) {
                 graph.link(
                     *earlier,
-                    self.values(Kind::Rw, *later, (*read, Some(*written))),
+                    self.values(Kind::Rw, *later, *read, Some(*written)),
                 );
             }
         }
@@ -343,7 +340,7 @@ impl<'a, 'b> Versions<'a, 'b> {
                 .skip(from)
                 .take_while(|(begin, _, _)| *begin <= until);
             for (_, later, written) in writes.take(OVERTAKEN_MAX) {
-                let link = self.values(Kind::Rw, *later, (version, Some(*written)));
+                let link = self.values(Kind::Rw, *later, version, Some(*written));
                 graph.link(access.txn, Link { layer, ..link });
             }
         }

@@ -11,7 +11,7 @@ pub struct Arrivals(BTreeMap<(ShardId, Dot), Vec<(usize, u64)>>);
 
 impl Arrivals {
     /// A node of a zone, from 0, has applied an effect.
-    pub fn note(&mut self, now: u64, zone: usize, (group, dot): (GroupId, Dot)) {
+    pub fn note(&mut self, now: u64, zone: usize, group: GroupId, dot: Dot) {
         let seen = self.0.entry((group.shard, dot)).or_default();
         if seen.iter().all(|(other, _)| *other != zone) {
             seen.push((zone, now));
@@ -48,10 +48,10 @@ mod tests {
         let dot = |counter| Dot::new(Incarnation::new(ZoneId(1), 1), counter);
         let group = GroupId::default();
         for (counter, made) in [(1, 10), (2, 20)] {
-            arrivals.note(made, 0, (group, dot(counter)));
+            arrivals.note(made, 0, group, dot(counter));
         }
-        arrivals.note(50, 1, (group, dot(1)));
-        arrivals.note(60, 1, (group, dot(1)));
+        arrivals.note(50, 1, group, dot(1));
+        arrivals.note(60, 1, group, dot(1));
         assert_eq!(arrivals.lag_ns(0, &[5, 15, 99]), [0, 0, 0]);
         assert_eq!(arrivals.lag_ns(1, &[5, 15, 40, 55]), [0, 5, 30, 35]);
     }

@@ -32,7 +32,8 @@ pub struct SimDisk {
 }
 
 fn opened(
-    (records, files): (&Arc<MemoryEngine>, &Arc<MemoryFiles>),
+    records: &Arc<MemoryEngine>,
+    files: &Arc<MemoryFiles>,
     planted: PlantedBugs,
 ) -> Arc<ApartEngine> {
     let options = ValueOptions {
@@ -62,7 +63,7 @@ impl SimDisk {
     pub fn new(planted: PlantedBugs) -> Self {
         let (records, files) = (Arc::default(), Arc::default());
         Self {
-            engine: opened((&records, &files), planted),
+            engine: opened(&records, &files, planted),
             records,
             files,
             planted,
@@ -139,6 +140,6 @@ impl SimDisk {
 
     fn restart(&mut self) {
         self.files.crash();
-        self.engine = opened((&self.records, &self.files), self.planted);
+        self.engine = opened(&self.records, &self.files, self.planted);
     }
 }

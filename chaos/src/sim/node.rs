@@ -180,7 +180,8 @@ impl SimNode {
             zone: zone_id(scenario.topology.zone_of(node)),
             disk: SimDisk::new(scenario.planted),
             clock: Times::new(
-                (id, scenario.topology.nodes()),
+                id,
+                scenario.topology.nodes(),
                 NodeClock::new(&scenario.faults, streams.stream("clock", index)),
                 scenario.planted,
             ),
@@ -204,7 +205,9 @@ impl SimNode {
 
     /// A machine that was added to the cluster: at this position, as this node, with this number of starts behind it.
     pub fn joining(
-        (node, id, boot): (usize, NodeId, u64),
+        node: usize,
+        id: NodeId,
+        boot: u64,
         scenario: &Scenario,
         catalog: &Catalog,
     ) -> Self {
@@ -212,7 +215,8 @@ impl SimNode {
         let mut machine = Self::new(node, scenario, streams);
         (machine.id, machine.boot) = (id, boot);
         machine.clock = Times::new(
-            (id, catalog.nodes.len()),
+            id,
+            catalog.nodes.len(),
             NodeClock::new(&scenario.faults, streams.stream("clock", id.0)),
             scenario.planted,
         );
@@ -273,7 +277,8 @@ impl SimNode {
     pub fn read_released(
         &self,
         core: usize,
-        (released, shards): (&ReleasedRead, u16),
+        released: &ReleasedRead,
+        shards: u16,
     ) -> Result<Answer, Error> {
         match self.slots.get(core) {
             Some(slot) => slot.core.read_released(released, shards),
@@ -488,7 +493,7 @@ impl SimNode {
                 slot.writing = Some(Writing { turn, applied });
                 Next::Write(self.sync_ns())
             }
-            Durability::Buffered => self.write(core, virtual_ns, (turn, Vec::new()), out),
+            Durability::Buffered => self.write(core, virtual_ns, turn, Vec::new(), out),
         }
     }
 
@@ -501,14 +506,15 @@ impl SimNode {
         else {
             return Next::Idle;
         };
-        self.write(core, virtual_ns, (turn, applied), out)
+        self.write(core, virtual_ns, turn, applied, out)
     }
 
     fn write(
         &mut self,
         core: usize,
         virtual_ns: u64,
-        (turn, applied): (Turn, Vec<Observation>),
+        turn: Turn,
+        applied: Vec<Observation>,
         out: &mut Outputs,
     ) -> Next {
         let now = self.clock.now(virtual_ns);

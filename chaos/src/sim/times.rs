@@ -30,7 +30,7 @@ pub struct Times {
 
 impl Times {
     /// Those of one of so many nodes, not started yet.
-    pub fn new((node, nodes): (NodeId, usize), machine: NodeClock, planted: PlantedBugs) -> Self {
+    pub fn new(node: NodeId, nodes: usize, machine: NodeClock, planted: PlantedBugs) -> Self {
         Self {
             node,
             nodes,

@@ -10,7 +10,7 @@ use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
 use meridian_core::config::PlantedBugs;
 
-fn report((seed, mode): (u64, Mode), topology: Topology, planted: PlantedBugs) -> Report {
+fn report(seed: u64, mode: Mode, topology: Topology, planted: PlantedBugs) -> Report {
     let options = Options {
         seed,
         seconds: 30,
@@ -29,7 +29,7 @@ fn report((seed, mode): (u64, Mode), topology: Topology, planted: PlantedBugs) -
 
 /// Runs seeds that keep every promise; gives the number of names that moved.
 fn moved(seeds: std::ops::Range<u64>, mode: Mode, topology: Topology) -> u64 {
-    let reports = seeds.map(|seed| report((seed, mode), topology, PlantedBugs::default()));
+    let reports = seeds.map(|seed| report(seed, mode, topology, PlantedBugs::default()));
     let moved = reports.map(|report| {
         let details = report.violation.as_ref();
         let details = details.map(|found| found.details.join("\n"));
@@ -85,7 +85,7 @@ fn what_was_read_of_one_log_does_not_fit_the_next() {
 /// The first of some seeds that finds a planted bug, and what it finds.
 fn finding(planted: PlantedBugs) -> String {
     let found = (1..=40)
-        .map(|seed| report((seed, Mode::Async), Topology::THREE_BY_ONE, planted))
+        .map(|seed| report(seed, Mode::Async, Topology::THREE_BY_ONE, planted))
         .find(|report| report.violation.is_some());
     found.as_ref().and_then(Report::line).unwrap_or_default()
 }
@@ -134,7 +134,7 @@ fn anti_entropy_that_a_move_overtakes_does_not_wait_for_ever() {
     assert_eq!(run_of(9, Mode::Snapshot, Topology::THREE_BY_THREE), None);
 }
 
-fn line_of_sync((seed, topology): (u64, Topology)) -> Option<String> {
+fn line_of_sync(seed: u64, topology: Topology) -> Option<String> {
     let options = Options {
         seed,
         seconds: 60,
@@ -155,14 +155,14 @@ fn line_of_sync((seed, topology): (u64, Topology)) -> Option<String> {
 /// the replica id that had forgotten everything (3667). A last write outlived the memory for its op id (297).
 #[test]
 fn a_zone_whose_disks_are_lost_during_an_alter_begins_no_group_again() {
-    assert_eq!(line_of_sync((297, Topology::THREE_BY_THREE)), None);
-    assert_eq!(line_of_sync((3667, Topology::THREE_BY_THREE)), None);
+    assert_eq!(line_of_sync(297, Topology::THREE_BY_THREE), None);
+    assert_eq!(line_of_sync(3667, Topology::THREE_BY_THREE), None);
 }
 
 /// A zone had said that it has everything, lost its disks before the name moved, and served without.
 #[test]
 fn a_zone_whose_disks_are_lost_before_the_name_moves_serves_nothing_until_it_has_it_back() {
-    assert_eq!(line_of_sync((2258, Topology::THREE_BY_ONE)), None);
+    assert_eq!(line_of_sync(2258, Topology::THREE_BY_ONE), None);
 }
 
 #[test]

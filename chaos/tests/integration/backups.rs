@@ -12,7 +12,7 @@ use meridian_core::config::PlantedBugs;
 /// Seeds tried for a planted bug.
 const SEEDS_MAX: u64 = 40;
 
-fn report((seed, mode): (u64, Mode), topology: Topology, planted: PlantedBugs) -> Report {
+fn report(seed: u64, mode: Mode, topology: Topology, planted: PlantedBugs) -> Report {
     let options = Options {
         seed,
         seconds: 30,
@@ -34,7 +34,7 @@ fn expect_kept(seeds: std::ops::Range<u64>, mode: Mode, topology: Topology) {
     let (mut increments, mut restored) = (0, 0);
     let count = seeds.end - seeds.start;
     for seed in seeds {
-        let report = report((seed, mode), topology, PlantedBugs::default());
+        let report = report(seed, mode, topology, PlantedBugs::default());
         let details = report.violation.as_ref();
         let details = details.map(|found| found.details.join("\n"));
         let details = details.unwrap_or_default();
@@ -65,7 +65,7 @@ fn backups_of_a_snapshot_keyspace_are_one_cut_and_restored_in_every_zone() {
 /// What is said of the first seed in which a bug shows.
 fn first_found(planted: PlantedBugs) -> Option<Report> {
     (1..=SEEDS_MAX)
-        .map(|seed| report((seed, Mode::Async), Topology::THREE_BY_ONE, planted))
+        .map(|seed| report(seed, Mode::Async, Topology::THREE_BY_ONE, planted))
         .find(|report| report.violation.is_some())
 }
 

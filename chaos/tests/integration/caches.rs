@@ -12,7 +12,7 @@ use meridian_core::config::PlantedBugs;
 /// Seeds tried for a planted bug: one in ten or twenty finds it, the first of these among them.
 const SEEDS: std::ops::Range<u64> = 19..80;
 
-fn report((seed, mode): (u64, Mode), planted: PlantedBugs) -> Report {
+fn report(seed: u64, mode: Mode, planted: PlantedBugs) -> Report {
     let options = Options {
         seed,
         seconds: 20,
@@ -34,7 +34,7 @@ fn caches_are_told_of_every_change_in_each_mode() {
     for mode in [Mode::Async, Mode::Sync, Mode::Snapshot] {
         let mut touched = 0;
         for seed in 1..=3 {
-            let report = report((seed, mode), PlantedBugs::default());
+            let report = report(seed, mode, PlantedBugs::default());
             assert!(report.violation.is_none(), "{:?}", report.line());
             touched += report.stats.keys_touched;
         }
@@ -44,7 +44,7 @@ fn caches_are_told_of_every_change_in_each_mode() {
 
 #[test]
 fn keys_that_change_in_silence_are_found() {
-    let mut reports = SEEDS.map(|seed| report((seed, Mode::Async), Plant::CompareInSilence.bugs()));
+    let mut reports = SEEDS.map(|seed| report(seed, Mode::Async, Plant::CompareInSilence.bugs()));
     let found = reports.find_map(|report| report.violation).unwrap();
     assert_eq!(found.check, "caches", "{}", found.message);
 }

@@ -12,7 +12,7 @@ use meridian_core::config::PlantedBugs;
 /// Seeds tried for a planted bug.
 const SEEDS_MAX: usize = 60;
 
-fn report((seed, mode): (u64, Mode), topology: Topology, planted: PlantedBugs) -> Report {
+fn report(seed: u64, mode: Mode, topology: Topology, planted: PlantedBugs) -> Report {
     let options = Options {
         seed,
         seconds: 30,
@@ -33,7 +33,7 @@ fn report((seed, mode): (u64, Mode), topology: Topology, planted: PlantedBugs) -
 fn changes(seeds: &[u64], mode: Mode, topology: Topology) -> u64 {
     let reports = seeds
         .iter()
-        .map(|seed| report((*seed, mode), topology, PlantedBugs::default()));
+        .map(|seed| report(*seed, mode, topology, PlantedBugs::default()));
     let changes = reports.map(|report| {
         assert_eq!(report.line(), None);
         let faults = &report.stats.faults;
@@ -46,7 +46,7 @@ fn changes(seeds: &[u64], mode: Mode, topology: Topology) -> u64 {
 fn expect_found(planted: PlantedBugs, from: u64) {
     let mut seeds = (from..).take(SEEDS_MAX);
     let is_found = |seed| {
-        let report = report((seed, Mode::Async), Topology::ONE_BY_FIVE, planted);
+        let report = report(seed, Mode::Async, Topology::ONE_BY_FIVE, planted);
         report.violation.is_some()
     };
     assert!(seeds.any(is_found), "{SEEDS_MAX} seeds did not find it");
@@ -179,7 +179,7 @@ fn a_group_that_is_founded_anew_while_others_have_everything_is_found() {
         ..PlantedBugs::default()
     };
     let mut seeds = (1..).take(SEEDS_MAX);
-    let run = |seed| report((seed, Mode::Async), Topology::THREE_BY_THREE, planted);
+    let run = |seed| report(seed, Mode::Async, Topology::THREE_BY_THREE, planted);
     assert!(seeds.any(|seed| run(seed).violation.is_some()));
 }
 
@@ -190,7 +190,7 @@ fn a_mirror_that_moves_to_nodes_without_it_is_found() {
         ..PlantedBugs::default()
     };
     let mut seeds = (3..).take(SEEDS_MAX);
-    let run = |seed| report((seed, Mode::Snapshot), Topology::THREE_BY_THREE, planted);
+    let run = |seed| report(seed, Mode::Snapshot, Topology::THREE_BY_THREE, planted);
     let found = seeds.find_map(|seed| run(seed).line()).unwrap_or_default();
     assert!(found.contains("check=mirrors"), "not found: {found:?}");
 }

@@ -62,7 +62,7 @@ const NO_BUGS: PlantedBugs = PlantedBugs {
 /// Seconds of load in which a bug of transactions is looked for: most need a node to die at the right stage.
 const TRANSACTION_SECONDS: u64 = 60;
 
-fn report_of((seed, seconds): (u64, u64), topology: Topology, planted: PlantedBugs) -> Report {
+fn report_of(seed: u64, seconds: u64, topology: Topology, planted: PlantedBugs) -> Report {
     run(
         Options {
             seed,
@@ -86,7 +86,7 @@ const OPERATIONS_MIN: u64 = 400;
 
 /// Runs a seed, expects no violation, and returns the number of completed operations.
 fn completed_without_violation(seed: u64, seconds: u64, topology: Topology) -> u64 {
-    let report = report_of((seed, seconds), topology, NO_BUGS);
+    let report = report_of(seed, seconds, topology, NO_BUGS);
     let details = report
         .violation
         .as_ref()
@@ -130,7 +130,7 @@ fn expect_found(topology: Topology, planted: PlantedBugs) {
 /// The same, in runs of so many seconds.
 fn expect_found_in(seconds: u64, topology: Topology, planted: PlantedBugs) {
     let found = (1..=SEEDS_MAX)
-        .map(|seed| report_of((seed, seconds), topology, planted))
+        .map(|seed| report_of(seed, seconds, topology, planted))
         .find(|report| report.violation.is_some());
     let line = found.as_ref().and_then(Report::line).unwrap_or_default();
     assert!(
@@ -157,14 +157,14 @@ fn one_zone_keeps_every_promise_through_faults() {
 /// A delete was dropped everywhere, and a later write's context covers what it had replaced, as that is folded.
 #[test]
 fn a_context_folded_over_a_dropped_delete_is_no_fault() {
-    let report = report_of((4832, 60), Topology::THREE_BY_THREE, NO_BUGS);
+    let report = report_of(4832, 60, Topology::THREE_BY_THREE, NO_BUGS);
     assert_eq!(report.line(), None);
 }
 
 /// A bounded read shows a version written after a delete, with less context, once the delete was dropped everywhere.
 #[test]
 fn a_version_that_came_after_a_dropped_delete_is_not_stale() {
-    let report = report_of((20_524, 60), Topology::THREE_BY_THREE, NO_BUGS);
+    let report = report_of(20_524, 60, Topology::THREE_BY_THREE, NO_BUGS);
     assert_eq!(report.line(), None);
 }
 

@@ -26,7 +26,7 @@ impl Write for Shared {
     }
 }
 
-fn trace_of((seed, alters): (u64, Alters), topology: Topology) -> Vec<u8> {
+fn trace_of(seed: u64, alters: Alters, topology: Topology) -> Vec<u8> {
     let shared = Shared::default();
     let options = Options {
         seed,
@@ -53,11 +53,14 @@ fn trace_of((seed, alters): (u64, Alters), topology: Topology) -> Vec<u8> {
 }
 
 fn check(seed: u64, topology: Topology) {
-    check_of((seed, Alters::Never), topology);
+    check_of(seed, Alters::Never, topology);
 }
 
-fn check_of(seed: (u64, Alters), topology: Topology) {
-    let (first, again) = (trace_of(seed, topology), trace_of(seed, topology));
+fn check_of(seed: u64, alters: Alters, topology: Topology) {
+    let (first, again) = (
+        trace_of(seed, alters, topology),
+        trace_of(seed, alters, topology),
+    );
     let lines = first
         .split(|byte| *byte == b'\n')
         .zip(again.split(|byte| *byte == b'\n'));
@@ -89,13 +92,13 @@ fn a_seed_gives_the_same_trace_twice_in_one_zone() {
 
 #[test]
 fn a_seed_gives_the_same_trace_twice_while_the_keyspace_is_altered() {
-    check_of((16, Alters::Always), Topology::THREE_BY_ONE);
+    check_of(16, Alters::Always, Topology::THREE_BY_ONE);
 }
 
 #[test]
 fn two_seeds_give_different_traces() {
     assert_ne!(
-        trace_of((14, Alters::Never), Topology::ONE_BY_THREE),
-        trace_of((15, Alters::Never), Topology::ONE_BY_THREE)
+        trace_of(14, Alters::Never, Topology::ONE_BY_THREE),
+        trace_of(15, Alters::Never, Topology::ONE_BY_THREE)
     );
 }

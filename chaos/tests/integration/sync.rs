@@ -14,10 +14,10 @@ use meridian_core::config::PlantedBugs;
 const SECONDS: u64 = 20;
 
 fn report(seed: u64, topology: Topology, planted: PlantedBugs) -> Report {
-    report_of((seed, SECONDS), topology, planted)
+    report_of(seed, SECONDS, topology, planted)
 }
 
-fn report_of((seed, seconds): (u64, u64), topology: Topology, planted: PlantedBugs) -> Report {
+fn report_of(seed: u64, seconds: u64, topology: Topology, planted: PlantedBugs) -> Report {
     run(
         Options {
             seed,
@@ -75,25 +75,21 @@ fn a_zone_whose_disks_are_lost_takes_nothing_acknowledged_with_it() {
 /// A replica had taken a Raft snapshot, and its answer was lost: the leader offered snapshots for ever.
 #[test]
 fn a_raft_snapshot_that_is_offered_again_is_answered() {
-    let report = report_of((1638, 60), Topology::THREE_BY_THREE, PlantedBugs::default());
+    let report = report_of(1638, 60, Topology::THREE_BY_THREE, PlantedBugs::default());
     assert_eq!(report.line(), None);
 }
 
 /// A write of unknown outcome stood in the log after the restart, and was acknowledged.
 #[test]
 fn what_a_failed_write_left_in_the_log_counts_as_durable() {
-    let report = report_of((26, 60), Topology::THREE_BY_ONE, PlantedBugs::default());
+    let report = report_of(26, 60, Topology::THREE_BY_ONE, PlantedBugs::default());
     assert_eq!(report.line(), None);
 }
 
 /// A node that had lost its disk joined its group while no Raft snapshot could reach it, and said that it held nothing of a key.
 #[test]
 fn a_replica_without_its_first_raft_snapshot_is_not_asked_what_it_holds() {
-    let report = report_of(
-        (40_668, 60),
-        Topology::THREE_BY_THREE,
-        PlantedBugs::default(),
-    );
+    let report = report_of(40_668, 60, Topology::THREE_BY_THREE, PlantedBugs::default());
     assert_eq!(report.line(), None);
 }
 

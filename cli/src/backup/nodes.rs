@@ -101,7 +101,8 @@ pub(super) async fn silent(admin: &Admin, zones: &[String]) -> Vec<String> {
 /// What is told of a keyspace that is in such zones alone.
 pub(super) fn silence(zone: &str) -> Error {
     error(
-        (UNAVAILABLE, reason::UNREACHABLE),
+        UNAVAILABLE,
+        reason::UNREACHABLE,
         format!("the keyspace is assigned to zone {zone}, but no node in that zone is reachable"),
     )
 }
@@ -109,7 +110,8 @@ pub(super) fn silence(zone: &str) -> Error {
 /// What is told of a zone without nodes.
 fn nobody(zone: &str) -> Error {
     error(
-        (UNAVAILABLE, reason::UNREACHABLE),
+        UNAVAILABLE,
+        reason::UNREACHABLE,
         format!("zone {zone} has no nodes"),
     )
 }
@@ -117,12 +119,13 @@ fn nobody(zone: &str) -> Error {
 /// A node has answered what the contract does not allow.
 pub(super) fn bad_answer(what: &str) -> Error {
     error(
-        (INTERNAL, reason::BAD_ANSWER),
+        INTERNAL,
+        reason::BAD_ANSWER,
         format!("a node returned an invalid {what}"),
     )
 }
 
-fn error((code, reason): (i32, &str), message: String) -> Error {
+fn error(code: i32, reason: &str, message: String) -> Error {
     Error::from(kv::Error {
         code,
         reason: reason.to_owned(),

@@ -51,7 +51,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> Outcome 
             Some(_) => args.policy.clone(),
             None => of_several(&args.policy, &was.mode),
         };
-        let mut policy = settled((&from.name, was), &said, &site.cluster.zones)?;
+        let mut policy = settled(&from.name, was, &said, &site.cluster.zones)?;
         site.refuse_unfit(&from.name, &policy)?;
         let is_free = args.policy.zones.is_empty();
         let without = is_free.then(|| site.leave_out_silent(&mut policy));
@@ -67,7 +67,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> Outcome 
             policy: lasting(policy),
             without: Vec::new(),
         };
-        rehearsed.push(Box::pin(one(app, (&dest, &site), plan, &mut signals)).await?);
+        rehearsed.push(Box::pin(one(app, &dest, &site, plan, &mut signals)).await?);
     }
     let age = Duration::from_millis(now_ms.saturating_sub(oldest_ms));
     tell(app, &manifest, &rehearsed, age)?;
@@ -97,7 +97,8 @@ fn name_of(keyspace: &str) -> String {
 /// Restores a keyspace, compares it, and deletes it, whatever came out.
 async fn one(
     app: &mut App<'_>,
-    (dest, site): (&Dest, &Site),
+    dest: &Dest,
+    site: &Site,
     plan: Plan<'_>,
     signals: &mut Signals,
 ) -> Result<Rehearsed, Failure> {
@@ -115,7 +116,7 @@ async fn one(
     let begun_at = Instant::now();
     let rehearsing = async {
         let ends = Ends::LiftedWithin(REHEARSAL_MAX_MS);
-        let restored = Box::pin(fill((dest, site), &bar, (&plans, ends), &mut begun)).await?;
+        let restored = Box::pin(fill(dest, site, &bar, &plans, ends, &mut begun)).await?;
         let mut filled = Filled::default();
         for one in restored {
             Box::pin(site.end(&one)).await?;

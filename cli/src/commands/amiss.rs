@@ -197,7 +197,8 @@ fn after_disk_loss(
 
 /// What a node of a zone says of a keyspace that is not as it should be, a line each.
 pub(super) fn warnings(
-    (node, zone): (&str, &str),
+    node: &str,
+    zone: &str,
     status: &wire::KeyspaceStatus,
     topology: &wire::TopologyResponse,
     answers: &[&wire::StatusResponse],
@@ -318,7 +319,7 @@ mod tests {
             ..wire::KeyspaceStatus::default()
         };
         let topology = wire::TopologyResponse::default();
-        assert!(warnings(("n1", "b"), &well, &topology, &[]).is_empty());
+        assert!(warnings("n1", "b", &well, &topology, &[]).is_empty());
         let ill = wire::KeyspaceStatus {
             degraded_zones: vec!["a".to_owned()],
             breach_lag_ms: 7_000,
@@ -326,7 +327,7 @@ mod tests {
             locks_from_ms: 1_800_000_000_000,
             ..well
         };
-        let said = warnings(("n1", "b"), &ill, &topology, &[]).concat();
+        let said = warnings("n1", "b", &ill, &topology, &[]).concat();
         assert!(
             said.contains("k is degraded: it acknowledges writes without waiting for a"),
             "{said}"

@@ -196,10 +196,7 @@ fn as_text(topology: &wire::TopologyResponse, nodes: &[Answered]) -> String {
         );
         for keyspace in answer.iter().flat_map(|status| &status.keyspaces) {
             text.extend(warnings(
-                (&node.node, &node.zone),
-                keyspace,
-                topology,
-                &statuses,
+                &node.node, &node.zone, keyspace, topology, &statuses,
             ));
         }
         for difference in answer.iter().flat_map(|status| &status.differences) {

@@ -137,7 +137,7 @@ impl Copies {
     }
 
     /// The copies without which others could not do while this node of a zone is restarted: those of shards that have one there.
-    pub(super) fn needed_beside(&self, (zone, node): (&str, &str), sync: &[&str]) -> Vec<String> {
+    pub(super) fn needed_beside(&self, zone: &str, node: &str, sync: &[&str]) -> Vec<String> {
         let mut lacking: BTreeMap<&str, u32> = BTreeMap::new();
         for ((of_zone, of, keyspace), copies) in &self.missing {
             let is_beside =
@@ -331,9 +331,9 @@ mod tests {
     #[test]
     fn a_node_can_be_restarted_while_only_other_zones_lack_something() {
         let copies = judge(&[Some(status(7, 4, &[("n3", 4)]))]);
-        assert_eq!(copies.needed_beside(("a", "n1"), &[]).len(), 1);
-        assert!(copies.needed_beside(("a", "n3"), &[]).is_empty());
-        assert!(copies.needed_beside(("b", "n9"), &[]).is_empty());
-        assert_eq!(copies.needed_beside(("b", "n9"), &["k"]).len(), 1);
+        assert_eq!(copies.needed_beside("a", "n1", &[]).len(), 1);
+        assert!(copies.needed_beside("a", "n3", &[]).is_empty());
+        assert!(copies.needed_beside("b", "n9", &[]).is_empty());
+        assert_eq!(copies.needed_beside("b", "n9", &["k"]).len(), 1);
     }
 }

@@ -47,7 +47,7 @@ pub(super) async fn run(app: &mut App<'_>, args: &DeleteArgs) -> Outcome {
     });
     let level = args.write.write_level.unwrap_or_default();
     let mut deleted = Deleted::default();
-    let read = deleted.all(app.out, &client, (scan, level)).await;
+    let read = deleted.all(app.out, &client, scan, level).await;
     deleted.report(app.out, read)
 }
 
@@ -63,7 +63,8 @@ impl Deleted {
         &mut self,
         out: &mut Out,
         client: &Client,
-        (mut scan, level): (Scan, WriteLevel),
+        mut scan: Scan,
+        level: WriteLevel,
     ) -> Result<(), Error> {
         while let Some(page) = scan.next_page().await? {
             let keys = page.entries.into_iter();

@@ -53,7 +53,7 @@ pub(super) async fn ask(
 pub(super) async fn run(app: &mut App<'_>, admin: &Admin, args: DrainArgs) -> Outcome {
     let name = args.name;
     if args.for_restart {
-        return Box::pin(rest(app, admin, (&name, args.wait))).await;
+        return Box::pin(rest(app, admin, &name, args.wait)).await;
     }
     let shrinks = fewer_copies(&topology(admin).await?, &name);
     ask(app, admin, &name, false).await?;
@@ -107,7 +107,7 @@ pub(super) async fn settle(
 }
 
 /// Has a node hand over what others can lead, once they can do without it.
-async fn rest(app: &mut App<'_>, admin: &Admin, (name, wait): (&str, Duration)) -> Outcome {
+async fn rest(app: &mut App<'_>, admin: &Admin, name: &str, wait: Duration) -> Outcome {
     let node = admin.nodes().into_iter().find(|node| node.node == name);
     let node = node.ok_or_else(|| {
         Failure::usage(format!(
@@ -120,7 +120,7 @@ async fn rest(app: &mut App<'_>, admin: &Admin, (name, wait): (&str, Duration)) 
             .iter()
             .filter(|found| found.mode == "sync");
         let sync: Vec<&str> = sync.map(|found| found.name.as_str()).collect();
-        let needed = copies.needed_beside((&node.zone, name), &sync);
+        let needed = copies.needed_beside(&node.zone, name, &sync);
         (u32::try_from(needed.len()).unwrap_or(u32::MAX), needed)
     };
     wait_for(app, admin, wait, needed).await?;

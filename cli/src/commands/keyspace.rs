@@ -50,7 +50,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome 
             listed.await?.keyspaces
         }
         KeyspaceCommand::Unlock { name, zone, ask } => {
-            return unlock(app, &admin, (name, zone), ask).await;
+            return unlock(app, &admin, name, zone, ask).await;
         }
         KeyspaceCommand::Delete { name, ask } => {
             if ask::is_due(app, ask) {
@@ -76,7 +76,8 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome 
 async fn unlock(
     app: &mut App<'_>,
     admin: &Admin,
-    (name, zone): (String, Option<String>),
+    name: String,
+    zone: Option<String>,
     ask: AskArgs,
 ) -> Outcome {
     if ask::is_due(app, ask) {

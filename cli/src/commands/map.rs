@@ -24,13 +24,13 @@ pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> Outcome {
             } else {
                 Intent::Blind
             };
-            let changed = change(app, &key, (puts(&pairs, if_absent)?, intent), write).await?;
+            let changed = change(app, &key, puts(&pairs, if_absent)?, intent, write).await?;
             show(app, &changed, &human::written(&changed.written))
         }
         MapCommand::Delete { key, fields, write } => {
             let fields = fields.iter().map(|name| name.as_bytes());
             let fields = fields.fold(Fields::new(), Fields::delete);
-            let changed = change(app, &key, (fields, Intent::Blind), write).await?;
+            let changed = change(app, &key, fields, Intent::Blind, write).await?;
             show(app, &changed, &human::written(&changed.written))
         }
         MapCommand::Add {
@@ -40,7 +40,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> Outcome {
             write,
         } => {
             let fields = Fields::new().add(field.as_bytes(), by);
-            let changed = change(app, &key, (fields, Intent::Blind), write).await?;
+            let changed = change(app, &key, fields, Intent::Blind, write).await?;
             show(app, &changed, &changed.number.to_string())
         }
         MapCommand::Get {
@@ -48,7 +48,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: MapCommand) -> Outcome {
             field,
             lost,
             level,
-        } => get(app, &key, (field, lost), level).await,
+        } => get(app, &key, field, lost, level).await,
     }
 }
 
@@ -72,7 +72,8 @@ fn puts(words: &[OsString], if_absent: bool) -> Result<Fields, Failure> {
 async fn change(
     app: &mut App<'_>,
     key: &KeyArgs,
-    (fields, intent): (Fields, Intent),
+    fields: Fields,
+    intent: Intent,
     write: FieldsArgs,
 ) -> Result<FieldsChanged, Failure> {
     let session = Session::of(&app.settings)?;
@@ -109,7 +110,8 @@ fn show(app: &mut App<'_>, changed: &FieldsChanged, line: &str) -> Outcome {
 async fn get(
     app: &mut App<'_>,
     key: &KeyArgs,
-    (field, lost): (Option<OsString>, bool),
+    field: Option<OsString>,
+    lost: bool,
     level: Option<ReadLevel>,
 ) -> Outcome {
     let session = Session::of(&app.settings)?;

@@ -81,7 +81,8 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
             app,
             &admin,
             &survey,
-            (&keyspace.name, shard),
+            &keyspace.name,
+            shard,
             args.limit.unwrap_or(u64::MAX),
         )
         .await?;
@@ -94,7 +95,8 @@ async fn list(
     app: &mut App<'_>,
     admin: &Admin,
     survey: &Survey,
-    (keyspace, shard): (&str, u32),
+    keyspace: &str,
+    shard: u32,
     limit: u64,
 ) -> Outcome {
     let mut request = wire::ReturnedRequest {

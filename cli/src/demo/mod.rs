@@ -39,7 +39,7 @@ pub(crate) async fn run(args: DemoArgs, mut settings: Settings, out: &mut Out) -
         () = ends.any() => return Err(Failure::other("interrupted")),
     }
     let file = write_environment(cluster.folder(), plan)?;
-    describe(out, (plan, cluster.console().await), &file);
+    describe(out, plan, cluster.console().await, &file);
     settings.endpoints = plan.endpoints();
     let mut shell = shell::Shell::new(settings, Some(cluster));
     let outcome = tokio::select! {
@@ -91,7 +91,7 @@ fn name_redis(out: &mut Out, plan: Plan) {
     }
 }
 
-fn describe(out: &mut Out, (plan, console): (Plan, Option<String>), environment: &Path) {
+fn describe(out: &mut Out, plan: Plan, console: Option<String>, environment: &Path) {
     out.hint("");
     for node in plan.nodes() {
         out.hint(&format!(

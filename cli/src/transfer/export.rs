@@ -249,7 +249,7 @@ impl Export {
         let exported = self.progress.exported;
         let seconds = self.begun.elapsed().as_secs_f64();
         let keys = self.in_conflict;
-        for hint in lost(self.format, (keys, self.expiring, self.maps)) {
+        for hint in lost(self.format, keys, self.expiring, self.maps) {
             app.out.hint(&hint);
         }
         if is_output {
@@ -273,7 +273,7 @@ impl Export {
 }
 
 /// What the file does not carry of so many keys in conflict, records that expire, and maps.
-fn lost(format: Format, (conflicts, expiring, maps): (u64, u64, u64)) -> Vec<String> {
+fn lost(format: Format, conflicts: u64, expiring: u64, maps: u64) -> Vec<String> {
     let is_whole = matches!(format, Format::Jsonl | Format::Json);
     let mut hints = Vec::new();
     if conflicts > 0 {
@@ -315,11 +315,11 @@ mod tests {
 
     #[test]
     fn tables_say_how_many_records_lose_what_and_json_loses_nothing() {
-        assert!(lost(Format::Tsv, (0, 0, 4))[0].starts_with("4 records are maps"));
-        let told = lost(Format::Csv, (2, 3, 0));
+        assert!(lost(Format::Tsv, 0, 0, 4)[0].starts_with("4 records are maps"));
+        let told = lost(Format::Csv, 2, 3, 0);
         assert!(told[0].starts_with("2 keys") && told[0].contains("keeps the last"));
         assert!(told[1].starts_with("3 records were exported without their TTL"));
-        assert_eq!(lost(Format::Jsonl, (0, 3, 0)), [""; 0]);
-        assert!(!lost(Format::Json, (2, 3, 0))[0].contains("keeps the last"));
+        assert_eq!(lost(Format::Jsonl, 0, 3, 0), [""; 0]);
+        assert!(!lost(Format::Json, 2, 3, 0)[0].contains("keeps the last"));
     }
 }

@@ -27,7 +27,8 @@ pub(super) type Told = Option<Result<(), Error>>;
 pub(super) async fn follow(
     client: Client,
     memory: Arc<Memory>,
-    (max_age, tell): (Duration, watch::Sender<Told>),
+    max_age: Duration,
+    tell: watch::Sender<Told>,
 ) {
     let (inner, wait) = (
         client.inner(),
@@ -44,7 +45,7 @@ pub(super) async fn follow(
     loop {
         let (sent, time) = (Instant::now(), wait + attempt_time(inner.timeout));
         let call = |attempt| ask(attempt, asked.clone());
-        match unary::once(inner, (Whom { name: "", turn }, time), call).await {
+        match unary::once(inner, Whom { name: "", turn }, time, call).await {
             Ok(touched) => {
                 let waited = Duration::from_millis(touched.waited_ms.into());
                 let keys = (!touched.everything).then_some(touched.keys.as_slice());

@@ -98,10 +98,9 @@ impl Cache {
         let memory = client
             .inner()
             .caches
-            .add((client.keyspace_name(), options.prefix), held);
+            .add(client.keyspace_name(), options.prefix, held);
         let (tell, told) = watch::channel(None);
-        let following =
-            follow::follow(client.clone(), Arc::clone(&memory), (options.max_age, tell));
+        let following = follow::follow(client.clone(), Arc::clone(&memory), options.max_age, tell);
         Ok(Self {
             client,
             memory,

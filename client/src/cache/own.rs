@@ -27,7 +27,7 @@ impl Memory {
 pub(crate) struct Caches(RwLock<Vec<Weak<Memory>>>);
 
 impl Caches {
-    pub(super) fn add(&self, (keyspace, prefix): (&str, Bytes), held: Held) -> Arc<Memory> {
+    pub(super) fn add(&self, keyspace: &str, prefix: Bytes, held: Held) -> Arc<Memory> {
         let memory = Arc::new(Memory {
             keyspace: keyspace.to_owned(),
             prefix,

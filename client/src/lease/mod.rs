@@ -231,7 +231,7 @@ impl Client {
         let waits = asked.wait;
         let name = asked.name.clone();
         let call = |mut node: Node, request| async move { node.lease_acquire(request).await };
-        let (held, answered_at) = self.call(&name, asked, (patience, attempts), call).await?;
+        let (held, answered_at) = self.call(&name, asked, patience, attempts, call).await?;
         // Whoever waited does not know when the lease was granted, only that it was after it was asked for: renewed at
         // once, its time is counted from now.
         let held = from_wire(held, asked_at)?;
@@ -274,7 +274,7 @@ impl Client {
         };
         let call = |mut node: Node, request| async move { node.lease_renew(request).await };
         let answer = self
-            .call(&lease.name, asked, (patience, attempts), call)
+            .call(&lease.name, asked, patience, attempts, call)
             .await;
         let (held, _) = answer.map_err(Error::without_effect)?;
         from_wire(held, asked_at)
@@ -292,7 +292,7 @@ impl Client {
             let left = deadline.saturating_duration_since(Instant::now());
             let call = |mut node: Node, request| async move { node.lease_end(request).await };
             let error = match self
-                .call(&lease.name, asked, (left / 2, attempts), call)
+                .call(&lease.name, asked, left / 2, attempts, call)
                 .await
             {
                 Ok(_ended) => return Ok(()),
@@ -323,7 +323,7 @@ impl Client {
             };
             let left = deadline.saturating_duration_since(Instant::now());
             let call = |mut node: Node, request| async move { node.lease_get(request).await };
-            match self.call(&name, asked, (left / 2, attempts), call).await {
+            match self.call(&name, asked, left / 2, attempts, call).await {
                 Ok((shown, _)) => return Ok(shown_from_wire(shown)),
                 Err(error) if error.is_retryable() && Instant::now() < deadline => {
                     failures.record(&error.without_effect());
@@ -342,7 +342,8 @@ impl Client {
         &self,
         name: &Bytes,
         request: Q,
-        (patience, attempts): (Duration, u32),
+        patience: Duration,
+        attempts: u32,
         call: impl FnOnce(Node, tonic::Request<Q>) -> F,
     ) -> Result<(A, Instant), Error>
     where
@@ -384,7 +385,7 @@ impl Client {
         for attempts in 0.. {
             let call = |mut node: Node, request| async move { node.hello(request).await };
             let hello = wire::HelloRequest {};
-            match self.call(name, hello, (patience, attempts), call).await {
+            match self.call(name, hello, patience, attempts, call).await {
                 Ok((hello, _)) => return Ok(hello.stamp_ms),
                 Err(error) if error.is_retryable() && Instant::now() < deadline => {
                     tokio::time::sleep(backoff(attempts + 1, rand::random())).await;

@@ -87,7 +87,7 @@ impl Keyspace {
         };
         let keeper = Task::spawn(rows::keep(client.clone(), request.clone()));
         let shards = (0..).zip(opened.nodes);
-        let shards = shards.map(|place| Part::new(&request, place, query.moment));
+        let shards = shards.map(|(shard, node)| Part::new(&request, shard, node, query.moment));
         let all = split::each(&client, shards.collect(), query.per_shard).await?;
         Ok(Parts {
             client,

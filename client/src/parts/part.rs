@@ -42,7 +42,8 @@ pub(super) struct Described {
 impl Part {
     pub(super) fn new(
         all: &wire::PartReadRequest,
-        (shard, node): (u32, String),
+        shard: u32,
+        node: String,
         moment: Moment,
     ) -> Self {
         Self(Described {

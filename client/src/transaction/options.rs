@@ -52,7 +52,8 @@ impl TxnOptions {
             return Err(too_large(
                 reason::TXN_TOO_MANY_OPERATIONS,
                 message,
-                (operations, operations_max),
+                operations,
+                operations_max,
             ));
         }
         let bytes_max = self.bytes_max.min(BYTES_MAX);
@@ -63,14 +64,15 @@ impl TxnOptions {
             return Err(too_large(
                 reason::TRANSACTION_TOO_LARGE,
                 message,
-                (bytes, bytes_max),
+                bytes,
+                bytes_max,
             ));
         }
         Ok(())
     }
 }
 
-fn too_large(reason: &str, message: String, (found, limit): (usize, usize)) -> Error {
+fn too_large(reason: &str, message: String, found: usize, limit: usize) -> Error {
     Error::new(ErrorKind::InvalidArgument, reason, message)
         .with_metadata("found", found.to_string())
         .with_metadata("limit", limit.to_string())

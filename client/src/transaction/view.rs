@@ -135,7 +135,7 @@ pub(crate) async fn close(inner: &Arc<Inner>, view: Bytes) -> Result<(), Error> 
         name: "",
         turn: inner.next_turn(),
     };
-    unary::once(inner, (whom, inner.timeout), call)
+    unary::once(inner, whom, inner.timeout, call)
         .await
         .map(drop)
 }

@@ -178,7 +178,8 @@ impl SiblingSet {
     /// What [`SiblingSet::left_by`] says a write leaves, with how long it lives, and when it expires.
     pub fn living(
         &self,
-        (asked, replaced): (&Content, &CausalContext),
+        asked: &Content,
+        replaced: &CausalContext,
         left: Content,
         write: Moment,
     ) -> (Content, Option<u64>) {

@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::api::message::{PeerMessage, Replication};
-use crate::api::origin::Origin;
+use crate::api::origin::{Origin, Requester};
 use crate::api::output::{Input, Outputs};
 use crate::catalog::Catalog;
 use crate::catalog::users::Users;
@@ -29,6 +29,7 @@ use crate::membership::fitness::{is_merged, is_stored};
 use crate::mirror::Mirrors;
 use crate::node::Node;
 use crate::reads::levels::ZoneReads;
+use crate::replica::Replica;
 use crate::replica::groups::Groups;
 use crate::replication::rhythm::Rhythm;
 use crate::replication::{Arrived, ReplicationContext, Replicator};
@@ -83,10 +84,12 @@ impl Core {
         let mut rng = StdRng::from_seed(config.entropy);
         let boot = rng.random();
         let admission = match config.core_index {
-            0 => {
-                let store = (&*engine as &dyn Read, engine.synced_to());
-                Some(Admission::open(store, &config, &mut rng)?)
-            }
+            0 => Some(Admission::open(
+                &*engine as &dyn Read,
+                engine.synced_to(),
+                &config,
+                &mut rng,
+            )?),
             _ => None,
         };
         let records = RecordCache::of_bytes(config.bounds.record_cache_bytes);
@@ -179,7 +182,13 @@ impl Core {
                 if self.poisoned {
                     self.desk.out.replies.push((id, Err(Error::Poisoned)));
                 } else {
-                    self.request((origin, deadline_ns), request);
+                    self.request(
+                        Requester {
+                            origin,
+                            deadline_ns,
+                        },
+                        request,
+                    );
                 }
             }
             Input::ReadFailed { read, error } if self.poisoned => {
@@ -191,8 +200,8 @@ impl Core {
             Input::Catalog(catalog) => self.adopt(catalog),
             Input::Clearance(clearance) => self.learn_clearance(clearance),
             Input::OldCopy => {
-                let lent = (&self.node, &mut self.desk);
-                self.members.distrust_store(lent, &mut self.groups);
+                self.members
+                    .distrust_store(&self.node, &mut self.desk, &mut self.groups);
             }
             Input::Announced { node, said } => self.members.announced(node, said),
             Input::Fitness { node, fitness } => {
@@ -202,7 +211,7 @@ impl Core {
             Input::Detours(detours) => self.members.detours = detours,
         }
         self.take_inner();
-        self.members.take_detours((&self.node, &mut self.desk));
+        self.members.take_detours(&self.node, &mut self.desk);
     }
 
     pub(crate) fn peer(&mut self, from: NodeId, message: PeerMessage) {
@@ -220,7 +229,13 @@ impl Core {
                     return;
                 }
                 let origin = Origin::Peer(from, id);
-                self.request((origin, self.node.now.after_ms(deadline_ms)), *request);
+                self.request(
+                    Requester {
+                        origin,
+                        deadline_ns: self.node.now.after_ms(deadline_ms),
+                    },
+                    *request,
+                );
             }
             PeerMessage::Forwarded { id, result } => {
                 if let Some((waiter, result)) = self.desk.forwarded(&self.node, id, *result) {
@@ -240,7 +255,7 @@ impl Core {
                     reply_to,
                     body,
                 };
-                self.replicated((shard, to, passed), arrived);
+                self.replicated(shard, to, passed, arrived);
             }
             PeerMessage::RaftSnapshot { group, body } => {
                 let (node, desk, local) =
@@ -251,8 +266,10 @@ impl Core {
             }
             PeerMessage::Admission(message) => self.admission_message(from, message),
             PeerMessage::Detour(detour) => {
-                let lent = (&self.node, &mut self.desk);
-                if let Some((from, message)) = self.members.detoured(lent, from, detour) {
+                if let Some((from, message)) =
+                    self.members
+                        .detoured(&self.node, &mut self.desk, from, detour)
+                {
                     self.peer(from, message);
                 }
             }
@@ -260,10 +277,10 @@ impl Core {
     }
 
     /// A message between the groups of a shard in two zones: for the leader here, or on its way to the one elsewhere, once.
-    fn replicated(&mut self, (shard, to, passed): (ShardId, Side, bool), arrived: Arrived) {
+    fn replicated(&mut self, shard: ShardId, to: Side, passed: bool, arrived: Arrived) {
         let Some(record) = self.node.catalog.group_of(to.keyspace, shard, to.zone) else {
-            let lent = (&self.node, &mut self.desk);
-            self.mirrors.seed_asked(lent, (shard, to, passed), arrived);
+            self.mirrors
+                .seed_asked(&self.node, &mut self.desk, shard, to, passed, arrived);
             return;
         };
         let group = record.id;
@@ -329,7 +346,7 @@ impl Core {
             context.views_left = views_left;
             replication.replication_receive(proposer, arrived, context);
         });
-        self.in_group(id, |replica, (node, desk)| replica.say_held(node, desk));
+        self.in_group(id, Replica::say_held);
     }
 
     /// Views that may still be opened, where one is asked for: all groups are counted for that.

@@ -33,10 +33,10 @@ impl Core {
         self.views.tick(now, &mut self.groups, &awake);
         self.views.tick_blocked(&self.desk);
         self.tick_levels(&awake);
-        self.members.tick_clearance((&self.node, &mut self.desk));
-        self.members.tick_admission((&self.node, &mut self.desk));
+        self.members.tick_clearance(&self.node, &mut self.desk);
+        self.members.tick_admission(&self.node, &mut self.desk);
         self.join_cluster();
-        self.members.check_seed((&self.node, &mut self.desk));
+        self.members.check_seed(&self.node, &mut self.desk);
         for id in &awake {
             self.tick_group(*id);
         }
@@ -108,7 +108,7 @@ impl Core {
         }
         self.seek_incarnation(id);
         self.tick_alter(id);
-        self.in_group(id, |replica, (node, _)| replica.group.follow_catalog(node));
+        self.in_group(id, |replica, node, _| replica.group.follow_catalog(node));
         self.tick_decisions(id);
         self.tend(id);
     }
@@ -135,7 +135,8 @@ impl Core {
             let rng = &mut self.rng;
             let founded = control::found(
                 &self.node.config.seed,
-                (shards, policy),
+                shards,
+                policy,
                 rng.random(),
                 rng.random(),
                 rng.random(),

@@ -33,7 +33,7 @@ impl Core {
         self.send_commit_notices();
         let collected = self.collect();
         self.take_inner();
-        self.members.take_detours((&self.node, &mut self.desk));
+        self.members.take_detours(&self.node, &mut self.desk);
         match collected {
             Ok(turn) => turn,
             Err(error) => {
@@ -155,7 +155,7 @@ impl Core {
                 outcomes: settled.outcomes,
                 reads: settled.reads,
             };
-            let said = self.in_group(id, |replica, (node, desk)| {
+            let said = self.in_group(id, |replica, node, desk| {
                 replica.say_held(node, desk);
                 replica.lead.holds.pass(said)
             });
@@ -163,11 +163,13 @@ impl Core {
                 self.said(id, outcome);
             }
             for ticket in said.reads {
-                self.release((ticket, id));
+                self.release(ticket, id);
             }
             if !settled.resolved.is_empty() {
-                let lent = (&self.node, &mut self.desk);
-                for ready in self.views.resolved(lent, (id, &settled.resolved)) {
+                for ready in self
+                    .views
+                    .resolved(&self.node, &mut self.desk, id, &settled.resolved)
+                {
                     self.serve(ready);
                 }
             }
@@ -181,12 +183,13 @@ impl Core {
         }
         self.send_if_due();
         self.place_again();
-        let lent = (&self.node, &mut self.desk);
-        let questions = self.mirrors.settle(lent, &self.groups);
+        let questions = self
+            .mirrors
+            .settle(&self.node, &mut self.desk, &self.groups);
         self.ask_all(questions);
         self.join_cluster();
         self.take_inner();
-        self.members.take_detours((&self.node, &mut self.desk));
+        self.members.take_detours(&self.node, &mut self.desk);
     }
 
     /// Sends followers the commit indexes that are due and that no append has carried.

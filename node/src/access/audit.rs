@@ -152,7 +152,8 @@ impl Change {
 /// Carries a call out, or refuses it, and writes its line.
 pub(super) async fn carry_out<S>(
     change: Change,
-    (judged, who): (Result<(), Failure>, String),
+    judged: Result<(), Failure>,
+    who: String,
     request: Request<Body>,
     mut services: S,
 ) -> Result<Response<Body>, S::Error>

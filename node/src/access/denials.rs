@@ -23,7 +23,7 @@ impl Denials {
     }
 
     /// Somebody lacks a right.
-    pub(super) fn note(&self, who: &str, (right, keyspace): (&str, &str)) {
+    pub(super) fn note(&self, who: &str, right: &str, keyspace: &str) {
         self.count("PERMISSION_DENIED");
         if let Some(held_back) = self.lines.allow() {
             tracing::info!(target: "audit", who, right, keyspace, held_back, "denied");

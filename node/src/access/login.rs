@@ -36,7 +36,8 @@ fn named(headers: &HeaderMap) -> Option<(String, String)> {
 pub(crate) async fn log_in(
     remote: &Remote,
     headers: &HeaderMap,
-    (people, passwords): (&People, &Arc<Passwords>),
+    people: &People,
+    passwords: &Arc<Passwords>,
 ) -> Result<Bearer, Failure> {
     check_unheard(remote)?;
     let value = headers.get(AUTHORIZATION);
@@ -49,8 +50,8 @@ pub(crate) async fn log_in(
         return Ok(bearer.clone());
     }
     bearers.retain(|(known, _)| *known != shown);
-    let named = named(headers).ok_or_else(Failure::login_failed)?;
-    let bearer = tried(remote, named, (people, passwords)).await?;
+    let (name, password) = named(headers).ok_or_else(Failure::login_failed)?;
+    let bearer = tried(remote, name, password, people, passwords).await?;
     if bearers.len() >= NAMED_MAX {
         bearers.pop_front();
     }
@@ -61,11 +62,13 @@ pub(crate) async fn log_in(
 /// The same where the name and the password are said by themselves.
 pub(crate) async fn by_password(
     remote: &Remote,
-    named: (String, String),
-    by: (&People, &Arc<Passwords>),
+    name: String,
+    password: String,
+    people: &People,
+    passwords: &Arc<Passwords>,
 ) -> Result<Bearer, Failure> {
     check_unheard(remote)?;
-    tried(remote, named, by).await
+    tried(remote, name, password, people, passwords).await
 }
 
 /// Refuses a password that others on the way may hear.
@@ -79,8 +82,10 @@ fn check_unheard(remote: &Remote) -> Result<(), Failure> {
 
 async fn tried(
     remote: &Remote,
-    (name, password): (String, String),
-    (people, passwords): (&People, &Arc<Passwords>),
+    name: String,
+    password: String,
+    people: &People,
+    passwords: &Arc<Passwords>,
 ) -> Result<Bearer, Failure> {
     let hash = {
         let users = people.users.borrow();
@@ -90,7 +95,7 @@ async fn tried(
             .and_then(|user| user.password.clone())
     };
     let from = remote.address.ip().to_canonical();
-    let tried = passwords.check((name.clone(), from), (password, hash.clone()));
+    let tried = passwords.check(name.clone(), from, password, hash.clone());
     tried.await?;
     let login = Login {
         name,

@@ -63,7 +63,7 @@ impl Access {
     /// Whoever is named in the call itself.
     async fn named(&self, remote: Option<Remote>, headers: HeaderMap) -> Result<Bearer, Failure> {
         let remote = remote.ok_or_else(Failure::login_failed)?;
-        log_in(&remote, &headers, (&self.people, &self.passwords)).await
+        log_in(&remote, &headers, &self.people, &self.passwords).await
     }
 
     fn judge(&self, bearer: &Bearer, path: &str) -> Result<(), Failure> {
@@ -91,10 +91,10 @@ impl Access {
                 let refusal = failure.to_status().into_http();
                 Either::Right(async { Ok(refusal) }.boxed())
             }
-            (judged, Some(change)) => {
-                let judged = (judged, who.unwrap_or_default());
-                Either::Right(audit::carry_out(change, judged, request, services).boxed())
-            }
+            (judged, Some(change)) => Either::Right(
+                audit::carry_out(change, judged, who.unwrap_or_default(), request, services)
+                    .boxed(),
+            ),
         }
     }
 }

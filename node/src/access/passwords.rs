@@ -190,8 +190,10 @@ impl Passwords {
     /// Whether it is the password of that name. Goes on when its caller leaves: else leaving would spare the delay.
     pub(super) async fn check(
         self: &Arc<Self>,
-        (name, from): (String, IpAddr),
-        (password, hash): (String, Option<String>),
+        name: String,
+        from: IpAddr,
+        password: String,
+        hash: Option<String>,
     ) -> Result<(), Failure> {
         let mark = hash
             .as_ref()
@@ -265,8 +267,10 @@ mod tests {
     const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
     async fn try_one(passwords: &Arc<Passwords>, password: &str, hash: Option<&String>) -> bool {
-        let (who, hash) = (("alice".to_owned(), HERE), hash.cloned());
-        let tried = passwords.check(who, (password.to_owned(), hash)).await;
+        let hash = hash.cloned();
+        let tried = passwords
+            .check("alice".to_owned(), HERE, password.to_owned(), hash)
+            .await;
         if let Err(failure) = &tried {
             assert_eq!(failure.reason(), "LOGIN_FAILED");
         }

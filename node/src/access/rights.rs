@@ -232,7 +232,8 @@ impl Rights {
     pub(crate) fn judge_named(
         &self,
         catalog: &Catalog,
-        (right, name): (Right, &str),
+        right: Right,
+        name: &str,
     ) -> Result<Verdict, Failure> {
         if name.is_empty() {
             return self.judge(right, What::Everything);
@@ -260,7 +261,7 @@ impl Rights {
         let keyspace = keyspace.map_or("", |keyspace| &keyspace.name);
         let right = right.map_or("", Right::word);
         if let Some(denials) = &self.denials {
-            denials.note(&self.who, (right, keyspace));
+            denials.note(&self.who, right, keyspace);
         }
         let failure = Failure::permission_denied(why);
         let named = [("right", right), ("keyspace", keyspace)];

@@ -42,7 +42,7 @@ impl Subscriptions {
         self.count + names.len() <= SUBSCRIPTIONS_MAX && patterns <= PATTERNS_MAX
     }
 
-    pub(crate) fn add(&mut self, (topic, name): (Topic, Bytes), id: u64, who: Arc<dyn Subscriber>) {
+    pub(crate) fn add(&mut self, topic: Topic, name: Bytes, id: u64, who: Arc<dyn Subscriber>) {
         let before = self.of(topic).entry(name).or_default().insert(id, who);
         self.count += usize::from(before.is_none());
     }
@@ -136,7 +136,7 @@ mod tests {
             (Topic::Pattern, "n*"),
         ];
         for (topic, name) in names {
-            all.add((topic, name.into()), 1, Arc::new(()));
+            all.add(topic, name.into(), 1, Arc::new(()));
         }
         assert_eq!(
             ["news", "n", "x"].map(|name| all.audience(&name.into())),

@@ -42,7 +42,8 @@ fn own_console(clients: &[SocketAddr]) -> SocketAddr {
 
 impl Listening {
     pub(super) fn find(
-        (file, args): (&ConfigFile, &Args),
+        file: &ConfigFile,
+        args: &Args,
         cluster: &Cluster,
         node: &NodeSeed,
         resolve: Resolve<'_>,
@@ -58,7 +59,7 @@ impl Listening {
                 return found(names[1], told);
             }
             let found = found(names[0], address)?;
-            check_reached((names, address), &found, cluster, resolve)?;
+            check_reached(names, address, &found, cluster, resolve)?;
             Ok(found)
         };
         let clients = service(["addr", "listen"], file.listen.as_ref(), &node.addr)?;
@@ -124,7 +125,8 @@ fn all_of(
 
 /// Refuses a name that leads back to this machine alone where other nodes are elsewhere.
 fn check_reached(
-    ([field, setting], address): ([&'static str; 2], &str),
+    [field, setting]: [&'static str; 2],
+    address: &str,
     found: &[SocketAddr],
     cluster: &Cluster,
     resolve: Resolve<'_>,

@@ -159,7 +159,7 @@ impl NodeConfig {
                 flag: "--node",
             })?;
         let node = cluster.node_named(name)?.clone();
-        let listening = Listening::find((file, args), &cluster, &node, names)?;
+        let listening = Listening::find(file, args, &cluster, &node, names)?;
         let insecure = args.insecure || file.insecure;
         let exposed = tls::check_exposure(file.tls, &listening.all(), insecure)?;
         let beside = args.config.as_deref().and_then(Path::parent);

@@ -1,5 +1,6 @@
 //! Keys as a tree by `/` and `:`, one page of one folder at a time.
 
+use crate::service::CallContext;
 use std::time::Duration;
 
 use meridian_core::catalog::level::Level;
@@ -37,14 +38,15 @@ pub(super) async fn keys(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
         });
         service.keys_page(
             &keyspace,
-            (
-                kv::Scan {
-                    level,
-                    ..scan.clone()
-                },
-                within,
-            ),
-            (&rights, TIMEOUT),
+            kv::Scan {
+                level,
+                ..scan.clone()
+            },
+            within,
+            CallContext {
+                rights: &rights,
+                timeout: TIMEOUT,
+            },
         )
     };
     match page_at(Kind::Linearizable).await {

@@ -23,7 +23,7 @@ pub(super) async fn cluster(visitor: &Visitor<'_>) -> Result<Value, Status> {
         .flat_map(|from| zones.iter().map(move |to| (*from, *to)));
     let pairs = pairs.filter(|(from, to)| from != to);
     let named = visitor.console.zone_names();
-    let links = pairs.map(|pair| link((&topology, named.get(pair.1).copied()), &told, pair));
+    let links = pairs.map(|pair| link(&topology, named.get(pair.1).copied(), &told, pair));
     let links: Vec<Value> = links.collect();
     let nodes: Vec<Value> = topology.nodes.iter().map(|one| node(one, &told)).collect();
     let keyspaces = topology.keyspaces.iter();

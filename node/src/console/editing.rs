@@ -42,11 +42,9 @@ pub(super) fn live_dots(found: &kv::GetResponse) -> Vec<String> {
 pub(super) async fn edit(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
     let edit =
         Edit::deserialize(asked).map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let (key, place) = (
-        text::bytes(asked, "id")?,
-        (&*edit.keyspace, Instant::now() + TIMEOUT),
-    );
-    let found = settling::read(visitor, place, settling::current(&key)).await?;
+    let key = text::bytes(asked, "id")?;
+    let (keyspace, until) = (&*edit.keyspace, Instant::now() + TIMEOUT);
+    let found = settling::read(visitor, keyspace, until, settling::current(&key)).await?;
     let before = replaced(&found, &edit.dots)?;
     let ended_ms = before.map_or(0, |version| version.expires_at_ms);
     let value = edit
@@ -55,9 +53,9 @@ pub(super) async fn edit(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
         .map(|_| text::bytes(asked, "value"))
         .transpose()?;
     let ttl_ms = ttl_ms(visitor, edit.expires_at_ms.unwrap_or(ended_ms))?;
-    let unchanged = match before {
-        Some(_) => (key.clone(), found.context.clone(), kv::Intent::IfContext),
-        None => (key.clone(), Bytes::new(), kv::Intent::IfAbsent),
+    let (context, intent) = match before {
+        Some(_) => (found.context.clone(), kv::Intent::IfContext),
+        None => (Bytes::new(), kv::Intent::IfAbsent),
     };
     let field = |field: &Value| Ok((text::bytes(field, "name")?, text::bytes(field, "value")?));
     let fields = edit
@@ -67,8 +65,11 @@ pub(super) async fn edit(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
         .collect::<Result<_, Status>>()?;
     let written = settling::write(
         visitor,
-        place,
-        unchanged,
+        keyspace,
+        until,
+        key.clone(),
+        context,
+        intent,
         Left {
             value,
             fields,
@@ -77,7 +78,7 @@ pub(super) async fn edit(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
     )
     .await?;
     if edit.count {
-        make_count(visitor, place, key).await?;
+        make_count(visitor, keyspace, until, key).await?;
     }
     let dot = written
         .receipt
@@ -135,7 +136,8 @@ fn ttl_ms(visitor: &Visitor<'_>, expires_at_ms: u64) -> Result<u64, Status> {
 /// Adding nothing makes a count of a number, however often it is asked for.
 async fn make_count(
     visitor: &Visitor<'_>,
-    (keyspace, until): (&str, Instant),
+    keyspace: &str,
+    until: Instant,
     key: Bytes,
 ) -> Result<(), Status> {
     let request = kv::AddRequest {

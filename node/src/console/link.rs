@@ -24,7 +24,8 @@ struct Seen<'a> {
 }
 
 pub(super) fn link(
-    (topology, zone): (&pb::TopologyResponse, Option<u32>),
+    topology: &pb::TopologyResponse,
+    zone: Option<u32>,
     told: &ByNode<'_>,
     (from, to): (&str, &str),
 ) -> Value {

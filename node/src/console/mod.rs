@@ -68,9 +68,12 @@ pub(crate) struct Console {
 
 impl Console {
     pub(crate) fn new(
-        (config, service): (&NodeConfig, KvService),
-        (access, services): (&Access, Routes),
-        (telling, sessions): (Telling, Arc<Sessions>),
+        config: &NodeConfig,
+        service: KvService,
+        access: &Access,
+        services: Routes,
+        telling: Telling,
+        sessions: Arc<Sessions>,
     ) -> Arc<Self> {
         Arc::new(Self {
             access: access.clone(),

@@ -132,9 +132,14 @@ async fn enter_by_password(
     asked: &Value,
 ) -> Result<Session, Refused> {
     let word = |name: &str| asked[name].as_str().unwrap_or_default().to_owned();
-    let people = (&console.access.people, &console.access.passwords);
-    let named = (word("user"), word("password"));
-    let bearer = by_password(remote, named, people).await;
+    let bearer = by_password(
+        remote,
+        word("user"),
+        word("password"),
+        &console.access.people,
+        &console.access.passwords,
+    )
+    .await;
     let bearer = bearer.map_err(|failure| Refused::of(&failure.to_status()))?;
     Ok(console.sessions.begin(bearer, None))
 }

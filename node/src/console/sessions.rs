@@ -231,7 +231,7 @@ mod tests {
         }
     }
 
-    fn is_known(sessions: &Sessions, (id, token): (&str, &str)) -> bool {
+    fn is_known(sessions: &Sessions, id: &str, token: &str) -> bool {
         let mut headers = HeaderMap::new();
         let cookies = format!("other=1; {}={id}", sessions.cookie);
         headers.insert(header::COOKIE, cookies.parse().unwrap());
@@ -246,19 +246,19 @@ mod tests {
         let (_, secret) = link.split_once("#open=").unwrap();
         let opened = sessions.open(secret).unwrap();
         assert!(sessions.open(secret).is_none(), "it was used");
-        assert!(is_known(&sessions, (&opened.id, &opened.token)));
+        assert!(is_known(&sessions, &opened.id, &opened.token));
         for (id, token) in [(&*opened.id, "x"), ("x", &*opened.token), (secret, secret)] {
-            assert!(!is_known(&sessions, (id, token)));
+            assert!(!is_known(&sessions, id, token));
         }
         sessions.end(&opened.id);
-        assert!(!is_known(&sessions, (&opened.id, &opened.token)));
+        assert!(!is_known(&sessions, &opened.id, &opened.token));
     }
 
     #[test]
     fn what_a_certificate_has_opened_ends_with_it() {
         let (sessions, ended) = (sessions(), Some(Instant::now()));
         let session = sessions.begin(anyone(), ended);
-        assert!(!is_known(&sessions, (&session.id, &session.token)));
+        assert!(!is_known(&sessions, &session.id, &session.token));
         let link = sessions.invite(anyone(), ended);
         let (_, secret) = link.split_once("#open=").unwrap();
         assert!(sessions.open(secret).is_none());

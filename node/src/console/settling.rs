@@ -28,7 +28,7 @@ pub(super) async fn settle(visitor: &Visitor<'_>, asked: &Value) -> Result<Value
     let until = Instant::now() + TIMEOUT;
     let mut done = Vec::new();
     for item in &items {
-        let settled = settle_one(visitor, (&keyspace, until), item).await;
+        let settled = settle_one(visitor, &keyspace, until, item).await;
         done.push(match settled {
             Ok(()) => json!({ "id": item["id"], "done": true }),
             Err(status) => json!({ "id": item["id"], "done": false, "message": status.message() }),
@@ -39,18 +39,22 @@ pub(super) async fn settle(visitor: &Visitor<'_>, asked: &Value) -> Result<Value
 
 async fn settle_one(
     visitor: &Visitor<'_>,
-    (keyspace, until): (&str, Instant),
+    keyspace: &str,
+    until: Instant,
     item: &Value,
 ) -> Result<(), Status> {
     let (key, context) = (text::bytes(item, "id")?, text::bytes(item, "context")?);
     let wish = Wish::of(item)?;
-    let shown = visitor.context(keyspace, (&key, &context))?;
-    let found = read(visitor, (keyspace, until), every_version(&key)).await?;
+    let shown = visitor.context(keyspace, &key, &context)?;
+    let found = read(visitor, keyspace, until, every_version(&key)).await?;
     let left = wish.left_of(&found.siblings, &shown)?;
     write(
         visitor,
-        (keyspace, until),
-        (key, context, kv::Intent::Context),
+        keyspace,
+        until,
+        key,
+        context,
+        kv::Intent::Context,
         left,
     )
     .await
@@ -59,7 +63,8 @@ async fn settle_one(
 
 pub(super) async fn read(
     visitor: &Visitor<'_>,
-    (keyspace, until): (&str, Instant),
+    keyspace: &str,
+    until: Instant,
     get: kv::Get,
 ) -> Result<kv::GetResponse, Status> {
     let get = kv::GetRequest {
@@ -95,14 +100,10 @@ fn every_version(key: &Bytes) -> kv::Get {
 
 impl Visitor<'_> {
     /// What a page was shown of a key.
-    fn context(
-        &self,
-        keyspace: &str,
-        (key, context): (&[u8], &[u8]),
-    ) -> Result<CausalContext, Status> {
+    fn context(&self, keyspace: &str, key: &[u8], context: &[u8]) -> Result<CausalContext, Status> {
         let shared = &self.console.calls.shared;
         let catalog = shared.catalog();
-        let scope = Scope::find(&catalog, keyspace, (shared.zone, shared.clock.times()));
+        let scope = Scope::find(&catalog, keyspace, shared.zone, shared.clock.times());
         let opened = scope.and_then(|scope| scope.open(key, context));
         opened.map_err(|failure| failure.to_status())
     }
@@ -111,8 +112,11 @@ impl Visitor<'_> {
 /// Writes once, however often it has to ask.
 pub(super) async fn write(
     visitor: &Visitor<'_>,
-    (keyspace, until): (&str, Instant),
-    (key, context, intent): (Bytes, Bytes, kv::Intent),
+    keyspace: &str,
+    until: Instant,
+    key: Bytes,
+    context: Bytes,
+    intent: kv::Intent,
     left: Left,
 ) -> Result<kv::WriteResponse, Status> {
     let (keyspace, intent) = (keyspace.to_owned(), intent.into());

@@ -109,7 +109,7 @@ impl Failure {
     }
 
     /// What was asked is done, and its answer is larger than whoever asked takes.
-    pub(crate) fn answer_too_large<N: ToString>((found, limit): (N, N), effect: EffectOf) -> Self {
+    pub(crate) fn answer_too_large<N: ToString>(found: N, limit: N, effect: EffectOf) -> Self {
         let (found, limit) = (found.to_string(), limit.to_string());
         let message = format!(
             "the response is {found} bytes long, which exceeds the client's limit of {limit} bytes (message-bytes-max)"
@@ -362,7 +362,7 @@ impl Failure {
         if let Error::TooLarge { what, found, limit } = &error
             && what == ANSWER
         {
-            return Self::answer_too_large((*found, *limit), EffectOf::None);
+            return Self::answer_too_large(*found, *limit, EffectOf::None);
         }
         let message = if let Error::LeasesForgotten { keyspace, until_ms } = &error {
             forgotten(keyspace, *until_ms)

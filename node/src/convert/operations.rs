@@ -22,7 +22,7 @@ impl Scope<'_> {
         let verdict = self.may(Right::Read, &get.key)?;
         let shard = self.keyspace.shard_of(&get.key);
         let level = self.level_of_get(&get, shard)?;
-        let session = self.session_of(&get.session, (get.level.as_ref(), level), shard)?;
+        let session = self.session_of(&get.session, get.level.as_ref(), level, shard)?;
         let key = get.key.clone();
         let query = if get.stamped {
             Query::Examine { key }

@@ -80,12 +80,13 @@ pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {
 /// large. Nothing, where the message is no answer.
 pub(crate) fn without_answer(
     message: pb::PeerMessage,
-    (found, limit): (usize, usize),
+    found: usize,
+    limit: usize,
 ) -> Option<pb::PeerMessage> {
     let forwarded = match message.message? {
         Wire::Forwarded(forwarded) => forwarded,
         Wire::Detour(mut detour) => {
-            let message = without_answer(*detour.message.take()?, (found, limit))?;
+            let message = without_answer(*detour.message.take()?, found, limit)?;
             detour.message = Some(Box::new(message));
             return Some(pb::PeerMessage {
                 message: Some(Wire::Detour(detour)),

@@ -65,7 +65,8 @@ impl<'a> Scope<'a> {
     pub(crate) fn find(
         catalog: &'a Catalog,
         name: &str,
-        (zone, times): (ZoneId, impl Into<Times>),
+        zone: ZoneId,
+        times: impl Into<Times>,
     ) -> Result<Self, Failure> {
         if catalog.revision == 0 {
             return Err(Failure::from_core(meridian_core::Error::NotAdmitted));

@@ -75,7 +75,8 @@ impl Scope<'_> {
     pub(crate) fn session_of(
         &self,
         token: &[u8],
-        (named, level): (Option<&kv::ReadLevel>, ReadLevel),
+        named: Option<&kv::ReadLevel>,
+        level: ReadLevel,
         shard: ShardId,
     ) -> Result<Option<Box<Session>>, Failure> {
         let behind = on_behind(named.map_or(0, |level| level.on_behind))?;
@@ -124,7 +125,8 @@ impl Scope<'_> {
         &self,
         token: &[u8],
         shard: ShardId,
-        (answer, seen): (&Answer, &VersionVector),
+        answer: &Answer,
+        seen: &VersionVector,
     ) -> Bytes {
         self.session_after(token, |session| {
             if let Answer::Key(set) | Answer::Examined { set, .. } = answer
@@ -299,7 +301,7 @@ mod tests {
     #[test]
     fn a_session_begins_with_a_zero_byte_and_keeps_what_it_wrote() {
         let catalog = catalog();
-        let scope = Scope::find(&catalog, "", (ZoneId(1), 0)).unwrap();
+        let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let token = scope.session_after_write(&BEGIN, ShardId(1), &receipt(5));
         let session = scope.session(&token).unwrap().unwrap();
         assert!(session.of(1).covers(dot(5)) && session.of(0).is_empty());
@@ -311,7 +313,7 @@ mod tests {
     #[test]
     fn a_bundle_is_the_join_of_its_tokens_and_a_cut_one_is_refused() {
         let catalog = catalog();
-        let scope = Scope::find(&catalog, "", (ZoneId(1), 0)).unwrap();
+        let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let tokens =
             [1, 0].map(|shard| scope.session_after_write(&BEGIN, ShardId(shard), &receipt(5)));
         let mut bundle = vec![BUNDLE];
@@ -328,19 +330,19 @@ mod tests {
     #[test]
     fn a_token_of_another_keyspace_is_refused() {
         let catalog = catalog();
-        let scope = Scope::find(&catalog, "", (ZoneId(1), 0)).unwrap();
+        let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let token = scope.session_after_write(&BEGIN, ShardId(1), &receipt(5));
-        let other = Scope::find(&catalog, "other", (ZoneId(1), 0)).unwrap();
+        let other = Scope::find(&catalog, "other", ZoneId(1), 0).unwrap();
         assert_eq!(other.session(&token).unwrap_err().reason(), "BAD_TOKEN");
     }
 
     #[test]
     fn an_absent_key_is_remembered_by_all_that_had_been_received() {
         let catalog = catalog();
-        let scope = Scope::find(&catalog, "", (ZoneId(1), 0)).unwrap();
+        let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let seen = [(dot(1).incarnation, 8)].into_iter().collect();
         let absent = Answer::Key(SiblingSet::new());
-        let token = scope.session_after_read(&BEGIN, ShardId(0), (&absent, &seen));
+        let token = scope.session_after_read(&BEGIN, ShardId(0), &absent, &seen);
         assert_eq!(scope.session(&token).unwrap().unwrap().of(0), seen);
     }
 
@@ -361,7 +363,7 @@ mod tests {
     fn a_context_adds_no_lost_write_of_a_retired_zone_to_a_session() {
         let mut catalog = catalog();
         catalog.zone_states.last = ZoneId(2);
-        let scope = Scope::find(&catalog, "", (ZoneId(1), 0)).unwrap();
+        let scope = Scope::find(&catalog, "", ZoneId(1), 0).unwrap();
         let [retired, newer] = [2, 3].map(|zone| Incarnation::new(ZoneId(zone), 9));
         let mut receipt = receipt(5);
         receipt.context.insert(Dot::new(retired, 12));

@@ -155,7 +155,7 @@ fn a_number_without_a_meaning_is_refused_wherever_a_request_may_bear_it() {
         keyspaces: [(KeyspaceId(1), keyspace)].into(),
         ..Catalog::default()
     };
-    let scope = Scope::find(&catalog, "", (ZoneId(1), 0))
+    let scope = Scope::find(&catalog, "", ZoneId(1), 0)
         .unwrap()
         .by(Rights::all());
     let mut covered = BTreeSet::from([EFFECT, STANDING, FITNESS].map(str::to_owned));

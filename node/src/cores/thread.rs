@@ -135,7 +135,7 @@ pub(crate) fn start(
             sender,
             depth: Arc::default(),
         };
-        threads.push(open(config, engine, shared, links, (receiver, &inbox))?);
+        threads.push(open(config, engine, shared, links, receiver, &inbox)?);
         inboxes.push(inbox);
     }
     introduce(&mut threads, &inboxes);
@@ -155,7 +155,8 @@ fn open(
     engine: &Arc<dyn Engine>,
     shared: &Arc<Shared>,
     links: &Arc<Links>,
-    (receiver, inbox): (Receiver<Work>, &Inbox),
+    receiver: Receiver<Work>,
+    inbox: &Inbox,
 ) -> Result<CoreThread, StartError> {
     let index = config.core_index;
     let tick = Duration::from_millis(config.timing.tick_ms);

@@ -52,7 +52,7 @@ impl Events {
         self.0.push_back(event);
     }
 
-    pub(crate) fn note_changes(&mut self, (before, after): (&Catalog, &Catalog), now_ms: u64) {
+    pub(crate) fn note_changes(&mut self, before: &Catalog, after: &Catalog, now_ms: u64) {
         for what in members(before, after).chain(modes(before, after)) {
             self.note(Event {
                 what,

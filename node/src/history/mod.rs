@@ -57,12 +57,7 @@ impl Step {
 
 impl History {
     /// A client's request was answered; the outcome is `ok` or a reason.
-    pub(crate) fn answered(
-        &self,
-        (keyspace, kind): (KeyspaceId, Kind),
-        outcome: &str,
-        took: Duration,
-    ) {
+    pub(crate) fn answered(&self, keyspace: KeyspaceId, kind: Kind, outcome: &str, took: Duration) {
         let writes = match kind {
             Kind::Get | Kind::Page => false,
             Kind::Put | Kind::Delete | Kind::Add | Kind::Expire | Kind::Fields | Kind::Transact => {

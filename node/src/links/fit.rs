@@ -41,7 +41,7 @@ fn fitting(message: PeerMessage, limit: usize) -> Option<PeerMessage> {
     if bytes <= limit {
         Some(message)
     } else {
-        peer::without_answer(message, (bytes, limit))
+        peer::without_answer(message, bytes, limit)
     }
 }
 

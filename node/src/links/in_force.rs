@@ -35,7 +35,7 @@ impl Links {
         let come = catalog.nodes.iter().filter(|(_, node)| !node.is_awaited());
         let asked = come.map(|(id, node)| async move {
             let known = match self.place_of(*id) {
-                Some(place) => self.users_known_by(&place, (revision, within)).await,
+                Some(place) => self.users_known_by(&place, revision, within).await,
                 None => known_here(&self.shared, revision).await,
             };
             (known < revision).then(|| node.name.clone())
@@ -43,7 +43,7 @@ impl Links {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    async fn users_known_by(&self, place: &PeerPlace, (revision, within): (u64, Duration)) -> u64 {
+    async fn users_known_by(&self, place: &PeerPlace, revision: u64, within: Duration) -> u64 {
         let asked = async {
             let channel = connect(place, &self.shared.tls).await?;
             let answer = PeerClient::new(channel)

@@ -55,7 +55,9 @@ struct Caller {
 
 impl Incoming {
     pub(crate) fn new(
-        (shared, cores, links): (Arc<Shared>, Arc<Cores>, Arc<Links>),
+        shared: Arc<Shared>,
+        cores: Arc<Cores>,
+        links: Arc<Links>,
         telling: Telling,
     ) -> Self {
         Self {

@@ -35,8 +35,7 @@ async fn judge(
 ) -> Result<(), (StatusCode, String)> {
     let refused = |code, why: &str| Err((code, format!("{why}\n")));
     if headers.contains_key(header::AUTHORIZATION) {
-        let people = (&access.people, &access.passwords);
-        let named = log_in(remote, headers, people).await;
+        let named = log_in(remote, headers, &access.people, &access.passwords).await;
         let judged =
             named.and_then(|bearer| bearer.rights().judge(Right::Metrics, What::Everything));
         return match judged {

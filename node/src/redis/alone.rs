@@ -47,7 +47,7 @@ impl Session {
                 let timeout = waiting::timeout(arguments::number(word(2))?)?;
                 let written = self.written.as_ref();
                 self.door.blocked.fetch_add(1, Ordering::Relaxed);
-                let zones = self.asker().wait(written, (wanted, timeout)).await;
+                let zones = self.asker().wait(written, wanted, timeout).await;
                 self.door.blocked.fetch_sub(1, Ordering::Relaxed);
                 return zones;
             }
@@ -85,8 +85,7 @@ impl Session {
             return Err(Reply::error(message));
         }
         for (flushed, name) in databases.into_iter().enumerate() {
-            let by = (self.bearer.rights(), self.door.patience);
-            let asker = Asker::new(service, name, by);
+            let asker = Asker::new(service, name, self.bearer.rights(), self.door.patience);
             match asker.flush().await {
                 Err(refusal) if flushed > 0 => return Err(refusals::partly_deleted(refusal)),
                 result => result?,

@@ -15,6 +15,7 @@ use super::retries::{Retries, pause_after};
 use super::telling::Telling;
 use crate::access::Rights;
 use crate::convert::Failure;
+use crate::service::CallContext;
 use crate::service::{KvService, Single, Worded};
 
 /// What came of one operation.
@@ -34,7 +35,8 @@ impl<'a> Asker<'a> {
     pub(super) fn new(
         service: &'a KvService,
         keyspace: &'a str,
-        (rights, patience): (Arc<Rights>, Duration),
+        rights: Arc<Rights>,
+        patience: Duration,
     ) -> Self {
         Self {
             service,
@@ -47,8 +49,12 @@ impl<'a> Asker<'a> {
 
     /// The same with all its time: each page of many has its own.
     pub(super) fn anew(&self) -> Self {
-        let by = (Arc::clone(&self.rights), self.patience);
-        Self::new(self.service, self.keyspace, by)
+        Self::new(
+            self.service,
+            self.keyspace,
+            Arc::clone(&self.rights),
+            self.patience,
+        )
     }
 
     /// The level of reads where the keyspace is mirrored: there is no other.
@@ -101,7 +107,7 @@ impl<'a> Asker<'a> {
             places = again.iter().map(|(place, _)| *place).collect();
             telling.settle(places.first().copied().unwrap_or_default());
             tokio::time::sleep(pause).await;
-            asked = anew(singles, (&places, telling.untold()));
+            asked = anew(singles, &places, telling.untold());
         }
     }
 
@@ -114,7 +120,10 @@ impl<'a> Asker<'a> {
     /// Asks for all once, and tells each answer as it comes, by its place.
     async fn once(&self, singles: Vec<Single>, mut tell: impl FnMut(usize, Answer) + Send) {
         let count = singles.len();
-        let by = (&*self.rights, self.left());
+        let by = CallContext {
+            rights: &self.rights,
+            timeout: self.left(),
+        };
         let told = |place, answer: Result<Worded, Failure>| {
             tell(
                 place,
@@ -141,7 +150,8 @@ fn is_open(answer: &Answer) -> bool {
 /// The operations of these places once more, each as the one that it was.
 fn anew<'a>(
     singles: &[Single],
-    (places, answers): (&[usize], impl Iterator<Item = (usize, &'a Answer)>),
+    places: &[usize],
+    answers: impl Iterator<Item = (usize, &'a Answer)>,
 ) -> Vec<Single> {
     let again = answers.filter(|(place, _)| places.contains(place));
     let named = again.filter_map(|(place, answer)| {

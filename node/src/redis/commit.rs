@@ -13,6 +13,7 @@ use super::refusals;
 use super::reply::Reply;
 use super::view::{Held, View};
 use crate::convert::Failure;
+use crate::service::CallContext;
 use crate::service::{Single, Worded};
 
 /// How an attempt ended.
@@ -90,7 +91,10 @@ impl Asker<'_> {
 
     /// Whether all that was read held at one time.
     async fn validate(&self, compare: Vec<kv::Compare>) -> Result<Ended, Reply> {
-        let by = (&*self.rights, self.left());
+        let by = CallContext {
+            rights: &self.rights,
+            timeout: self.left(),
+        };
         match self.service.holds(self.keyspace, compare, by).await {
             Ok(true) => Ok(Ended::Done(BTreeMap::new())),
             Ok(false) => Ok(Ended::Overtaken),

@@ -61,7 +61,8 @@ impl Crowds {
     fn enter(
         self: &Arc<Self>,
         place: &Place,
-        (steps, rights): (&[Step], &Arc<Rights>),
+        steps: &[Step],
+        rights: &Arc<Rights>,
     ) -> Result<Front, (u64, oneshot::Receiver<Word>)> {
         let mut table = self.table();
         table.next += 1;
@@ -157,7 +158,7 @@ impl Asker<'_> {
             return self.transact(steps, &Watched::new(), door).await;
         }
         let place = (self.keyspace.to_owned(), keys);
-        let front = match door.crowds.enter(&place, (&steps, &self.rights)) {
+        let front = match door.crowds.enter(&place, &steps, &self.rights) {
             Ok(front) => front,
             Err((id, mut heard)) => {
                 let word = match timeout(self.left(), &mut heard).await {
@@ -241,7 +242,7 @@ mod tests {
 
     fn enter(crowds: &Arc<Crowds>) -> Result<Front, (u64, oneshot::Receiver<Word>)> {
         let rights = Arc::new(Rights::all().clone());
-        crowds.enter(&place(), (&[Step::Said(Reply::OK)], &rights))
+        crowds.enter(&place(), &[Step::Said(Reply::OK)], &rights)
     }
 
     #[tokio::test]

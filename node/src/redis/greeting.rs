@@ -26,7 +26,7 @@ impl Session {
             ));
         };
         let (people, passwords) = (&self.door.people, &self.door.passwords);
-        let bearer = by_password(&self.remote, (name, password), (people, passwords)).await;
+        let bearer = by_password(&self.remote, name, password, people, passwords).await;
         let bearer = bearer.map_err(|failure| {
             people.denials.count(failure.reason());
             refusals::of(&failure.into_wire())

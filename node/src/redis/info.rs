@@ -73,8 +73,12 @@ impl Session {
 }
 
 async fn count(door: Arc<Redis>, database: usize) -> Option<Figures> {
-    let by = (Arc::new(Rights::all().clone()), door.patience);
-    let asker = Asker::new(&door.service, door.keyspace(database)?, by);
+    let asker = Asker::new(
+        &door.service,
+        door.keyspace(database)?,
+        Arc::new(Rights::all().clone()),
+        door.patience,
+    );
     let keys = asker.count_keys().await.ok()?;
     Some(Figures {
         keys,

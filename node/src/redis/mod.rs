@@ -100,8 +100,11 @@ pub(crate) struct Redis {
 impl Redis {
     pub(crate) fn new(
         service: KvService,
-        (people, passwords): (People, Arc<Passwords>),
-        ((databases, patience), entropy): ((Vec<String>, Duration), u64),
+        people: People,
+        passwords: Arc<Passwords>,
+        databases: Vec<String>,
+        patience: Duration,
+        entropy: u64,
     ) -> Arc<Self> {
         Arc::new(Self {
             service,

@@ -88,14 +88,14 @@ impl Reply {
             Self::Double(text) | Self::BigNumber(text) => bulk(out, '$', &text.clone().into()),
             Self::Verbatim(text) if is_new => bulk(out, '=', text),
             Self::Verbatim(text) => bulk(out, '$', &text.slice(text.len().min(4)..)),
-            Self::Pairs(replies) if is_new => write_all(out, protocol, ('%', 2), replies),
-            Self::Push(replies) if is_new => write_all(out, protocol, ('>', 1), replies),
-            Self::Set(replies) if is_new => write_all(out, protocol, ('~', 1), replies),
+            Self::Pairs(replies) if is_new => write_all(out, protocol, '%', 2, replies),
+            Self::Push(replies) if is_new => write_all(out, protocol, '>', 1, replies),
+            Self::Set(replies) if is_new => write_all(out, protocol, '~', 1, replies),
             Self::List(replies)
             | Self::Pairs(replies)
             | Self::Push(replies)
             | Self::Set(replies) => {
-                write_all(out, protocol, ('*', 1), replies);
+                write_all(out, protocol, '*', 1, replies);
             }
             Self::Fields(fields) => {
                 begin_map(out, is_new, fields.len());
@@ -116,12 +116,7 @@ impl Reply {
 }
 
 /// Writes an aggregate whose length counts groups of `width` replies.
-fn write_all(
-    out: &mut Chunks,
-    protocol: Protocol,
-    (mark, width): (char, usize),
-    replies: &[Reply],
-) {
+fn write_all(out: &mut Chunks, protocol: Protocol, mark: char, width: usize, replies: &[Reply]) {
     line(out, mark, replies.len() / width);
     for reply in replies {
         reply.write(protocol, out);

@@ -13,6 +13,7 @@ use super::refusals;
 use super::reply::Reply;
 use crate::convert::Failure;
 use crate::pattern;
+use crate::service::CallContext;
 use crate::service::Single;
 
 /// Keys of a page where the client does not choose.
@@ -125,8 +126,15 @@ impl Asker<'_> {
             ..scan.clone()
         };
         self.retried(|left| {
-            self.service
-                .keys_page(self.keyspace, (scan.clone(), None), (&self.rights, left))
+            self.service.keys_page(
+                self.keyspace,
+                scan.clone(),
+                None,
+                CallContext {
+                    rights: &self.rights,
+                    timeout: left,
+                },
+            )
         })
         .await
     }
@@ -230,8 +238,15 @@ impl Asker<'_> {
 
     /// The clients' keys, as the shards have counted them; page by page where they cannot tell.
     pub(super) async fn count_keys(&self) -> Result<u64, Reply> {
-        let counted =
-            self.retried(|left| self.service.count_keys(self.keyspace, (&self.rights, left)));
+        let counted = self.retried(|left| {
+            self.service.count_keys(
+                self.keyspace,
+                CallContext {
+                    rights: &self.rights,
+                    timeout: left,
+                },
+            )
+        });
         let (counted, reserved) = tokio::try_join!(counted, self.count_pages(script_keys::PREFIX))?;
         match counted {
             Some(all) => Ok(all.saturating_sub(reserved)),
@@ -241,8 +256,15 @@ impl Asker<'_> {
 
     /// Their times to live, where the shards can tell.
     pub(super) async fn count_ends(&self) -> Option<u64> {
-        let counted =
-            self.retried(|left| self.service.count_ends(self.keyspace, (&self.rights, left)));
+        let counted = self.retried(|left| {
+            self.service.count_ends(
+                self.keyspace,
+                CallContext {
+                    rights: &self.rights,
+                    timeout: left,
+                },
+            )
+        });
         let (counted, reserved) =
             tokio::try_join!(counted, self.count_pages(script_keys::PREFIX)).ok()?;
         Some(counted?.saturating_sub(reserved))

@@ -75,8 +75,12 @@ impl Session {
 
     pub(super) fn asker(&self) -> Asker<'_> {
         let keyspace = self.door.keyspace(self.database).unwrap_or_default();
-        let by = (self.bearer.rights(), self.door.patience);
-        Asker::new(&self.door.service, keyspace, by)
+        Asker::new(
+            &self.door.service,
+            keyspace,
+            self.bearer.rights(),
+            self.door.patience,
+        )
     }
 
     pub(super) fn say(&self, reply: &Reply) {
@@ -190,7 +194,7 @@ impl Session {
                 if self.gathered.is_none()
                     && let Some(parts) = parts::of(spec.name, &words)
                 {
-                    return self.in_parts(spec.name, parts, (keys, run)).await.map(Some);
+                    return self.in_parts(spec.name, parts, keys, run).await.map(Some);
                 }
                 Step::Data { words, keys, run }
             }
@@ -229,7 +233,8 @@ impl Session {
         &mut self,
         name: &str,
         parts: Vec<Vec<Bytes>>,
-        (keys, run): (Keys, Run),
+        keys: Keys,
+        run: Run,
     ) -> Result<Reply, Reply> {
         let mut replies = Vec::with_capacity(parts.len());
         for words in parts {

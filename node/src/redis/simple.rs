@@ -60,8 +60,8 @@ pub(super) fn of(words: &[Bytes], now_ms: u64, level: Option<kv::ReadLevel>) -> 
         3 if is(name, "incrby") => add(number(words.at(2)).ok()?),
         3 if is(name, "decrby") => add(number(words.at(2)).ok()?.checked_neg()?),
         2 if is(name, "del") || is(name, "unlink") => simple(deleted(key), Says::Held),
-        3 if is(name, "expire") => expired(key, (words, Unit::SECONDS), now_ms),
-        3 if is(name, "pexpire") => expired(key, (words, Unit::MILLISECONDS), now_ms),
+        3 if is(name, "expire") => expired(key, words, Unit::SECONDS, now_ms),
+        3 if is(name, "pexpire") => expired(key, words, Unit::MILLISECONDS, now_ms),
         3.. if ["set", "setex", "psetex", "setnx"]
             .iter()
             .any(|set| is(name, set)) =>
@@ -145,7 +145,7 @@ fn deleted(key: Bytes) -> Single {
 }
 
 /// A time to live that is over is a delete, and goes the longer way.
-fn expired(key: Bytes, (words, unit): (Words<'_>, Unit), now_ms: u64) -> Option<Simple> {
+fn expired(key: Bytes, words: Words<'_>, unit: Unit, now_ms: u64) -> Option<Simple> {
     let expires_at_ms = u64::try_from(unit.at_ms(words.at(2), now_ms).ok()??).ok()?;
     (expires_at_ms > now_ms).then(|| Simple {
         single: Single::Expire(kv::Expire {

@@ -11,6 +11,7 @@ use super::asking::{Answer, Asker};
 use super::refusals;
 use super::reply::Reply;
 use crate::limits::DEADLINE_MAX;
+use crate::service::CallContext;
 use crate::service::{Single, Worded};
 
 /// Between two looks at what zones lack.
@@ -52,15 +53,16 @@ impl Asker<'_> {
     pub(super) async fn wait(
         &self,
         written: Option<&Written>,
-        (wanted, timeout): (usize, Duration),
+        wanted: usize,
+        timeout: Duration,
     ) -> Result<Reply, Reply> {
         let others = self.service.zones_of(self.keyspace).saturating_sub(1);
         // More than there are cannot come.
         let wanted = wanted.min(others);
         let held = match written {
             None => others,
-            Some(Written::One(single)) => self.holders(single, (wanted, timeout)).await?,
-            Some(Written::Several) => self.without_lag((wanted, timeout)).await,
+            Some(Written::One(single)) => self.holders(single, wanted, timeout).await?,
+            Some(Written::Several) => self.without_lag(wanted, timeout).await,
         };
         Ok(Reply::Number(i64::try_from(held).unwrap_or(i64::MAX)))
     }
@@ -68,15 +70,25 @@ impl Asker<'_> {
     async fn holders(
         &self,
         single: &Single,
-        (wanted, timeout): (usize, Duration),
+        wanted: usize,
+        timeout: Duration,
     ) -> Result<usize, Reply> {
         let zones = u32::try_from(wanted + 1).unwrap_or(u32::MAX);
         let single = single.at_level(kv::WriteLevel {
             kind: kv::write_level::Kind::Zones.into(),
             zones,
         });
-        let by = (&*self.rights, timeout);
-        let answers = self.service.singles(self.keyspace, vec![single], by).await;
+        let answers = self
+            .service
+            .singles(
+                self.keyspace,
+                vec![single],
+                CallContext {
+                    rights: &self.rights,
+                    timeout,
+                },
+            )
+            .await;
         let answer = answers.and_then(|mut answers| match answers.pop() {
             Some(answer) => answer,
             None => Err(crate::convert::Failure::unanswered(None)),
@@ -103,7 +115,7 @@ impl Asker<'_> {
         }
     }
 
-    async fn without_lag(&self, (wanted, timeout): (usize, Duration)) -> usize {
+    async fn without_lag(&self, wanted: usize, timeout: Duration) -> usize {
         let until = Instant::now() + timeout;
         loop {
             let left = until.saturating_duration_since(Instant::now());

@@ -36,7 +36,7 @@ async fn look(calls: Arc<Calls>, engine: Arc<dyn Engine>) {
             shared
                 .history
                 .events()
-                .note_changes((&before, &catalog), now_ms());
+                .note_changes(&before, &catalog, now_ms());
         }
         for fault in faults(&calls, now_ms()) {
             shared.history.events().note(fault);

@@ -176,8 +176,13 @@ async fn serve(config: NodeConfig) -> Result<(), RunError> {
         );
     }
     let tls = Tls::open(&config)?;
-    let node = (config.node.id, config.node.name.as_str());
-    let dir = DataDir::open(&config.data, &config.cluster.cluster, node, LOCK_TIMEOUT)?;
+    let dir = DataDir::open(
+        &config.data,
+        &config.cluster.cluster,
+        config.node.id,
+        &config.node.name,
+        LOCK_TIMEOUT,
+    )?;
     let shares = files::share(config.cluster.nodes.len());
     let engine = DiskEngine::open(dir.store(), &config.store, values::locate)?;
     let engine: Arc<dyn Engine> = Arc::new(engine);

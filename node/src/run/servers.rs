@@ -93,10 +93,10 @@ pub(super) async fn start(
     let (stop_rest, rest_end) = watch::channel(false);
     let access = access(config, node);
     let sessions = ports.console.as_ref().map(|_| Sessions::of(config));
-    let admin = admin(config, node, (&access, sessions.clone()));
-    let redis = redis_server(config, node, (&access, ports.redis), clients_end.clone())?;
+    let admin = admin(config, node, &access, sessions.clone());
+    let redis = redis_server(config, node, &access, ports.redis, clients_end.clone())?;
     let (health, services) = services(config, node, &admin);
-    let clients = client_server((&access, ports.clients), services.clone(), clients_end)?;
+    let clients = client_server(&access, ports.clients, services.clone(), clients_end)?;
     let clients = tokio::spawn(async move {
         tokio::join!(clients, redis);
     });
@@ -105,17 +105,22 @@ pub(super) async fn start(
     let telling = admin.telling();
     let peers = peer_server(
         node,
-        (&access, ports.peers),
-        (telling.clone(), rest_end.clone()),
+        &access,
+        ports.peers,
+        telling.clone(),
+        rest_end.clone(),
     );
     let shared = Arc::clone(&node.calls.shared);
     let published = tokio::spawn(async move { shared.channels.deliver_inbox().await });
     let mut rest = vec![peers, published];
     if let Some((port, sessions)) = ports.console.zip(sessions) {
         let console = Console::new(
-            (config, kv_service(node)),
-            (&access, services),
-            (telling, sessions),
+            config,
+            kv_service(node),
+            &access,
+            services,
+            telling,
+            sessions,
         );
         let end = told(rest_end.clone());
         rest.push(tokio::spawn(async move {
@@ -145,7 +150,8 @@ pub(super) async fn start(
 fn admin(
     config: &NodeConfig,
     node: &Node,
-    (access, console): (&Access, Option<Arc<Sessions>>),
+    access: &Access,
+    console: Option<Arc<Sessions>>,
 ) -> AdminService {
     AdminService {
         calls: Arc::clone(&node.calls),
@@ -187,7 +193,8 @@ fn services(config: &NodeConfig, node: &Node, admin: &AdminService) -> (HealthRe
 }
 
 fn client_server(
-    (access, port): (&Access, Port),
+    access: &Access,
+    port: Port,
     services: Routes,
     end: watch::Receiver<bool>,
 ) -> Result<impl Future<Output = ()> + Send + use<>, RunError> {
@@ -203,7 +210,8 @@ fn client_server(
 fn redis_server(
     config: &NodeConfig,
     node: &Node,
-    (access, port): (&Access, Option<Port>),
+    access: &Access,
+    port: Option<Port>,
     end: watch::Receiver<bool>,
 ) -> Result<impl Future<Output = ()> + Send + use<>, RunError> {
     let mut entropy = [0; 8];
@@ -212,9 +220,14 @@ fn redis_server(
         detail: error.to_string(),
     })?;
     let service = kv_service(node);
-    let people = (access.people.clone(), Arc::clone(&access.passwords));
-    let settings = (config.redis_databases.clone(), config.redis_patience);
-    let redis = Redis::new(service, people, (settings, u64::from_be_bytes(entropy)));
+    let redis = Redis::new(
+        service,
+        access.people.clone(),
+        Arc::clone(&access.passwords),
+        config.redis_databases.clone(),
+        config.redis_patience,
+        u64::from_be_bytes(entropy),
+    );
     Ok(async move {
         if let Some(port) = port {
             redis.serve(port, end).await;
@@ -224,12 +237,14 @@ fn redis_server(
 
 fn peer_server(
     node: &Node,
-    (access, port): (&Access, Port),
-    (telling, end): (Telling, watch::Receiver<bool>),
+    access: &Access,
+    port: Port,
+    telling: Telling,
+    end: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
     let calls = &node.calls;
     let (shared, cores) = (Arc::clone(&calls.shared), Arc::clone(&calls.cores));
-    let links = Incoming::new((shared, cores, Arc::clone(&calls.links)), telling);
+    let links = Incoming::new(shared, cores, Arc::clone(&calls.links), telling);
     let peer = PeerServer::new(links).max_decoding_message_size(LINK_MESSAGE_BYTES_MAX);
     tokio::spawn(serve(port, server(access).add_service(peer), end))
 }

@@ -50,7 +50,9 @@ struct Asked {
 impl Attempt {
     pub(super) fn begin(
         calls: &Arc<Calls>,
-        (shard, mut acquire, verdict): (ShardId, LeaseAcquire, Verdict),
+        shard: ShardId,
+        mut acquire: LeaseAcquire,
+        verdict: Verdict,
         timeout: Duration,
     ) -> Self {
         let op_id = acquire.op_id;

@@ -139,7 +139,7 @@ impl AdminService {
         let now = keyspace.map(|keyspace| catalog.conflicts_of(keyspace));
         let now = now.unwrap_or_default();
         let conflicts = policy::conflicts_from_wire(now, policy.as_ref())?;
-        let answer = self.ask_alter((&alter, conflicts), (verdict, timeout));
+        let answer = self.ask_alter(&alter, conflicts, (verdict, timeout));
         match answer.await? {
             CoreResponse::KeyspaceAltered {
                 keyspace,
@@ -184,7 +184,8 @@ impl AdminService {
     /// same again changes nothing.
     async fn ask_alter(
         &self,
-        (alter, conflicts): (&KeyspaceAlter, Option<Conflicts>),
+        alter: &KeyspaceAlter,
+        conflicts: Option<Conflicts>,
         (verdict, timeout): By,
     ) -> Result<CoreResponse, Failure> {
         let until = Instant::now() + timeout;
@@ -254,10 +255,11 @@ impl AdminService {
     pub(super) fn by_right<T>(
         &self,
         request: &Request<T>,
-        (right, keyspace): (Right, &str),
+        right: Right,
+        keyspace: &str,
     ) -> Result<By, Status> {
         let catalog = self.calls.shared.catalog();
-        let verdict = rights(request).judge_named(&catalog, (right, keyspace));
+        let verdict = rights(request).judge_named(&catalog, right, keyspace);
         Ok((verdict.map_err(status)?, timeout_of(request.metadata())))
     }
 
@@ -430,8 +432,7 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::KeyspaceAlterRequest>,
     ) -> Result<Response<pb::KeyspaceAlterResponse>, Status> {
-        let of = (Right::Admin, &*request.get_ref().name);
-        let by = self.by_right(&request, of)?;
+        let by = self.by_right(&request, Right::Admin, &request.get_ref().name)?;
         let keyspace = self.alter(request.into_inner(), by).await;
         Ok(Response::new(pb::KeyspaceAlterResponse {
             keyspace: Some(keyspace.map_err(status)?),
@@ -442,8 +443,7 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::ReturnedRequest>,
     ) -> Result<Response<pb::ReturnedResponse>, Status> {
-        let of = (Right::Read, &*request.get_ref().keyspace);
-        let by = self.by_right(&request, of)?;
+        let by = self.by_right(&request, Right::Read, &request.get_ref().keyspace)?;
         let told = self.returned_page(request.into_inner(), by).await;
         told.map(Response::new).map_err(status)
     }
@@ -452,8 +452,7 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::KeyspaceDeleteRequest>,
     ) -> Result<Response<pb::KeyspaceDeleteResponse>, Status> {
-        let of = (Right::Admin, &*request.get_ref().name);
-        let (verdict, timeout) = self.by_right(&request, of)?;
+        let (verdict, timeout) = self.by_right(&request, Right::Admin, &request.get_ref().name)?;
         let delete = CoreRequest::KeyspaceDelete {
             name: request.into_inner().name,
         };
@@ -466,8 +465,7 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::KeyspaceUnlockRequest>,
     ) -> Result<Response<pb::KeyspaceUnlockResponse>, Status> {
-        let of = (Right::Admin, &*request.get_ref().name);
-        let by = self.by_right(&request, of)?;
+        let by = self.by_right(&request, Right::Admin, &request.get_ref().name)?;
         let zones = self.unlock(request.into_inner(), by).await;
         Ok(Response::new(pb::KeyspaceUnlockResponse {
             zones: zones.map_err(status)?,
@@ -489,7 +487,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::MirrorResponse>, Status> {
         let asked = request.get_ref();
         let right = if asked.now { Right::Admin } else { Right::Read };
-        let by = self.by_right(&request, (right, &asked.keyspace))?;
+        let by = self.by_right(&request, right, &asked.keyspace)?;
         let told = self.mirrors(&request.into_inner(), by).await;
         told.map(Response::new).map_err(status)
     }
@@ -498,8 +496,7 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::LagRequest>,
     ) -> Result<Response<pb::LagResponse>, Status> {
-        let of = (Right::Read, &*request.get_ref().keyspace);
-        let by = self.by_right(&request, of)?;
+        let by = self.by_right(&request, Right::Read, &request.get_ref().keyspace)?;
         let rows = self
             .lag_rows(&request.into_inner().keyspace, by)
             .await
@@ -511,8 +508,7 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::DigestRequest>,
     ) -> Result<Response<pb::DigestResponse>, Status> {
-        let of = (Right::Read, &*request.get_ref().keyspace);
-        let by = self.by_right(&request, of)?;
+        let by = self.by_right(&request, Right::Read, &request.get_ref().keyspace)?;
         let rows = self
             .digest_rows(&request.into_inner().keyspace, by)
             .await

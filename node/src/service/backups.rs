@@ -30,7 +30,8 @@ use crate::cores::Kind;
 
 /// Something for every shard of a keyspace.
 fn of_shards(
-    (keyspace, shards): (KeyspaceId, u16),
+    keyspace: KeyspaceId,
+    shards: u16,
     verdict: Verdict,
     ask: impl Fn(ShardId) -> Option<BackupAsk>,
 ) -> Vec<Ask> {
@@ -67,8 +68,12 @@ impl AdminService {
         (verdict, timeout): By,
     ) -> Result<pb::ChangedResponse, Failure> {
         let catalog = self.calls.shared.catalog();
-        let here = (self.calls.shared.zone, self.calls.shared.clock.times());
-        let scope = Scope::find(&catalog, &request.keyspace, here)?;
+        let scope = Scope::find(
+            &catalog,
+            &request.keyspace,
+            self.calls.shared.zone,
+            self.calls.shared.clock.times(),
+        )?;
         let view = scope.view(&request.view)?;
         let shard = ShardId(u16::try_from(request.shard).unwrap_or(u16::MAX));
         let level = views::level_of(&view, shard)?;
@@ -103,8 +108,12 @@ impl AdminService {
 
     fn shards_of(&self, name: &str) -> Result<(KeyspaceId, u16), Failure> {
         let catalog = self.calls.shared.catalog();
-        let here = (self.calls.shared.zone, self.calls.shared.clock.times());
-        let scope = Scope::find(&catalog, name, here)?;
+        let scope = Scope::find(
+            &catalog,
+            name,
+            self.calls.shared.zone,
+            self.calls.shared.clock.times(),
+        )?;
         Ok((scope.keyspace.id, scope.keyspace.shards))
     }
 
@@ -209,8 +218,7 @@ impl Backups for AdminService {
         &self,
         request: Request<pb::ChangedRequest>,
     ) -> Result<Response<pb::ChangedResponse>, Status> {
-        let of = (Right::Read, &*request.get_ref().keyspace);
-        let by = self.by_right(&request, of)?;
+        let by = self.by_right(&request, Right::Read, &request.get_ref().keyspace)?;
         told(self.changed_page(request.into_inner(), by).await)
     }
 
@@ -218,11 +226,11 @@ impl Backups for AdminService {
         &self,
         request: Request<pb::BackupBeginRequest>,
     ) -> Result<Response<pb::BackupBeginResponse>, Status> {
-        let of = (Right::Read, &*request.get_ref().keyspace);
-        let (verdict, timeout) = self.by_right(&request, of)?;
+        let (verdict, timeout) =
+            self.by_right(&request, Right::Read, &request.get_ref().keyspace)?;
         let of = self.shards_of(&request.into_inner().keyspace);
         let (keyspace, shards) = of.map_err(status)?;
-        let asks = of_shards((keyspace, shards), verdict, |shard| {
+        let asks = of_shards(keyspace, shards, verdict, |shard| {
             Some(BackupAsk::Begins { keyspace, shard })
         });
         let done = self.tell_shards(asks, timeout).await;
@@ -233,12 +241,12 @@ impl Backups for AdminService {
         &self,
         request: Request<pb::BackupDoneRequest>,
     ) -> Result<Response<pb::BackupDoneResponse>, Status> {
-        let of = (Right::Read, &*request.get_ref().keyspace);
-        let (verdict, timeout) = self.by_right(&request, of)?;
+        let (verdict, timeout) =
+            self.by_right(&request, Right::Read, &request.get_ref().keyspace)?;
         let request = request.into_inner();
         let of = self.shards_of(&request.keyspace);
         let (keyspace, shards) = of.map_err(status)?;
-        let asks = of_shards((keyspace, shards), verdict, |shard| {
+        let asks = of_shards(keyspace, shards, verdict, |shard| {
             let place = request.places.get(usize::from(shard.0))?;
             Some(BackupAsk::Whole {
                 keyspace,

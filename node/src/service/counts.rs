@@ -10,6 +10,7 @@ use meridian_core::catalog::level::Level;
 use meridian_core::catalog::users::Right;
 use meridian_core::ids::ShardId;
 
+use super::CallContext;
 use super::KvService;
 use crate::access::{Rights, What};
 use crate::calls::Ask;
@@ -22,9 +23,9 @@ impl KvService {
     pub(crate) async fn count_keys(
         &self,
         keyspace: &str,
-        by: (&Rights, Duration),
+        by: CallContext<'_>,
     ) -> Result<Option<u64>, Failure> {
-        self.count(keyspace, (Counted::Keys, ReadLevel::Linearizable), by)
+        self.count(keyspace, Counted::Keys, ReadLevel::Linearizable, by)
             .await
     }
 
@@ -32,21 +33,22 @@ impl KvService {
     pub(crate) async fn count_ends(
         &self,
         keyspace: &str,
-        by: (&Rights, Duration),
+        by: CallContext<'_>,
     ) -> Result<Option<u64>, Failure> {
         let ends = |_| Counted::Ends { from: Bytes::new() };
-        self.count(keyspace, (ends, ReadLevel::Eventual), by).await
+        self.count(keyspace, ends, ReadLevel::Eventual, by).await
     }
 
     async fn count(
         &self,
         name: &str,
-        (first, level): (fn(Conflicts) -> Counted, ReadLevel),
-        (rights, timeout): (&Rights, Duration),
+        first: fn(Conflicts) -> Counted,
+        level: ReadLevel,
+        CallContext { rights, timeout }: CallContext<'_>,
     ) -> Result<Option<u64>, Failure> {
         self.admit()?;
         let (shared, catalog) = (&self.calls.shared, self.calls.shared.catalog());
-        let scope = Scope::find(&catalog, name, (shared.zone, shared.clock.times()))?;
+        let scope = Scope::find(&catalog, name, shared.zone, shared.clock.times())?;
         let verdict = rights.judge(Right::Read, What::Keyspace(scope.keyspace))?;
         if catalog.level < Level::SURVEYS || self.mirrors(name) {
             return Ok(None);

@@ -8,6 +8,7 @@ use meridian_core::catalog::{Keyspace, Mode};
 use meridian_core::ids::ShardId;
 use meridian_proto::kv::v1 as kv;
 
+use super::CallContext;
 use super::scan::Caller;
 use super::serving::Form;
 use super::transact::validation;
@@ -132,8 +133,9 @@ impl KvService {
     pub(crate) async fn keys_page(
         &self,
         keyspace: &str,
-        (scan, within): (kv::Scan, Option<usize>),
-        (rights, timeout): (&Rights, Duration),
+        scan: kv::Scan,
+        within: Option<usize>,
+        CallContext { rights, timeout }: CallContext<'_>,
     ) -> Result<kv::ScanResponse, Failure> {
         self.admit()?;
         let caller = Caller {
@@ -142,7 +144,7 @@ impl KvService {
             forward: false,
             limit: ANSWER_BYTES_UNSAID,
         };
-        let page = self.scan_page((keyspace, rights), scan, timeout, caller);
+        let page = self.scan_page(keyspace, rights, scan, timeout, caller);
         page.await
     }
 
@@ -151,12 +153,17 @@ impl KvService {
         &self,
         keyspace: &str,
         compare: Vec<kv::Compare>,
-        (rights, timeout): (&Rights, Duration),
+        CallContext { rights, timeout }: CallContext<'_>,
     ) -> Result<bool, Failure> {
         self.admit()?;
         let catalog = self.calls.shared.catalog();
-        let place = (self.calls.shared.zone, self.calls.shared.clock.times());
-        let scope = Scope::find(&catalog, keyspace, place)?.by(rights);
+        let scope = Scope::find(
+            &catalog,
+            keyspace,
+            self.calls.shared.zone,
+            self.calls.shared.clock.times(),
+        )?
+        .by(rights);
         let parts = scope.validate(kv::Validate { compare })?.into_iter();
         let asks = parts.map(|part| validation(&scope, part));
         let asks = asks.collect::<Result<_, _>>()?;

@@ -9,6 +9,7 @@ use meridian_core::catalog::users::Right;
 use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_proto::kv::v1 as kv;
 
+use super::CallContext;
 use super::KvService;
 use super::acquiring::Attempt;
 use super::serving::fresh_id;
@@ -35,18 +36,19 @@ impl KvService {
     pub(super) async fn acquire(
         &self,
         asked: kv::LeaseAcquireRequest,
-        (bearer, timeout): (Option<Bearer>, Duration),
+        bearer: Option<Bearer>,
+        timeout: Duration,
     ) -> Result<kv::LeaseResponse, Failure> {
         let (keyspace, name) = (asked.keyspace.clone(), asked.name.clone());
         let rights = || bearer.as_ref().map_or_else(Arc::default, Bearer::rights);
         let acquire = |scope: &Scope<'_>| scope.lease_acquire(asked, fresh_id);
-        let (shard, acquire, verdict) = self.at((&keyspace, &rights()), acquire)?;
+        let (shard, acquire, verdict) = self.at(&keyspace, &rights(), acquire)?;
         let op_id = acquire.op_id;
-        let attempt = Attempt::begin(&self.calls, (shard, acquire, verdict), timeout);
+        let attempt = Attempt::begin(&self.calls, shard, acquire, verdict, timeout);
         let answer = attempt.answer().await;
         let answer = answer.map_err(|error| Failure::from_core(error).of_operation(Some(op_id)))?;
         // It may have been waited for until long after the right was taken away.
-        let still = self.place_of((&keyspace, &rights()), (Right::Write, &name));
+        let still = self.place_of(&keyspace, &rights(), Right::Write, &name);
         match (still, &answer) {
             (Err(failure), Response::LeaseHeld(holding)) => {
                 let lease = holding.lease.clone();
@@ -72,10 +74,10 @@ impl KvService {
     pub(super) async fn renew(
         &self,
         asked: kv::LeaseRenewRequest,
-        (rights, timeout): (&Rights, Duration),
+        CallContext { rights, timeout }: CallContext<'_>,
     ) -> Result<kv::LeaseResponse, Failure> {
         let lease = leases::lease_from_wire(asked.lease.unwrap_or_default())?;
-        let place = self.place_of((&asked.keyspace, rights), (Right::Write, &lease.name))?;
+        let place = self.place_of(&asked.keyspace, rights, Right::Write, &lease.name)?;
         let keyspace = place.0;
         // A failover can move the home away from the holder's zone.
         let request = Request::AtHome(Box::new(Request::LeaseRenew { keyspace, lease }));
@@ -86,10 +88,10 @@ impl KvService {
     pub(super) async fn end(
         &self,
         asked: kv::LeaseEndRequest,
-        (rights, timeout): (&Rights, Duration),
+        CallContext { rights, timeout }: CallContext<'_>,
     ) -> Result<kv::LeaseEndResponse, Failure> {
         let lease = leases::lease_from_wire(asked.lease.unwrap_or_default())?;
-        let place = self.place_of((&asked.keyspace, rights), (Right::Write, &lease.name))?;
+        let place = self.place_of(&asked.keyspace, rights, Right::Write, &lease.name)?;
         let keyspace = place.0;
         let request = Request::AtHome(Box::new(Request::LeaseEnd { keyspace, lease }));
         let answer = self.ask_about_lease(place, request, timeout);
@@ -104,10 +106,10 @@ impl KvService {
     pub(super) async fn show(
         &self,
         asked: kv::LeaseGetRequest,
-        (rights, timeout): (&Rights, Duration),
+        CallContext { rights, timeout }: CallContext<'_>,
     ) -> Result<kv::LeaseGetResponse, Failure> {
         let (keyspace, name) = (asked.keyspace.clone(), asked.name.clone());
-        let (place, request) = self.at((&keyspace, rights), |scope| {
+        let (place, request) = self.at(&keyspace, rights, |scope| {
             let verdict = scope.lease(Right::Read, &asked.name)?;
             let (shard, request) = scope.lease_get(asked)?;
             Ok(((scope.keyspace.id, shard, verdict), request))
@@ -145,22 +147,30 @@ impl KvService {
     /// Does something with the keyspace of that name.
     fn at<T>(
         &self,
-        (keyspace, rights): (&str, &Rights),
+        keyspace: &str,
+        rights: &Rights,
         act: impl FnOnce(&Scope<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         self.admit()?;
         let catalog = self.calls.shared.catalog();
-        let here = (self.calls.shared.zone, self.calls.shared.clock.times());
-        act(&Scope::find(&catalog, keyspace, here)?.by(rights))
+        act(&Scope::find(
+            &catalog,
+            keyspace,
+            self.calls.shared.zone,
+            self.calls.shared.clock.times(),
+        )?
+        .by(rights))
     }
 
     /// Where the lease of that name stands.
     fn place_of(
         &self,
-        of: (&str, &Rights),
-        (right, name): (Right, &[u8]),
+        keyspace: &str,
+        rights: &Rights,
+        right: Right,
+        name: &[u8],
     ) -> Result<Place, Failure> {
-        self.at(of, |scope| {
+        self.at(keyspace, rights, |scope| {
             let verdict = scope.lease(right, name)?;
             Ok((scope.keyspace.id, scope.keyspace.shard_of(name), verdict))
         })

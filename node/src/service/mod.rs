@@ -37,6 +37,7 @@ mod users;
 mod watch;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tonic::Request;
 
@@ -51,6 +52,15 @@ pub(crate) use serving::{Single, Worded, fresh_id};
 fn rights<T>(request: &Request<T>) -> Arc<Rights> {
     let bearer = request.extensions().get::<Bearer>();
     bearer.map_or_else(Arc::default, Bearer::rights)
+}
+
+/// The rights and the time limit with which a call is executed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CallContext<'a> {
+    /// The rights of the client that made the call.
+    pub(crate) rights: &'a Rights,
+    /// How long the call may take.
+    pub(crate) timeout: Duration,
 }
 
 /// kv.v1.

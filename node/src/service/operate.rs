@@ -151,7 +151,8 @@ impl KvService {
             Scope::find(
                 &catalog,
                 &message.keyspace,
-                (self.calls.shared.zone, self.calls.shared.clock.times()),
+                self.calls.shared.zone,
+                self.calls.shared.clock.times(),
             )
         });
         let scope = scope.map(|scope| scope.by(&rights));
@@ -230,7 +231,7 @@ impl KvService {
         };
         let rights = state.rights();
         tokio::spawn(async move {
-            let page = service.scan_page((&name, &rights), scan, timeout, caller);
+            let page = service.scan_page(&name, &rights, scan, timeout, caller);
             let outcome = match page.await {
                 Ok(page) => kv::Outcome {
                     id,

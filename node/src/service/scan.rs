@@ -173,7 +173,7 @@ impl Plan {
                     keyspace,
                     level,
                     query: self.query(shard),
-                    session: scope.session_of(&self.session, (named, level), shard)?,
+                    session: scope.session_of(&self.session, named, level, shard)?,
                 }),
                 verdict: self.verdict,
             })
@@ -204,7 +204,8 @@ impl Plan {
     /// What was read of the shard at this place, from the start of the page on.
     fn range_stamp(
         &self,
-        (shard, log): (ShardId, Incarnation),
+        shard: ShardId,
+        log: Incarnation,
         end: Bytes,
         stamp: u128,
     ) -> kv::RangeStamp {
@@ -280,7 +281,8 @@ impl KvService {
         &self,
         scope: &Scope<'_>,
         plan: &mut Plan,
-        (first, timeout): (bool, Duration),
+        first: bool,
+        timeout: Duration,
     ) -> Result<Option<MirrorStamp>, Failure> {
         let mirrored = matches!(
             plan.source,
@@ -299,7 +301,8 @@ impl KvService {
     /// One page.
     pub(super) async fn scan_page(
         &self,
-        (keyspace, rights): (&str, &Rights),
+        keyspace: &str,
+        rights: &Rights,
         scan: kv::Scan,
         timeout: Duration,
         caller: Caller,
@@ -309,7 +312,8 @@ impl KvService {
         let scope = Scope::find(
             &catalog,
             keyspace,
-            (self.calls.shared.zone, self.calls.shared.clock.times()),
+            self.calls.shared.zone,
+            self.calls.shared.clock.times(),
         )?
         .by(rights);
         let mut plan = Plan::new(&scope, &scan)?;
@@ -320,13 +324,13 @@ impl KvService {
         let mirror = if forward {
             None
         } else {
-            self.at_mirror(&scope, &mut plan, (scan.page_token.is_empty(), timeout))
+            self.at_mirror(&scope, &mut plan, scan.page_token.is_empty(), timeout)
                 .await?
         };
         let merged = if plan.is_empty() {
             Merged::default()
         } else {
-            self.page(&scope, &plan, (caller, timeout)).await?
+            self.page(&scope, &plan, caller, timeout).await?
         };
         Ok(kv::ScanResponse {
             entries: merged.entries,
@@ -353,7 +357,8 @@ impl KvService {
         &self,
         scope: &Scope<'_>,
         plan: &Plan,
-        (caller, timeout): (Caller, Duration),
+        caller: Caller,
+        timeout: Duration,
     ) -> Result<Merged, Failure> {
         let mut pages = Vec::new();
         let mut range_stamps = Vec::new();
@@ -380,8 +385,7 @@ impl KvService {
                     stamp,
                     more,
                 } => {
-                    let place = (shard, scope.log_of(shard));
-                    range_stamps.push(plan.range_stamp(place, end, stamp));
+                    range_stamps.push(plan.range_stamp(shard, scope.log_of(shard), end, stamp));
                     pages.push((keys, more));
                 }
                 Answer::Key(_)
@@ -399,8 +403,8 @@ impl KvService {
         }
         let stamps: usize = range_stamps.iter().map(prost::Message::encoded_len).sum();
         let page = Page::new(caller.limit, PAGE_BESIDE_BYTES + stamps);
-        let merged = merge_pages(pages, plan.limit);
-        let (entries, next) = entries_of((scope, plan), merged, page);
+        let (keys, next) = merge_pages(pages, plan.limit);
+        let (entries, next) = entries_of(scope, plan, keys, next, page);
         Ok(Merged {
             entries,
             next,
@@ -434,8 +438,10 @@ fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
 
 /// The keys of a merged page as they are told, and where to go on.
 fn entries_of(
-    (scope, plan): (&Scope<'_>, &Plan),
-    (keys, mut next): (Vec<(Bytes, SiblingSet)>, Option<Bytes>),
+    scope: &Scope<'_>,
+    plan: &Plan,
+    keys: Vec<(Bytes, SiblingSet)>,
+    mut next: Option<Bytes>,
     mut page: Page,
 ) -> (Vec<kv::Entry>, Option<Bytes>) {
     let mut entries = Vec::with_capacity(keys.len());
@@ -493,7 +499,7 @@ mod tests {
 
     fn plan(catalog: &Catalog, scan: &kv::Scan) -> Result<Plan, Failure> {
         Plan::new(
-            &Scope::find(catalog, "", (meridian_causal::ZoneId(1), 0))
+            &Scope::find(catalog, "", meridian_causal::ZoneId(1), 0)
                 .unwrap()
                 .by(Rights::all()),
             scan,
@@ -594,7 +600,7 @@ mod tests {
             view: views::seal(&catalog, &view),
             ..scan(b"", b"", b"")
         };
-        let scope = Scope::find(&catalog, "", (meridian_causal::ZoneId(1), 0))
+        let scope = Scope::find(&catalog, "", meridian_causal::ZoneId(1), 0)
             .unwrap()
             .by(Rights::all());
         let asks = plan(&catalog, &of_view).unwrap().asks(&scope).unwrap();

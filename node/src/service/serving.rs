@@ -113,7 +113,7 @@ impl KvService {
         };
         let prepared = prepared.inspect_err(|failure| {
             self.calls
-                .answered((scope.keyspace.id, kind), failure.reason(), Duration::ZERO);
+                .answered(scope.keyspace.id, kind, failure.reason(), Duration::ZERO);
         })?;
         let Prepared {
             shard,
@@ -178,17 +178,19 @@ impl KvService {
             times: self.calls.shared.clock.times(),
             rights: Rights::nothing(),
         };
-        let session = session_after(&scope, &ticket, (&response, shown.as_deref()));
+        let session = session_after(&scope, &ticket, &response, shown.as_deref());
         let (response, mirror) = from_mirror(response);
-        let served = self.served(by, (session, mirror), form);
-        self.word_response(&scope, (ticket, response), (served, shown))
+        let served = self.served(by, session, mirror, form);
+        self.word_response(&scope, ticket, response, served, shown)
     }
 
     fn word_response(
         &self,
         scope: &Scope<'_>,
-        (ticket, response): (Ticket, Response),
-        (served, shown): (Served, Option<Box<Shown>>),
+        ticket: Ticket,
+        response: Response,
+        served: Served,
+        shown: Option<Box<Shown>>,
     ) -> Result<Worded, Failure> {
         let say = |mut get: kv::GetResponse| {
             if let Some(shown) = &shown {
@@ -213,8 +215,7 @@ impl KvService {
                 held_through,
             }) => {
                 let get = scope.get_response(&ticket.key, &set, ticket.level, served);
-                let span = (ticket.shard, stamp, held_through);
-                Ok(say(scope.stamped(get, span)))
+                Ok(say(scope.stamped(get, ticket.shard, stamp, held_through)))
             }
             Response::Read(Answer::Holds(holds)) => {
                 Ok(Worded::Validate(kv::ValidateResponse { holds }))
@@ -268,7 +269,8 @@ impl KvService {
     fn served(
         &self,
         by: Option<NodeId>,
-        (session, mirror): (Bytes, Option<MirrorStamp>),
+        session: Bytes,
+        mirror: Option<MirrorStamp>,
         form: Form,
     ) -> Served {
         let other = by.and_then(|node| self.calls.shared.served_by_node(node));
@@ -293,12 +295,13 @@ impl KvService {
 fn session_after(
     scope: &Scope<'_>,
     ticket: &Ticket,
-    (response, shown): (&Response, Option<&Shown>),
+    response: &Response,
+    shown: Option<&Shown>,
 ) -> Bytes {
     if let Response::Written(receipt) = response {
         scope.session_after_write(&ticket.session, ticket.shard, receipt)
     } else if let (Response::Read(answer), Some(shown)) = (response, shown) {
-        scope.session_after_read(&ticket.session, ticket.shard, (answer, &shown.seen))
+        scope.session_after_read(&ticket.session, ticket.shard, answer, &shown.seen)
     } else {
         Bytes::new()
     }

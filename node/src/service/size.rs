@@ -91,10 +91,7 @@ impl Room {
                 self.left = left;
                 Ok(read)
             }
-            None => Err(Failure::answer_too_large(
-                (bytes, self.limit),
-                EffectOf::None,
-            )),
+            None => Err(Failure::answer_too_large(bytes, self.limit, EffectOf::None)),
         }
     }
 }
@@ -110,7 +107,7 @@ pub(super) fn answer<M: Message>(
         if bytes <= limit {
             Ok(answer)
         } else {
-            Err(Failure::answer_too_large((bytes, limit), effect(&answer)))
+            Err(Failure::answer_too_large(bytes, limit, effect(&answer)))
         }
     });
     answer
@@ -155,7 +152,7 @@ pub(super) fn outcome(outcome: kv::Outcome, limit: usize) -> (kv::Outcome, usize
     };
     let error = kv::Error {
         op_id,
-        ..Failure::answer_too_large((bytes, limit), effect).into_wire()
+        ..Failure::answer_too_large(bytes, limit, effect).into_wire()
     };
     let outcome = kv::Outcome {
         id: outcome.id,

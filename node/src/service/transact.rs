@@ -8,6 +8,7 @@ use meridian_core::ids::{KeyspaceId, ShardId};
 use meridian_core::limits::VIEW_MS_MAX;
 use meridian_proto::kv::v1 as kv;
 
+use super::CallContext;
 use super::KvService;
 use super::serving::{Single, Worded};
 use crate::access::{Rights, Verdict, What};
@@ -55,7 +56,7 @@ impl KvService {
         &self,
         keyspace: &str,
         transact: kv::Transact,
-        by: (&Rights, Duration),
+        by: CallContext<'_>,
     ) -> Result<kv::TransactResponse, Failure> {
         let singles = vec![Single::Transact(transact)];
         let mut answers = self.singles(keyspace, singles, by).await?;
@@ -73,14 +74,15 @@ impl KvService {
     pub(super) async fn open_view(
         &self,
         keyspace: &str,
-        (rights, timeout): (&Rights, Duration),
+        CallContext { rights, timeout }: CallContext<'_>,
     ) -> Result<kv::ViewOpenResponse, Failure> {
         self.admit()?;
         let catalog = self.calls.shared.catalog();
         let scope = Scope::find(
             &catalog,
             keyspace,
-            (self.calls.shared.zone, self.calls.shared.clock.times()),
+            self.calls.shared.zone,
+            self.calls.shared.clock.times(),
         )?;
         let verdict = rights.judge(Right::Read, What::Part(scope.keyspace))?;
         let keyspace = scope.keyspace.id;
@@ -102,7 +104,7 @@ impl KvService {
     pub(super) async fn close_view(
         &self,
         token: &[u8],
-        (rights, timeout): (&Rights, Duration),
+        CallContext { rights, timeout }: CallContext<'_>,
     ) -> Result<(), Failure> {
         let catalog = self.calls.shared.catalog();
         let view = views::open(&catalog, token)?;

@@ -8,6 +8,7 @@ use meridian_proto::kv::v1 as kv;
 use meridian_proto::kv::v1::kv_server::Kv;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::CallContext;
 use super::operate::OperateStream;
 use super::scan::Caller;
 use super::serving::{Form, Single, Slot, Worded};
@@ -25,7 +26,7 @@ impl KvService {
         &self,
         keyspace: &str,
         singles: Vec<Single>,
-        by: (&Rights, Duration),
+        by: CallContext<'_>,
     ) -> Result<Vec<Result<Worded, Failure>>, Failure> {
         let mut answers: Vec<Option<Result<Worded, Failure>>> = Vec::new();
         answers.resize_with(singles.len(), || None);
@@ -46,7 +47,7 @@ impl KvService {
         &self,
         keyspace: &str,
         singles: Vec<Single>,
-        (rights, timeout): (&Rights, Duration),
+        CallContext { rights, timeout }: CallContext<'_>,
         mut tell: impl FnMut(usize, Result<Worded, Failure>) + Send,
     ) -> Result<(), Failure> {
         self.admit()?;
@@ -58,8 +59,8 @@ impl KvService {
             return Err(Failure::invalid("BATCH_TOO_LARGE", message));
         }
         let catalog = self.calls.shared.catalog();
-        let place = (self.calls.shared.zone, self.calls.shared.clock.times());
-        let scope = Scope::find(&catalog, keyspace, place)?.by(rights);
+        let (zone, times) = (self.calls.shared.zone, self.calls.shared.clock.times());
+        let scope = Scope::find(&catalog, keyspace, zone, times)?.by(rights);
         let replies = Replies::new();
         let mut batch = Vec::new();
         let mut awaited = BTreeMap::new();
@@ -107,7 +108,10 @@ impl KvService {
         T: Sync,
     {
         let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
-        let by = (&*rights(request), timeout);
+        let by = CallContext {
+            rights: &rights(request),
+            timeout,
+        };
         let answers = self.singles(keyspace, vec![single], by).await;
         let answer = answers.and_then(|mut answers| {
             answers
@@ -246,7 +250,14 @@ impl Kv for KvService {
         };
         let singles = keys.iter().map(get).collect();
         let answers = self
-            .singles(&keyspace, singles, (&rights, timeout))
+            .singles(
+                &keyspace,
+                singles,
+                CallContext {
+                    rights: &rights,
+                    timeout,
+                },
+            )
             .await
             .map_err(|failure| failure.to_status())?;
         let mut room = size::Room::new(limit, &keys);
@@ -286,7 +297,14 @@ impl Kv for KvService {
         let keys = singles.iter().map(|single| single.key().cloned());
         let keys: Vec<bytes::Bytes> = keys.map(Option::unwrap_or_default).collect();
         let answers = self
-            .singles(&keyspace, singles, (&rights, timeout))
+            .singles(
+                &keyspace,
+                singles,
+                CallContext {
+                    rights: &rights,
+                    timeout,
+                },
+            )
             .await
             .map_err(|failure| failure.to_status())?;
         let outcomes = keys.into_iter().zip(answers).map(|(key, answer)| {
@@ -326,7 +344,8 @@ impl Kv for KvService {
             limit,
         };
         let page = self.scan_page(
-            (&keyspace, &rights),
+            &keyspace,
+            &rights,
             scan.unwrap_or_default(),
             timeout,
             caller,
@@ -341,7 +360,10 @@ impl Kv for KvService {
         let asked = std::mem::take(request.get_mut());
         let timeout = deadline::of_either(request.metadata(), asked.deadline_ms);
         let transact = asked.transact.unwrap_or_default();
-        let by = (&*rights(&request), timeout);
+        let by = CallContext {
+            rights: &rights(&request),
+            timeout,
+        };
         let done = self.transact_once(&asked.keyspace, transact, by);
         let limit = size::of_call(request.metadata());
         size::answer(done.await, limit, size::of_transaction)
@@ -352,7 +374,10 @@ impl Kv for KvService {
         request: Request<kv::ViewOpenRequest>,
     ) -> Result<Response<kv::ViewOpenResponse>, Status> {
         let timeout = deadline::of_either(request.metadata(), request.get_ref().deadline_ms);
-        let by = (&*rights(&request), timeout);
+        let by = CallContext {
+            rights: &rights(&request),
+            timeout,
+        };
         let opened = self.open_view(&request.get_ref().keyspace, by);
         opened
             .await
@@ -365,7 +390,10 @@ impl Kv for KvService {
         request: Request<kv::ViewCloseRequest>,
     ) -> Result<Response<kv::ViewCloseResponse>, Status> {
         let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
-        let by = (&*rights(&request), timeout);
+        let by = CallContext {
+            rights: &rights(&request),
+            timeout,
+        };
         let closed = self.close_view(&request.get_ref().view, by).await;
         closed
             .map(|()| Response::new(kv::ViewCloseResponse {}))
@@ -378,7 +406,7 @@ impl Kv for KvService {
     ) -> Result<Response<kv::LeaseResponse>, Status> {
         let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
         let bearer = request.extensions().get::<Bearer>().cloned();
-        let held = self.acquire(request.into_inner(), (bearer, timeout)).await;
+        let held = self.acquire(request.into_inner(), bearer, timeout).await;
         held.map(Response::new)
             .map_err(|failure| failure.to_status())
     }
@@ -390,7 +418,14 @@ impl Kv for KvService {
         let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
         let held = {
             let rights = rights(&request);
-            self.renew(request.into_inner(), (&rights, timeout)).await
+            self.renew(
+                request.into_inner(),
+                CallContext {
+                    rights: &rights,
+                    timeout,
+                },
+            )
+            .await
         };
         held.map(Response::new)
             .map_err(|failure| failure.to_status())
@@ -403,7 +438,14 @@ impl Kv for KvService {
         let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
         let ended = {
             let rights = rights(&request);
-            self.end(request.into_inner(), (&rights, timeout)).await
+            self.end(
+                request.into_inner(),
+                CallContext {
+                    rights: &rights,
+                    timeout,
+                },
+            )
+            .await
         };
         ended
             .map(Response::new)
@@ -417,7 +459,14 @@ impl Kv for KvService {
         let timeout = deadline::of_call(request.metadata(), DEADLINE_DEFAULT);
         let lease = {
             let rights = rights(&request);
-            self.show(request.into_inner(), (&rights, timeout)).await
+            self.show(
+                request.into_inner(),
+                CallContext {
+                    rights: &rights,
+                    timeout,
+                },
+            )
+            .await
         };
         lease
             .map(Response::new)

@@ -85,7 +85,8 @@ fn plain(value: &'static str) -> kv::Put {
 
 async fn put_in(
     cluster: &Cluster,
-    (node, keyspace): (usize, &str),
+    node: usize,
+    keyspace: &str,
     put: kv::Put,
     timeout_ms: u64,
 ) -> Result<kv::WriteResponse, Status> {
@@ -107,7 +108,7 @@ async fn put(
     put: kv::Put,
     timeout_ms: u64,
 ) -> Result<kv::WriteResponse, Status> {
-    put_in(cluster, (node, ""), put, timeout_ms).await
+    put_in(cluster, node, "", put, timeout_ms).await
 }
 
 fn fact(status: &Status, name: &str) -> Option<String> {
@@ -343,7 +344,7 @@ async fn expect_bounded_lag(on_breach: &str) {
         .keyspace_create(create)
         .await
         .unwrap();
-    let written = async || put_in(&cluster, (0, "bounded"), plain("v"), 1_000).await;
+    let written = async || put_in(&cluster, 0, "bounded", plain("v"), 1_000).await;
     eventually(written).await.unwrap();
     cut_off(&cluster, "c").await;
     let limited = eventually(async || match written().await {

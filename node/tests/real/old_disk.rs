@@ -10,7 +10,7 @@ async fn status(cluster: &Cluster, node: usize) -> StatusResponse {
 }
 
 /// Stops a node, and lets it have another data directory; the one that it had is kept.
-fn change_disk(cluster: &mut Cluster, node: usize, (keep, take): (&str, Option<&str>)) {
+fn change_disk(cluster: &mut Cluster, node: usize, keep: &str, take: Option<&str>) {
     assert!(cluster.terminate(node).success());
     let data = cluster.nodes[node].data.clone();
     std::fs::rename(&data, data.with_extension(keep)).unwrap();
@@ -26,13 +26,13 @@ async fn a_data_directory_that_was_replaced_serves_nobody_and_says_why() {
         let mut cluster = Cluster::start(zones, &[]);
         cluster.put_until_acknowledged(0, "k", "before").await;
         cluster.expect(&[0, 1, 2], "k", &["before"]).await;
-        change_disk(&mut cluster, 0, ("first", None));
+        change_disk(&mut cluster, 0, "first", None);
         cluster.wait_ready(0);
         cluster.expect(&[0], "k", &["before"]).await;
         cluster.put_until_acknowledged(0, "again", "since").await;
         cluster.expect(&[0, 1, 2], "again", &["since"]).await;
 
-        change_disk(&mut cluster, 0, ("second", Some("first")));
+        change_disk(&mut cluster, 0, "second", Some("first"));
         let addr = format!("{}:7400", cluster.nodes[0].ip);
         let listens = eventually(async || {
             let connected = std::net::TcpStream::connect(&addr);
@@ -56,7 +56,7 @@ async fn a_data_directory_that_was_replaced_serves_nobody_and_says_why() {
                 .contains("outdated data directory of node n1")
         );
 
-        change_disk(&mut cluster, 0, ("first", Some("second")));
+        change_disk(&mut cluster, 0, "first", Some("second"));
         cluster.wait_ready(0);
         cluster.expect(&[0], "again", &["since"]).await;
         cluster.expect_no_panic();

@@ -81,7 +81,7 @@ fn read_as(name: &str, text: &str, nodes: Option<u16>) -> Result<Experiment, Bad
         line: line_of(text, error.span().map_or(0, |span| span.start)),
         what: error.message().to_owned(),
     })?;
-    experiment((name, text), &raw, nodes).map_err(|mistake| BadFile {
+    experiment(name, text, &raw, nodes).map_err(|mistake| BadFile {
         line: line_of(text, mistake.at.start),
         what: mistake.what,
     })
@@ -93,7 +93,8 @@ fn line_of(text: &str, at: usize) -> usize {
 }
 
 fn experiment(
-    (name, text): (&str, &str),
+    name: &str,
+    text: &str,
     raw: &RawFile,
     nodes: Option<u16>,
 ) -> Result<Experiment, Mistake> {

@@ -73,7 +73,8 @@ pub(super) fn stores(keyspace: &Keyspace, zones: usize) -> Vec<Vec<usize>> {
 impl Load {
     /// Lets them begin.
     pub(super) fn begin(
-        (experiment, keyspace): (&Experiment, &Keyspace),
+        experiment: &Experiment,
+        keyspace: &Keyspace,
         seed: u64,
         clients: &[Client],
     ) -> Result<Self, String> {
@@ -99,7 +100,7 @@ impl Load {
             mirrors: Vec::new(),
         };
         for (number, store) in stores.iter().enumerate() {
-            begun.at_store((number, store), experiment.load, clients)?;
+            begun.at_store(number, store, experiment.load, clients)?;
         }
         let writes = |zone: &usize| stores.iter().flatten().any(|other| other == zone);
         let home = stores.iter().flatten().next().copied().unwrap_or(0);
@@ -117,7 +118,8 @@ impl Load {
     /// experiment only reads.
     fn at_store(
         &mut self,
-        (number, store): (usize, &[usize]),
+        number: usize,
+        store: &[usize],
         load: experiment::Load,
         clients: &[Client],
     ) -> Result<(), String> {

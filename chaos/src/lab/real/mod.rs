@@ -94,7 +94,7 @@ impl Trial<'_> {
             &clients,
         ))
         .await?;
-        let load = Load::begin((self.experiment, self.keyspace), self.seed, &clients)?;
+        let load = Load::begin(self.experiment, self.keyspace, self.seed, &clients)?;
         let begin_ns = load.now_ns();
         let lags = tokio::spawn(watch_lag(clients.clone(), self.experiment.length_ms));
         let mut during = During::of(self.experiment, begin_ns);
@@ -112,21 +112,25 @@ impl Trial<'_> {
         );
         let place = &self.experiment.place;
         let length_ms = self.experiment.length_ms;
-        let mut zones = series::zones(&place.zones, &told.tried, (begin_ns, length_ms));
+        let mut zones = series::zones(&place.zones, &told.tried, begin_ns, length_ms);
         let lags = lags.await.map_err(text)?;
         for (name, series) in world.site.zones().iter().zip(&mut zones) {
             let own = lags.iter().map(|lags| lags.get(name).copied());
             series.lag_ms = own.take(series.lag_ms.len()).collect();
         }
-        let of = (self.experiment, self.keyspace);
         // Elsewhere all zones write to one store: what conflicts there has old contexts, not zones that were apart.
         let is_apart = self.keyspace.policy.mode == Mode::Async && self.experiment.load.clients > 0;
         let in_conflict = u64::try_from(told.in_conflict.len()).ok();
         Ok(Run {
-            one_zone_only_ms: Some(one_zone::longest_ms(of, &told.tried, begin_ns)),
+            one_zone_only_ms: Some(one_zone::longest_ms(
+                self.experiment,
+                self.keyspace,
+                &told.tried,
+                begin_ns,
+            )),
             keys_in_conflict: in_conflict.filter(|_| is_apart),
             zones,
-            verdicts: verdicts(self, &told, &end, (begin_ns, during)),
+            verdicts: verdicts(self, &told, &end, begin_ns, during),
             ..super::run_of(self.experiment, self.keyspace)
         })
     }

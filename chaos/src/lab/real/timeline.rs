@@ -42,7 +42,7 @@ fn of_fault(number: usize, fault: &Fault) -> Result<Vec<(u64, Step)>, String> {
             Step::Cut(links.clone(), true),
             Step::Cut(links.clone(), false),
         ),
-        Deed::Cut(links, Some(each_ms)) => flaps(links, *each_ms, (begin, end)),
+        Deed::Cut(links, Some(each_ms)) => flaps(links, *each_ms, begin, end),
         Deed::Loss(links) => both(
             Step::Loss(links.clone(), true),
             Step::Loss(links.clone(), false),
@@ -73,7 +73,7 @@ fn of_fault(number: usize, fault: &Fault) -> Result<Vec<(u64, Step)>, String> {
     })
 }
 
-fn flaps(links: &[(usize, usize)], each_ms: u64, (begin, end): (u64, u64)) -> Vec<(u64, Step)> {
+fn flaps(links: &[(usize, usize)], each_ms: u64, begin: u64, end: u64) -> Vec<(u64, Step)> {
     let each = usize::try_from(each_ms.max(1)).unwrap_or(usize::MAX);
     let mut steps: Vec<(u64, Step)> = (begin..end)
         .step_by(each)
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn a_flapping_link_is_whole_in_the_end() {
         for (each, end) in [(100, 1_000), (100, 900), (3_000, 500)] {
-            let steps = flaps(&[(0, 1)], each, (0, end));
+            let steps = flaps(&[(0, 1)], each, 0, end);
             let is_cut = |step: &Step| matches!(step, Step::Cut(_, true));
             let cuts = steps.iter().filter(|(_, step)| is_cut(step)).count();
             assert_eq!(steps.len(), cuts * 2, "{each} {end}");

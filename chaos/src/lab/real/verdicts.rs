@@ -46,7 +46,8 @@ pub(super) fn verdicts(
     trial: &Trial<'_>,
     told: &Told,
     end: &End,
-    (begin_ns, during): (u64, During),
+    begin_ns: u64,
+    during: During,
 ) -> Vec<Verdict> {
     let (keyspace, load) = (trial.keyspace, trial.experiment.load);
     let seen = Seen {

@@ -62,8 +62,7 @@ impl Trial<'_> {
         };
         let report = play(options, self.scenario(&options), trace);
         let samples = samples(&report, self.keyspace.policy.mode);
-        let of = (self.experiment, self.keyspace);
-        let mut zones = series::zones(&place.zones, &samples, (FOUNDED_NS, *length_ms));
+        let mut zones = series::zones(&place.zones, &samples, FOUNDED_NS, *length_ms);
         if let Some(arrivals) = &report.arrivals {
             let step_ns = series::step_ms(*length_ms) * MS;
             for (zone, series) in zones.iter_mut().enumerate() {
@@ -80,7 +79,12 @@ impl Trial<'_> {
         Run {
             zones,
             verdicts: verdicts(self, &report, &samples),
-            one_zone_only_ms: Some(one_zone::longest_ms(of, &samples, FOUNDED_NS)),
+            one_zone_only_ms: Some(one_zone::longest_ms(
+                self.experiment,
+                self.keyspace,
+                &samples,
+                FOUNDED_NS,
+            )),
             keys_in_conflict: keys_in_conflict(&report),
             ..super::run_of(self.experiment, self.keyspace)
         }

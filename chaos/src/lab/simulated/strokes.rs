@@ -21,14 +21,14 @@ pub(super) fn strokes(fault: &Fault, place: &Place) -> Vec<(u64, Stroke)> {
     let at = FOUNDED_NS + fault.at_ms * MS;
     let for_ns = fault.for_ms * MS;
     let one = |act: Act| vec![(at, Stroke::Act(act))];
-    let on = |whom: &Whom, act: fn(usize, u64) -> Act| on(whom, act, (at, for_ns));
+    let on = |whom: &Whom, act: fn(usize, u64) -> Act| on(whom, act, at, for_ns);
     match &fault.deed {
         Deed::Cut(links, None) => one(Act::Cut {
             links: between_nodes(links, place),
             for_ns,
         }),
         Deed::Cut(links, Some(each_ms)) => {
-            flaps(&between_nodes(links, place), each_ms * MS, (at, for_ns))
+            flaps(&between_nodes(links, place), each_ms * MS, at, for_ns)
         }
         Deed::Loss(links) => one(Act::Disturb {
             links: between_nodes(links, place),
@@ -75,7 +75,7 @@ pub(super) fn strokes(fault: &Fault, place: &Place) -> Vec<(u64, Stroke)> {
     }
 }
 
-fn on(whom: &Whom, act: fn(usize, u64) -> Act, (at, for_ns): (u64, u64)) -> Vec<(u64, Stroke)> {
+fn on(whom: &Whom, act: fn(usize, u64) -> Act, at: u64, for_ns: u64) -> Vec<(u64, Stroke)> {
     match whom {
         Whom::Leader => vec![(at, Stroke::OnLeader(act, for_ns))],
         Whom::Nodes(nodes) => {
@@ -95,7 +95,7 @@ fn between_nodes(links: &[(usize, usize)], place: &Place) -> Vec<(usize, usize)>
 }
 
 /// Links that go and come again, each time for so long.
-fn flaps(links: &[(usize, usize)], each_ns: u64, (at, for_ns): (u64, u64)) -> Vec<(u64, Stroke)> {
+fn flaps(links: &[(usize, usize)], each_ns: u64, at: u64, for_ns: u64) -> Vec<(u64, Stroke)> {
     let each_ns = each_ns.max(MS);
     let both = usize::try_from(each_ns * 2).unwrap_or(usize::MAX);
     let cuts = (0..for_ns).step_by(both).map(|after| {

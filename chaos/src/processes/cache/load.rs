@@ -50,10 +50,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) async fn begin(
-        (writer, cache): (Keyspace, Cache),
-        keys: u32,
-    ) -> Result<Self, String> {
+    pub(super) async fn begin(writer: Keyspace, cache: Cache, keys: u32) -> Result<Self, String> {
         let keys: Arc<[String]> = (0..keys).map(|key| format!("price/{key}")).collect();
         let first = keys.iter().map(|key| Write::Put {
             key: key.clone().into(),
@@ -67,7 +64,8 @@ impl Load {
         let writers = (0..WRITERS.min(keys.len())).map(|first| {
             write(
                 writer.clone(),
-                (Arc::clone(&keys), first),
+                Arc::clone(&keys),
+                first,
                 Arc::clone(&acknowledged),
             )
         });
@@ -130,7 +128,8 @@ impl Load {
 /// A number that is not acknowledged is written again.
 async fn write(
     keyspace: Keyspace,
-    (keys, first): (Arc<[String]>, usize),
+    keys: Arc<[String]>,
+    first: usize,
     acknowledged: Arc<Acknowledged>,
 ) {
     for (key, name) in keys.iter().enumerate().skip(first).step_by(WRITERS).cycle() {

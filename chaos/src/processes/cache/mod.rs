@@ -104,7 +104,7 @@ async fn measure(args: &CacheArgs, folder: &Path) -> Result<Report, String> {
         .cached(CACHE_BYTES, max_age)
         .await
         .map_err(text)?;
-    let mut load = Load::begin((writer.open(KEYSPACE), cache), args.keys).await?;
+    let mut load = Load::begin(writer.open(KEYSPACE), cache, args.keys).await?;
     let node = zones
         .cluster
         .plan

@@ -151,12 +151,12 @@ async fn measure(args: &DrainArgs, folder: &Path) -> Result<Report, String> {
             taken: rate,
             carried: rate,
         },
-        None => maximal_rate((&zones, &puts), args.in_flight, args.rate_seconds).await?,
+        None => maximal_rate(&zones, &puts, args.in_flight, args.rate_seconds).await?,
     };
     backlog::drained(&zones, DRAIN_TIME_MAX).await?;
     let mut runs = Vec::new();
     for _ in 0..args.runs.max(1) {
-        runs.push(one(args, (&zones, &puts), maximal.carried * SHARE).await?);
+        runs.push(one(args, &zones, &puts, maximal.carried * SHARE).await?);
         backlog::drained(&zones, DRAIN_TIME_MAX).await?;
     }
     let same = backlog::converged(&zones, DRAIN_TIME_MAX).await;
@@ -164,11 +164,7 @@ async fn measure(args: &DrainArgs, folder: &Path) -> Result<Report, String> {
 }
 
 /// One run.
-async fn one(
-    args: &DrainArgs,
-    (zones, puts): (&Zones, &Puts),
-    per_second: f64,
-) -> Result<Run, String> {
+async fn one(args: &DrainArgs, zones: &Zones, puts: &Puts, per_second: f64) -> Result<Run, String> {
     let load = puts.open(per_second);
     let times = disturb(args, zones).await;
     let outcomes = load.end().await?;

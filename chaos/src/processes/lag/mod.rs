@@ -149,12 +149,12 @@ async fn measure(args: &LagArgs, folder: &Path) -> Result<Report, String> {
             taken: rate,
             carried: rate,
         },
-        None => maximal_rate((&zones, &puts), args.in_flight, args.rate_seconds).await?,
+        None => maximal_rate(&zones, &puts, args.in_flight, args.rate_seconds).await?,
     };
     backlog::drained(&zones, DRAIN_TIME_MAX).await?;
     let mut runs = Vec::new();
     for run in 0..args.runs.max(1) {
-        runs.push(one(args, (&zones, &puts), (run, maximal.carried * SHARE)).await?);
+        runs.push(one(args, &zones, &puts, run, maximal.carried * SHARE).await?);
         backlog::drained(&zones, DRAIN_TIME_MAX).await?;
     }
     Ok(Report::of(&zones, maximal, runs))
@@ -163,8 +163,10 @@ async fn measure(args: &LagArgs, folder: &Path) -> Result<Report, String> {
 /// One run: load, and samples beside it.
 async fn one(
     args: &LagArgs,
-    (zones, puts): (&Zones, &Puts),
-    (run, per_second): (u32, f64),
+    zones: &Zones,
+    puts: &Puts,
+    run: u32,
+    per_second: f64,
 ) -> Result<Run, String> {
     let load = puts.open(per_second);
     tokio::time::sleep(WARM_UP).await;

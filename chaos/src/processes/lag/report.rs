@@ -79,7 +79,7 @@ impl Report {
         let mut pairs = Vec::new();
         for from in 0..zones.count() {
             for to in (0..zones.count()).filter(|to| *to != from) {
-                pairs.push(pair((from, to), ms(zones.delay(from, to)), &runs));
+                pairs.push(pair(from, to, ms(zones.delay(from, to)), &runs));
             }
         }
         let mut wrong = Wrong::default();
@@ -112,7 +112,7 @@ impl Report {
     }
 }
 
-fn pair((from, to): (usize, usize), delay_ms: f64, runs: &[Run]) -> Pair {
+fn pair(from: usize, to: usize, delay_ms: f64, runs: &[Run]) -> Pair {
     let of = |run: &Run| -> Vec<Sample> {
         let samples = run.samples.iter();
         let samples = samples.filter(|sample| (sample.from, sample.to) == (from, to));
@@ -223,7 +223,7 @@ mod tests {
 
     fn judged(runs: &[Run]) -> Wrong {
         let mut wrong = Wrong::default();
-        judge(&pair((0, 1), 30.0, runs), &mut wrong);
+        judge(&pair(0, 1, 30.0, runs), &mut wrong);
         wrong
     }
 
@@ -231,7 +231,7 @@ mod tests {
     fn the_median_of_the_runs_is_told_not_the_worst() {
         let (fast, slow) = (run(&[Some(31), Some(80)]), run(&[Some(31), Some(900)]));
         let runs = [fast, slow, run(&[Some(31), Some(81)])];
-        assert!((pair((0, 1), 30.0, &runs).p99_ms.median - 81.0).abs() < 0.01);
+        assert!((pair(0, 1, 30.0, &runs).p99_ms.median - 81.0).abs() < 0.01);
         assert_eq!(judged(&runs), Wrong::default());
     }
 

@@ -42,12 +42,13 @@ impl Majority {
     pub(super) async fn go_on(
         &self,
         keys: Vec<String>,
-        (begun, within): (Instant, Duration),
+        begun: Instant,
+        within: Duration,
     ) -> Result<Vec<WentOn>, String> {
         let until = begun + within;
         let shards: Vec<_> = keys
             .into_iter()
-            .map(|key| tokio::spawn(go_on(self.askers.clone(), key, (begun, until))))
+            .map(|key| tokio::spawn(go_on(self.askers.clone(), key, begun, until)))
             .collect();
         let mut told = Vec::new();
         for shard in shards {
@@ -58,7 +59,7 @@ impl Majority {
 }
 
 /// Begins a put in each zone again and again, without waiting for those before.
-async fn go_on(askers: Vec<Asker>, key: String, (begun, until): (Instant, Instant)) -> WentOn {
+async fn go_on(askers: Vec<Asker>, key: String, begun: Instant, until: Instant) -> WentOn {
     let (done, mut first) = mpsc::channel(1);
     let mut beat = interval(EVERY);
     loop {
@@ -78,7 +79,7 @@ async fn go_on(askers: Vec<Asker>, key: String, (begun, until): (Instant, Instan
                 for asker in &askers {
                     let (asker, key, done) = (asker.clone(), key.clone(), done.clone());
                     tokio::spawn(async move {
-                        if asker.put(KEYSPACE, (&key, "majority")).await.1.is_ok() {
+                        if asker.put(KEYSPACE, &key, "majority").await.1.is_ok() {
                             // Only the first counts: the channel may be full, or gone.
                             done.try_send(Instant::now()).ok();
                         }

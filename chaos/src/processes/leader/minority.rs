@@ -96,7 +96,7 @@ async fn ask(
             break;
         }
         match question {
-            Question::Put => asked.strong("put", asker.put(KEYSPACE, (key, "minority")).await),
+            Question::Put => asked.strong("put", asker.put(KEYSPACE, key, "minority").await),
             Question::Linearizable => {
                 let get = asker.get(KEYSPACE, key, level(Kind::Linearizable)).await;
                 asked.strong("linearizable get", get);

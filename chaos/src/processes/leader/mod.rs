@@ -143,7 +143,7 @@ async fn cut_off(zones: &Zones, number: u32, shards: u32) -> Result<Cut, String>
     let keys: Vec<String> = keys.collect();
     let minority = Minority::begin(zones.asker(HOME)?, &keys);
     let majority = Majority::new(zones);
-    let went_on = majority.go_on(keys, (begun, GOES_ON_WITHIN)).await?;
+    let went_on = majority.go_on(keys, begun, GOES_ON_WITHIN).await?;
     tokio::time::sleep(LASTS).await;
     let asked = minority.end().await?;
     zones.heal(HOME).await?;

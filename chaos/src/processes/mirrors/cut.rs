@@ -27,7 +27,7 @@ pub(super) fn key(name: &str, place: usize) -> String {
 }
 
 /// The key of a batch that is in a shard; its place is the shard's number.
-pub(super) fn key_in(name: &str, (shard, shards): (u32, u32)) -> String {
+pub(super) fn key_in(name: &str, shard: u32, shards: u32) -> String {
     let mut keys = (0_u32..).map(|salt| format!("{name}/{shard:04}.{salt}"));
     keys.find(|key| shard_of(key.as_bytes(), shards) == shard)
         .unwrap_or_default()
@@ -161,7 +161,7 @@ mod tests {
     fn a_batch_has_a_key_in_each_shard_whose_place_is_the_shard() {
         let mut contents = Contents::default();
         for shard in 0..8 {
-            let key = key_in("batch-0", (shard, 8));
+            let key = key_in("batch-0", shard, 8);
             assert_eq!(shard_of(key.as_bytes(), 8), shard);
             contents.note(key.as_bytes(), b"3").unwrap();
         }

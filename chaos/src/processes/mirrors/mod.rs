@@ -159,7 +159,7 @@ async fn measure(args: &MirrorsArgs, folder: &Path) -> Result<Report, String> {
     let kills = kills?;
     let stuck = shows_all(&zones, &readers, &written).await.err();
     let read = readers.end().await?;
-    let mut report = Report::of((kills, begun.elapsed()), &written, read);
+    let mut report = Report::of(kills, begun.elapsed(), &written, read);
     report.wrong.broken.extend(stuck);
     report.wrong.broken.extend(panics(&zones));
     Ok(report)

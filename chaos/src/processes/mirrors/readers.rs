@@ -32,7 +32,7 @@ pub(super) struct Seen {
 
 impl Seen {
     /// Judges what was shown as of a generation.
-    fn note(&mut self, generation: u64, contents: Contents, (keys, shards): (usize, usize)) {
+    fn note(&mut self, generation: u64, contents: Contents, keys: usize, shards: usize) {
         self.reads += 1;
         let mut found = contents.mixed(keys, shards);
         if let Some((last, shown)) = &self.last {
@@ -208,7 +208,7 @@ mod tests {
     fn found(shown: &[(u64, u64)]) -> usize {
         let mut seen = Seen::default();
         for (generation, number) in shown {
-            seen.note(*generation, contents(*number), (2, 2));
+            seen.note(*generation, contents(*number), 2, 2);
         }
         seen.found.len()
     }

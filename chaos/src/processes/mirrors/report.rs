@@ -34,7 +34,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn of((kills, time): (Kills, Duration), written: &Written, read: Vec<Seen>) -> Self {
+    pub(super) fn of(kills: Kills, time: Duration, written: &Written, read: Vec<Seen>) -> Self {
         let mut wrong = Wrong::default();
         let mut mirrors = Vec::new();
         for seen in read {

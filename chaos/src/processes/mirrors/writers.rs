@@ -123,7 +123,7 @@ impl Writer {
 
     async fn batch(mut self, shards: u32) -> Self {
         let keys: Vec<String> = (0..shards)
-            .map(|shard| key_in(&self.name, (shard, shards)))
+            .map(|shard| key_in(&self.name, shard, shards))
             .collect();
         for number in 1.. {
             if self.is_stopped() {

@@ -87,7 +87,7 @@ impl Bench {
                 let (mut puts, mut gets, mut eventual) = (Vec::new(), Vec::new(), Vec::new());
                 for n in 0..operations {
                     let key = format!("quiet-{zone}-{n}");
-                    puts.push(asker.put(keyspace, (&key, "v")).await);
+                    puts.push(asker.put(keyspace, &key, "v").await);
                     gets.push(asker.get(keyspace, &key, level(Kind::Linearizable)).await);
                     eventual.push(asker.get(keyspace, &key, level(Kind::Eventual)).await);
                 }
@@ -119,7 +119,7 @@ impl Bench {
             let asker = self.asker(LOST)?.clone();
             // The first is asked right after the cut, the others when it is known.
             let minority = async {
-                let put = asker.put(keyspace, ("cut", "minority")).await;
+                let put = asker.put(keyspace, "cut", "minority").await;
                 let get = asker
                     .get(keyspace, "quiet-0-0", level(Kind::Linearizable))
                     .await;
@@ -130,7 +130,7 @@ impl Bench {
             };
             let majority = self.goes_on(keyspace);
             let ((put, get, eventual), goes_on) = tokio::join!(minority, majority);
-            self.judge_cut(keyspace, (&put, &get), &eventual);
+            self.judge_cut(keyspace, &put, &get, &eventual);
             rows.push([
                 keyspace.to_owned(),
                 goes_on?,
@@ -157,7 +157,7 @@ impl Bench {
         let asker = self.asker(0)?;
         let begun = Instant::now();
         loop {
-            let put = asker.put(keyspace, ("cut", "majority")).await;
+            let put = asker.put(keyspace, "cut", "majority").await;
             match &put.1 {
                 Ok(_) => {
                     return Ok(format!(
@@ -176,7 +176,8 @@ impl Bench {
     fn judge_cut(
         &mut self,
         keyspace: &str,
-        (put, get): (&Told<wire::Receipt>, &Told<wire::GetResponse>),
+        put: &Told<wire::Receipt>,
+        get: &Told<wire::GetResponse>,
         eventual: &Told<wire::GetResponse>,
     ) {
         let mut broken = |what: String| self.broken.push(format!("{keyspace}: {what}"));
@@ -282,7 +283,7 @@ fn lost_key(n: u64) -> String {
 /// Writes one key after the other until one is not acknowledged; how many were.
 async fn write(asker: Asker, keyspace: &'static str) -> u64 {
     let mut count = 0;
-    while asker.put(keyspace, (&lost_key(count), "v")).await.1.is_ok() {
+    while asker.put(keyspace, &lost_key(count), "v").await.1.is_ok() {
         count += 1;
     }
     count

@@ -136,7 +136,8 @@ async fn run(args: &RedisArgs, folder: &Path) -> Result<Report, String> {
     for (client, node) in (0..u64::from(args.clients)).zip(nodes.iter().cycle()) {
         clients.spawn(workload::run_client(
             node.redis_addr(),
-            (client, rng.random()),
+            client,
+            rng.random(),
             Arc::clone(&stop),
         ));
     }

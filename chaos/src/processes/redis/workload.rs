@@ -101,7 +101,8 @@ impl Operation {
 /// Sends operations to one node until `stop` is set, each only once.
 pub(super) async fn run_client(
     addr: String,
-    (client, seed): (u64, u64),
+    client: u64,
+    seed: u64,
     stop: Arc<AtomicBool>,
 ) -> Vec<Operation> {
     let mut rng = SmallRng::seed_from_u64(seed);

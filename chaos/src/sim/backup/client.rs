@@ -81,7 +81,7 @@ pub struct BackupClient {
 
 impl BackupClient {
     /// A client that has no backup yet, of a keyspace with so many shards; between two it pauses, at most this long.
-    pub fn new((shards, pause_ns): (u16, u64), rng: SmallRng) -> Self {
+    pub fn new(shards: u16, pause_ns: u64, rng: SmallRng) -> Self {
         Self {
             sent: 0,
             awaited: 0,
@@ -346,7 +346,7 @@ mod tests {
 
     #[test]
     fn what_came_whole_of_a_lost_view_is_read_on_from_and_is_no_part_of_the_next() {
-        let mut client = BackupClient::new((2, SEC), Streams::new(1).stream("test", 0));
+        let mut client = BackupClient::new(2, SEC, Streams::new(1).stream("test", 0));
         client.begin(&[0]);
         assert_eq!(go_on(&mut client, 8, true), None);
         assert_eq!(client.take(0, Some(Err(Error::ViewLost))), None);
@@ -362,7 +362,7 @@ mod tests {
 
     #[test]
     fn a_backup_of_which_every_view_is_lost_is_given_up() {
-        let mut client = BackupClient::new((2, SEC), Streams::new(1).stream("test", 0));
+        let mut client = BackupClient::new(2, SEC, Streams::new(1).stream("test", 0));
         client.begin(&[0]);
         for lost in 1..=VIEWS_MAX {
             assert!(!client.is_idle());

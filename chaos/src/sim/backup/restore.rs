@@ -161,8 +161,10 @@ impl Restore {
     /// That of a backup, into a keyspace with such a policy. Operations stamped before `op_floor_ms` are unknown there.
     pub fn new(
         whole: &Whole,
-        (policy, shows): (Policy, Conflicts),
-        (nonce, op_floor_ms): (u64, u64),
+        policy: Policy,
+        shows: Conflicts,
+        nonce: u64,
+        op_floor_ms: u64,
     ) -> Self {
         Self {
             policy: Policy { epoch: 0, ..policy },
@@ -402,7 +404,7 @@ mod tests {
             zones: vec![ZoneId(1), ZoneId(2)],
             ..Policy::default()
         };
-        let mut restore = Restore::new(&whole(), (policy, Conflicts::Siblings), (3, 0));
+        let mut restore = Restore::new(&whole(), policy, Conflicts::Siblings, 3, 0);
         assert_eq!(restore.questions(), [Question::Begin]);
         let id = KeyspaceId(9);
         restore.take(Question::Begin, Response::KeyspaceCreated(id));

@@ -49,7 +49,8 @@ impl Transactor {
     /// A client that has done nothing yet.
     pub fn new(
         index: usize,
-        (zone, domain): (usize, usize),
+        zone: usize,
+        domain: usize,
         profile: WorkloadProfile,
         rng: SmallRng,
     ) -> Self {

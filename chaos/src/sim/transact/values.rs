@@ -72,7 +72,7 @@ pub fn writes(program: &Program, zone: usize, found: &[Found]) -> Option<Vec<Act
             .collect(),
         Program::Transfer { from, to, amount } => transfer(zone, [*from, *to], *amount, found)?,
         Program::Withdraw { pair, side, amount } => {
-            vec![withdraw(zone, (*pair, *side), *amount, found)?]
+            vec![withdraw(zone, *pair, *side, *amount, found)?]
         }
         Program::Claim { group, name } => match found {
             [] => {
@@ -110,7 +110,7 @@ fn transfer(zone: usize, [from, to]: [u64; 2], moved: i64, found: &[Found]) -> O
     })
 }
 
-fn withdraw(zone: usize, (pair, side): (u64, u64), taken: i64, found: &[Found]) -> Option<Action> {
+fn withdraw(zone: usize, pair: u64, side: u64, taken: i64, found: &[Found]) -> Option<Action> {
     let sides = [program::side(zone, pair, 0), program::side(zone, pair, 1)];
     let held: Vec<i64> = sides
         .iter()

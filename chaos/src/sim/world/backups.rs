@@ -39,9 +39,9 @@ pub(super) struct Backups {
 
 impl Backups {
     /// Those of a run with so many shards, in which there is none yet; between two is a pause, at most this long.
-    pub(super) fn new(of: (u16, u64), streams: Streams) -> Self {
+    pub(super) fn new(shards: u16, pause_ns: u64, streams: Streams) -> Self {
         Self {
-            client: BackupClient::new(of, streams.stream("backups", 0)),
+            client: BackupClient::new(shards, pause_ns, streams.stream("backups", 0)),
             newest: None,
             is_last: false,
             has_last: false,

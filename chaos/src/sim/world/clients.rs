@@ -12,6 +12,7 @@ use super::askers::{
     transactor_of,
 };
 use super::queued::Event;
+use crate::checkers::MirrorRead;
 use crate::sim::client::{Running, Verdict, request_of};
 use crate::sim::history::{Action, Operation, Outcome};
 use crate::sim::nemesis::FaultKind;
@@ -177,12 +178,18 @@ impl World {
         let shown = match (&client.running, &result) {
             (Some(running), Ok(Response::Read(Answer::Mirrored(answer, stamp)))) => {
                 let shards = self.scenario.shards;
-                let asked = (&running.action, &**answer);
                 let operation = self.history.operations.get(running.operation);
                 let keyspace = operation.map_or(KeyspaceId::DEFAULT, |one| one.keyspace);
                 let zone = running.action.zone_of_visit().unwrap_or(client.zone);
-                let at = (now, zone, keyspace);
-                self.observer.mirrored(at, shards, asked, *stamp)
+                let read = MirrorRead {
+                    now,
+                    zone,
+                    keyspace,
+                    action: &running.action,
+                    answer,
+                    stamp: *stamp,
+                };
+                self.observer.mirrored(shards, read)
             }
             _ => Ok(()),
         };

@@ -28,11 +28,7 @@ impl World {
     }
 
     /// What was on its way when hours began to pass is lost: no message takes that long.
-    pub(super) fn hear_clocks(
-        &mut self,
-        (from, to): (usize, usize),
-        (said, passed_ms): (Said, u64),
-    ) {
+    pub(super) fn hear_clocks(&mut self, from: usize, to: usize, said: Said, passed_ms: u64) {
         if passed_ms != self.passed_ms {
             return;
         }

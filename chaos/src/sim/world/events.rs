@@ -60,7 +60,7 @@ impl World {
     fn happen(&mut self, event: Event) -> Checked {
         match event {
             Event::Tick { node, boot } => return self.tick(node, boot),
-            Event::Deliver { from, to, message } => return self.receive((from, to), *message),
+            Event::Deliver { from, to, message } => return self.receive(from, to, *message),
             Event::Arrive {
                 node,
                 id,
@@ -69,7 +69,10 @@ impl World {
             } => return self.arrive(node, id, timeout_ns, *request),
             Event::Written { node, boot, core } => return self.written(node, boot, core),
             Event::Due { node, boot, core } => return self.due(node, boot, core),
-            Event::Serve { node, boot, read } => return self.serve(node, boot, *read),
+            Event::Serve { node, boot, read } => {
+                let (core, read) = *read;
+                return self.serve(node, boot, core, read);
+            }
             Event::Answer { id, result } => self.answer(id, *result),
             Event::Wake { client } => self.wake(client),
             Event::Transact { client } => self.wake_transactor(client),
@@ -82,7 +85,11 @@ impl World {
             Event::Silence { id } => self.silence(id),
             Event::Release { node } => self.change_release(node),
             Event::Clocks { node, boot } => self.tell_clocks(node, boot),
-            Event::Heard { from, to, said } => self.hear_clocks((from, to), said),
+            Event::Heard {
+                from,
+                to,
+                said: (said, passed_ms),
+            } => self.hear_clocks(from, to, said, passed_ms),
             Event::Retire(step) => self.retire(step),
             Event::HourPasses => self.pass_an_hour(),
             Event::Strike => self.strike(),
@@ -139,7 +146,7 @@ impl World {
         self.look_at_disk(node)
     }
 
-    fn receive(&mut self, (from, to): (usize, usize), message: PeerMessage) -> Checked {
+    fn receive(&mut self, from: usize, to: usize, message: PeerMessage) -> Checked {
         if self.refuses(from, to) {
             return Ok(());
         }
@@ -282,12 +289,12 @@ impl World {
         self.drive(node, core)
     }
 
-    fn serve(&mut self, node: usize, boot: u64, (core, read): (usize, ReleasedRead)) -> Checked {
+    fn serve(&mut self, node: usize, boot: u64, core: usize, read: ReleasedRead) -> Checked {
         let machine = self.current(node, boot).and(self.nodes.get(node));
         let Some(machine) = machine else {
             return Ok(());
         };
-        match machine.read_released(core, (&read, self.scenario.shards)) {
+        match machine.read_released(core, &read, self.scenario.shards) {
             Ok(answer) => self.reply(read.id.0, Ok(Response::Read(answer))),
             Err(error) => {
                 let read = Box::new(read);

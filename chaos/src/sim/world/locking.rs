@@ -276,7 +276,7 @@ impl World {
         };
         let pause = match (result, lock) {
             (Some(Ok(Response::LeaseHeld(holding))), Some(lock)) => {
-                self.is_told_to_hold((place, lock), holding, (now, asked_at))
+                self.is_told_to_hold(place, lock, holding, now, asked_at)
             }
             (Some(Err(Error::LeaseLost)), _) => {
                 if let Some(At::Has { lock, .. }) = self.at(place) {
@@ -298,9 +298,11 @@ impl World {
     /// Gives the time until it does something next.
     fn is_told_to_hold(
         &mut self,
-        (place, lock): (usize, Lock),
+        place: usize,
+        lock: Lock,
         holding: Holding,
-        (now, asked_at): (u64, u64),
+        now: u64,
+        asked_at: u64,
     ) -> u64 {
         let ttl_ns = holding.ttl_ms * MS;
         let good = good_until(asked_at, ttl_ns);

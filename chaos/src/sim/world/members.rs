@@ -114,7 +114,7 @@ impl World {
         self.absent.remove(&node);
         let boot = self.nodes.get(node).map_or(0, |machine| machine.boot + 1);
         if let Some(machine) = self.nodes.get_mut(node) {
-            *machine = SimNode::joining((node, id, boot), &self.scenario, &self.newest);
+            *machine = SimNode::joining(node, id, boot, &self.scenario, &self.newest);
             machine.clock.skip(self.passed_ms);
         }
         let after = self.rng.between(1, 2_000) * MS;

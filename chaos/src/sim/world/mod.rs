@@ -228,7 +228,7 @@ impl World {
             let rng = streams.stream("transactor", u64::try_from(index).unwrap_or(0));
             let zone = index.checked_div(transactors).unwrap_or(0);
             let domain = if scenario.is_one_store() { 0 } else { zone };
-            Transactor::new(index, (zone, domain), scenario.workload, rng)
+            Transactor::new(index, zone, domain, scenario.workload, rng)
         };
         Self {
             queue: Queue::default(),
@@ -273,7 +273,7 @@ impl World {
             caching: caching::Caching::new(&scenario, streams),
             backups: scenario
                 .backup_pause_ns
-                .map(|pause_ns| backups::Backups::new((scenario.shards, pause_ns), streams)),
+                .map(|pause_ns| backups::Backups::new(scenario.shards, pause_ns, streams)),
             restoring: None,
             paused: BTreeMap::new(),
             arrivals: (!scenario.script.is_empty()).then(Arrivals::default),

@@ -73,7 +73,7 @@ impl World {
             self.reply(id.0, result);
         }
         for read in out.reads.drain(..) {
-            self.release((node, core), read);
+            self.release(node, core, read);
         }
         self.watch(node, &mut out.observations)?;
         for acked in &acked {
@@ -168,7 +168,7 @@ impl World {
     }
 
     /// A released read is served by another thread of the shell, a little later.
-    fn release(&mut self, (node, core): (usize, usize), read: ReleasedRead) {
+    fn release(&mut self, node: usize, core: usize, read: ReleasedRead) {
         let boot = self.nodes.get(node).map_or(0, |machine| machine.boot);
         let later = if self.rng.chance(0.8) {
             20_000
@@ -198,7 +198,7 @@ impl World {
                 Observation::Effect { group, dot, .. } => {
                     let zone = self.scenario.topology.zone_of(node);
                     if let Some(arrivals) = &mut self.arrivals {
-                        arrivals.note(now, zone, (*group, *dot));
+                        arrivals.note(now, zone, *group, *dot);
                     }
                 }
                 Observation::Applied { .. }

@@ -53,8 +53,13 @@ impl World {
             .first()
             .map_or(0, |node| node.clock.now(now).wall_ms);
         let showed = self.shows_in(0, |catalog| catalog.keyspace_named(NAME));
-        let settings = (policy.unwrap_or_default(), showed);
-        let restore = Restore::new(&whole, settings, (whole.view, floor_ms));
+        let restore = Restore::new(
+            &whole,
+            policy.unwrap_or_default(),
+            showed,
+            whole.view,
+            floor_ms,
+        );
         self.restoring = Some(Restoring {
             whole,
             showed,
@@ -82,8 +87,7 @@ impl World {
                 let id = restoring.restore.keyspace();
                 let shows =
                     self.shows_in(self.place_of(*zone), |catalog| catalog.keyspaces.get(&id?));
-                let was = (&restoring.whole, restoring.showed);
-                check_restored(now, was, (*zone, held, shows))
+                check_restored(now, &restoring.whole, restoring.showed, *zone, held, shows)
             });
         }
         let waited_ns = now - restoring.begun_at;
@@ -123,7 +127,7 @@ impl World {
                 restoring.asked.insert(id, (question, self.queue.now()));
                 let node = self.first_in(self.place_of(zone));
                 let core = self.core_of(&request);
-                self.send_own(id, (node, core), request)?;
+                self.send_own(id, node, core, request)?;
             }
         }
         Ok(())

@@ -227,7 +227,7 @@ impl World {
                     Some(format!("{question} failed: {error}"))
                 }
                 (Question::Groups { node, core }, Some(Ok(Response::Groups(found)))) => {
-                    self.check_groups((*node, *core), found, &mut groups)
+                    self.check_groups(*node, *core, found, &mut groups)
                 }
                 (Question::Lag { zone, shard }, Some(Ok(Response::Lag(lags)))) => {
                     lags.iter().find(|lag| lag.entries > 0).map(|lag| {
@@ -369,7 +369,8 @@ impl World {
 
     fn check_groups(
         &self,
-        (node, core): (usize, usize),
+        node: usize,
+        core: usize,
         found: &[GroupStatus],
         groups: &mut BTreeMap<GroupId, (usize, GroupStatus)>,
     ) -> Option<String> {
@@ -550,7 +551,7 @@ impl World {
         let id = self.settle.next_id();
         self.settle.questions.insert(id, question);
         match self.resolved(node, id, request) {
-            Some(request) => self.send_own(id, (node, core), request),
+            Some(request) => self.send_own(id, node, core, request),
             None => Ok(()),
         }
     }
@@ -559,7 +560,8 @@ impl World {
     pub(super) fn send_own(
         &mut self,
         id: u64,
-        (node, core): (usize, usize),
+        node: usize,
+        core: usize,
         request: Request,
     ) -> Checked {
         let Some(machine) = self.nodes.get(node) else {

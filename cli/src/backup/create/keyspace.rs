@@ -89,7 +89,7 @@ async fn hear(
     if policy.mode != "async" {
         return Vec::new();
     }
-    let unheard = zones::hear(&app.settings, client, (name, &policy.zones)).await;
+    let unheard = zones::hear(&app.settings, client, name, &policy.zones).await;
     for (zone, error) in &unheard {
         app.out.note(&format!(
             "the backup of keyspace {name} may be missing the latest writes from zone {zone}: {error}"

@@ -131,7 +131,7 @@ impl Source<'_> {
 
     fn layer(&self, shard: u32, above: u32) -> LayerWriter<'_> {
         let number = 2 * self.attempt + above;
-        let path = paths::layer(self.id, self.viewed.keyspace, (shard, number));
+        let path = paths::layer(self.id, self.viewed.keyspace, shard, number);
         LayerWriter::new(self.dest, self.bar, path)
     }
 }

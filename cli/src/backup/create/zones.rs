@@ -17,12 +17,13 @@ pub(super) type Unheard = (String, Error);
 pub(super) async fn hear(
     settings: &Settings,
     here: &Client,
-    (keyspace, zones): (&str, &[String]),
+    keyspace: &str,
+    zones: &[String],
 ) -> Vec<Unheard> {
     let home = here.zone();
     let others = zones.iter().filter(|zone| **zone != home);
     let heard = others.map(|zone| async move {
-        let heard = hear_one(settings, here, (keyspace, zone)).await;
+        let heard = hear_one(settings, here, keyspace, zone).await;
         heard.err().map(|error| (zone.clone(), error))
     });
     join_all(heard).await.into_iter().flatten().collect()
@@ -31,7 +32,8 @@ pub(super) async fn hear(
 async fn hear_one(
     settings: &Settings,
     here: &Client,
-    (keyspace, zone): (&str, &str),
+    keyspace: &str,
+    zone: &str,
 ) -> Result<(), Error> {
     let there = settings.builder().zone(zone).stay_in_zone();
     let there = there.connect().await?.keyspace(keyspace);

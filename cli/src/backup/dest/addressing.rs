@@ -43,7 +43,8 @@ impl Endpoint {
     /// Resolves the `url` of the variable `name`. `setting` is the value of [`VIRTUAL_HOSTED`].
     pub(super) fn of(
         bucket: &str,
-        (name, url): (&str, &str),
+        name: &str,
+        url: &str,
         setting: Option<bool>,
     ) -> Result<Self, Failure> {
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
@@ -110,7 +111,7 @@ mod tests {
     /// Returns the URL of a bucket without its scheme. Nothing is sent.
     fn bucket_url(bucket: &str, host: &str, setting: Option<bool>) -> String {
         let url = format!("https://{host}/");
-        let endpoint = Endpoint::of(bucket, ("AWS_ENDPOINT_URL", &url), setting).unwrap();
+        let endpoint = Endpoint::of(bucket, "AWS_ENDPOINT_URL", &url, setting).unwrap();
         let url = endpoint.url.strip_prefix("https://").unwrap();
         if endpoint.has_bucket {
             url.to_owned()

@@ -37,7 +37,8 @@ pub(super) struct Bucket {
 
 /// Opens a bucket as the environment says.
 pub(super) fn open(
-    (bucket, prefix): (&str, &str),
+    bucket: &str,
+    prefix: &str,
     environment: impl Fn(&str) -> Option<String>,
     patience: Patience,
 ) -> Result<Bucket, Failure> {
@@ -61,7 +62,7 @@ pub(super) fn open(
         // Not every service knows the call that deletes many.
         .with_disable_bulk_delete(true);
     if let Some((name, url)) = endpoint(environment) {
-        let endpoint = Endpoint::of(bucket, (name, &url), virtual_hosted)?;
+        let endpoint = Endpoint::of(bucket, name, &url, virtual_hosted)?;
         let options = ClientOptions::new().with_allow_http(endpoint.is_plain);
         builder = builder
             .with_client_options(options)
@@ -133,7 +134,7 @@ mod tests {
             let found = set.iter().find(|(set, _)| *set == name);
             found.map(|(_, value)| (*value).to_owned())
         };
-        open(("b", "shop"), environment, Patience::default())
+        open("b", "shop", environment, Patience::default())
     }
 
     fn with(more: (&str, &str)) -> Result<Bucket, Failure> {

@@ -84,7 +84,7 @@ impl Dest {
         match Place::of(text)? {
             Place::Folder(folder) => Self::of_folder(text, folder),
             Place::Bucket { bucket, prefix } => {
-                Self::of_bucket(text, (&bucket, &prefix), variable, Patience::default())
+                Self::of_bucket(text, &bucket, &prefix, variable, Patience::default())
             }
         }
     }
@@ -106,11 +106,12 @@ impl Dest {
 
     pub(super) fn of_bucket(
         name: &str,
-        place: (&str, &str),
+        bucket_name: &str,
+        prefix: &str,
         environment: impl Fn(&str) -> Option<String>,
         patience: Patience,
     ) -> Result<Self, Failure> {
-        let Bucket { store, summing } = bucket::open(place, environment, patience)?;
+        let Bucket { store, summing } = bucket::open(bucket_name, prefix, environment, patience)?;
         Ok(Self {
             store,
             summing,

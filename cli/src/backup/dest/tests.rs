@@ -41,7 +41,7 @@ async fn answering(answers: &'static [&str]) -> (Dest, Arc<AtomicUsize>) {
         retries: 1,
         time: Duration::from_secs(10),
     };
-    let dest = Dest::of_bucket("s3://b/shop", ("b", "shop"), environment, patience);
+    let dest = Dest::of_bucket("s3://b/shop", "b", "shop", environment, patience);
     (dest.unwrap(), asked)
 }
 
@@ -88,7 +88,7 @@ async fn a_bucket_that_does_not_exist_is_not_told_as_one_without_backups() {
 #[test]
 fn an_object_is_listed_under_the_path_that_it_was_put_at_whatever_its_keyspace_is_called() {
     for keyspace in ["shop", "Shop", "SHOP", "a-B_c", "-", "_9"] {
-        let path = paths::layer(Id::at(1_000), keyspace, (0, 0)) + "0";
+        let path = paths::layer(Id::at(1_000), keyspace, 0, 0) + "0";
         assert_eq!(Path::from(path.as_str()).to_string(), path);
     }
 }

@@ -255,10 +255,7 @@ mod tests {
     }
 
     /// What is restored and what of it is shown, where the newest version counts.
-    fn newest_of(
-        (ends, shows): (Ends, Shows),
-        versions: &[(&'static str, u64, u64)],
-    ) -> [String; 2] {
+    fn newest_of(ends: Ends, shows: Shows, versions: &[(&'static str, u64, u64)]) -> [String; 2] {
         let choice = Choice {
             shows,
             ..choice(ends)
@@ -280,22 +277,31 @@ mod tests {
 
     #[test]
     fn where_the_newest_counts_its_end_shows_nothing_older() {
-        let heeded = (Ends::Heeded, Shows::Newest);
         let versions = [("new", 7, 900), ("old", 5, 0)];
-        assert_eq!(newest_of(heeded, &versions), ["old -", ""]);
         assert_eq!(
-            newest_of((Ends::Lifted, Shows::Newest), &versions),
+            newest_of(Ends::Heeded, Shows::Newest, &versions),
+            ["old -", ""]
+        );
+        assert_eq!(
+            newest_of(Ends::Lifted, Shows::Newest, &versions),
             ["old new", "new"]
         );
         assert_eq!(
-            newest_of(heeded, &[("new", 7, 0), ("old", 5, 900)]),
+            newest_of(
+                Ends::Heeded,
+                Shows::Newest,
+                &[("new", 7, 0), ("old", 5, 900)]
+            ),
             ["new", "new"]
         );
         assert_eq!(
-            newest_of(heeded, &[("", 7, 0), ("old", 5, 0)]),
+            newest_of(Ends::Heeded, Shows::Newest, &[("", 7, 0), ("old", 5, 0)]),
             ["old -", ""]
         );
-        assert_eq!(newest_of(heeded, &[("new", 7, 900), ("", 5, 0)]), ["", ""]);
+        assert_eq!(
+            newest_of(Ends::Heeded, Shows::Newest, &[("new", 7, 900), ("", 5, 0)]),
+            ["", ""]
+        );
     }
 
     #[test]
@@ -312,12 +318,22 @@ mod tests {
 
     #[test]
     fn what_has_lost_is_left_out_where_it_would_be_shown() {
-        let later = (Ends::Heeded, Shows::NewestLater);
         assert_eq!(
-            newest_of(later, &[("new", 7, 0), ("old", 5, 0)]),
+            newest_of(
+                Ends::Heeded,
+                Shows::NewestLater,
+                &[("new", 7, 0), ("old", 5, 0)]
+            ),
             ["new", "new"]
         );
-        assert_eq!(newest_of(later, &[("", 7, 0), ("old", 5, 0)]), ["", ""]);
+        assert_eq!(
+            newest_of(
+                Ends::Heeded,
+                Shows::NewestLater,
+                &[("", 7, 0), ("old", 5, 0)]
+            ),
+            ["", ""]
+        );
     }
 
     #[test]

@@ -55,9 +55,11 @@ impl Filled {
 
 /// Fills all that is planned. `begun` names what is there of it, whatever happens.
 pub(in crate::backup) async fn fill<'a>(
-    (dest, site): (&Dest, &Site),
+    dest: &Dest,
+    site: &Site,
     bar: &ProgressBar,
-    (plans, ends): (&[Plan<'a>], Ends),
+    plans: &[Plan<'a>],
+    ends: Ends,
     begun: &mut Vec<u64>,
 ) -> Result<Vec<Restored<'a>>, Failure> {
     let mut restored = Vec::new();
@@ -67,7 +69,7 @@ pub(in crate::backup) async fn fill<'a>(
         begun.push(made.keyspace);
         let keyspace = made.keyspace;
         let shows = Shows::of(&plan.policy, &made.policy.clone().unwrap_or_default());
-        let (target, choice) = target(site, made, (ends, shows)).await?;
+        let (target, choice) = target(site, made, ends, shows).await?;
         let filling = Filling {
             dest,
             bar,
@@ -105,7 +107,8 @@ pub(in crate::backup) fn found(key: &[u8], versions: &[wire::BackupVersion]) -> 
 async fn target(
     site: &Site,
     made: wire::RestoreBeginResponse,
-    (ends, shows): (Ends, Shows),
+    ends: Ends,
+    shows: Shows,
 ) -> Result<(Target, Choice), Failure> {
     let policy = made.policy.unwrap_or_default();
     let zone = cluster::zone_of(&policy, &site.client.zone());
@@ -141,17 +144,13 @@ struct Filling<'a> {
 impl Filling<'_> {
     async fn run(&self, from: &Keyspace) -> Result<Filled, Failure> {
         let shards = (0..).zip(&from.shards);
-        let filled = shards.map(|(number, shard)| self.shard((from, number), shard));
+        let filled = shards.map(|(number, shard)| self.shard(from, number, shard));
         let filled = stream::iter(filled).buffer_unordered(SHARDS_AT_ONCE);
         let sum = |all: Filled, one| async move { Ok(all.and(one)) };
         filled.try_fold(Filled::default(), sum).await
     }
 
-    async fn shard(
-        &self,
-        (from, number): (&Keyspace, u32),
-        shard: &Shard,
-    ) -> Result<Filled, Failure> {
+    async fn shard(&self, from: &Keyspace, number: u32, shard: &Shard) -> Result<Filled, Failure> {
         let mut reading = Reading::of(self.dest, shard);
         let mut filled = Filled::default();
         let mut receivers = Receiver::all(self.target, number);

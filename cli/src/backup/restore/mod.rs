@@ -38,7 +38,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> Outcome {
     let site = Site::learn(app).await?;
     let plans = plans::of(&args, &manifest, &site)?;
     for plan in &plans {
-        plans::refuse_taken(app, &site.cluster, (&plan.name, args.all)).await?;
+        plans::refuse_taken(app, &site.cluster, &plan.name, args.all).await?;
     }
     let ends = if args.keep_expired {
         Ends::Lifted
@@ -48,7 +48,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> Outcome {
     let bar = super::progress_bar(app.out);
     let mut begun = Vec::new();
     let filled = tokio::select! {
-        filled = fill((&dest, &site), &bar, (&plans, ends), &mut begun) => filled,
+        filled = fill(&dest, &site, &bar, &plans, ends, &mut begun) => filled,
         signal = signals.next() => Err(Failure::signalled(signal)),
     };
     bar.finish_and_clear();
@@ -113,7 +113,7 @@ async fn serve_one(
     let grants = Grants::on(site, &one.name).await?;
     if site.cluster.keyspace(&one.name).is_some() {
         // Somebody may have used it meanwhile.
-        plans::refuse_taken(app, &site.cluster, (&one.name, replaces_empty)).await?;
+        plans::refuse_taken(app, &site.cluster, &one.name, replaces_empty).await?;
         site.delete(&one.name).await?;
     }
     if let Err(error) = Box::pin(site.end(one)).await {

@@ -101,7 +101,7 @@ pub(super) fn of<'a>(
         } else {
             args.policy.clone()
         };
-        let mut policy = policy::settled((&from.name, was), &said, &site.cluster.zones)?;
+        let mut policy = policy::settled(&from.name, was, &said, &site.cluster.zones)?;
         site.refuse_unfit(&from.name, &policy)?;
         // Whoever names zones wants these.
         let is_free = args.policy.zones.is_empty();
@@ -149,7 +149,8 @@ fn only<'a>(args: &RestoreArgs, manifest: &'a Manifest) -> Result<&'a Keyspace, 
 pub(super) async fn refuse_taken(
     app: &mut App<'_>,
     cluster: &Cluster,
-    (name, may_be_empty): (&str, bool),
+    name: &str,
+    may_be_empty: bool,
 ) -> Result<(), Failure> {
     let Some(found) = cluster.keyspace(name) else {
         return Ok(());

@@ -13,7 +13,8 @@ const SYNC_ZONES_MIN: usize = 3;
 
 /// The policy of a backup with what `args` say. Refused where it names zones that the cluster does not have.
 pub(in crate::backup) fn settled(
-    (keyspace, was): (&str, Policy),
+    keyspace: &str,
+    was: Policy,
     args: &PolicyArgs,
     zones: &[String],
 ) -> Result<Policy, Failure> {
@@ -56,7 +57,8 @@ pub(in crate::backup) fn of_several(args: &PolicyArgs, was_mode: &str) -> Policy
 
 /// Refuses at once what a cluster whose zones are `silent` would never serve, or would refuse without a name.
 pub(super) fn refuse_unfit(
-    (keyspace, policy): (&str, &Policy),
+    keyspace: &str,
+    policy: &Policy,
     silent: &[String],
 ) -> Result<(), Failure> {
     let (home, zones) = (&policy.home, &policy.zones);
@@ -151,7 +153,7 @@ mod tests {
 
     fn settled_in(zones: &[&str], args: &PolicyArgs) -> Result<Policy, Failure> {
         let zones: Vec<_> = zones.iter().map(|zone| (*zone).to_owned()).collect();
-        settled(("k", was()), args, &zones)
+        settled("k", was(), args, &zones)
     }
 
     #[test]
@@ -175,7 +177,7 @@ mod tests {
                 keep_losers_ms: was.1,
                 ..Policy::default()
             };
-            let policy = super::settled(("k", was), &said, &[]).unwrap();
+            let policy = super::settled("k", was, &said, &[]).unwrap();
             (policy.conflicts, policy.keep_losers_ms)
         };
         let said = |conflicts| PolicyArgs {
@@ -215,7 +217,7 @@ mod tests {
     fn a_home_that_does_not_answer_is_refused_with_the_keyspace_and_the_option() {
         let refused = |policy: &Policy, silent: &[&str]| {
             let silent: Vec<_> = silent.iter().map(|zone| (*zone).to_owned()).collect();
-            let refused = refuse_unfit(("k", policy), &silent).err();
+            let refused = refuse_unfit("k", policy, &silent).err();
             refused.map(|failure| (failure.code(), format!("{failure:?}")))
         };
         assert_eq!(refused(&was(), &["a"]), None);

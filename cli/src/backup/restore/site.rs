@@ -47,7 +47,7 @@ impl Site {
         keyspace: &str,
         policy: &wire::Policy,
     ) -> Result<(), Failure> {
-        policy::refuse_unfit((keyspace, policy), &self.silent_zones)
+        policy::refuse_unfit(keyspace, policy, &self.silent_zones)
     }
 
     /// Leaves out zones that are down, where each zone has to take everything: they would keep the keyspace from ever serving. Gives them.

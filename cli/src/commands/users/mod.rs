@@ -63,9 +63,9 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
             };
             Box::pin(check(app, &admin, request)).await
         }
-        UserCommand::Create { name, roles } => create(app, &admin, (name, roles)).await,
+        UserCommand::Create { name, roles } => create(app, &admin, name, roles).await,
         UserCommand::Roles { name, add, remove } => {
-            change_roles(app, &admin, (name, add, remove)).await
+            change_roles(app, &admin, name, add, remove).await
         }
         UserCommand::Password { name, from, remove } => {
             let (password, line) = if remove {
@@ -76,17 +76,15 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
             let user = name.clone();
             let request = wire::UserPasswordRequest { user, password };
             let answer = change!(&admin, user_password, request);
-            tell(app, (&name, line), &answer)
+            tell(app, &name, line, &answer)
         }
         UserCommand::Revoke { name } => {
             let request = wire::UserRevokeRequest { user: name.clone() };
             let answer = change!(&admin, user_revoke, request);
             tell(
                 app,
-                (
-                    &name,
-                    "can no longer authenticate with previously issued certificates",
-                ),
+                &name,
+                "can no longer authenticate with previously issued certificates",
                 &answer,
             )?;
             tell_life(app, &name, &answer);
@@ -101,12 +99,12 @@ pub(crate) async fn run(app: &mut App<'_>, command: UserCommand) -> Outcome {
             }
             let request = wire::UserDeleteRequest { user: name.clone() };
             let answer = change!(&admin, user_delete, request);
-            tell(app, (&name, "was deleted"), &answer)
+            tell(app, &name, "was deleted", &answer)
         }
     }
 }
 
-async fn create(app: &mut App<'_>, admin: &Admin, (name, roles): (String, Vec<String>)) -> Outcome {
+async fn create(app: &mut App<'_>, admin: &Admin, name: String, roles: Vec<String>) -> Outcome {
     let line = if roles.is_empty() {
         "was created without roles and has no permissions yet".to_owned()
     } else {
@@ -115,7 +113,7 @@ async fn create(app: &mut App<'_>, admin: &Admin, (name, roles): (String, Vec<St
     let user = name.clone();
     let request = wire::UserCreateRequest { user, roles };
     let answer = change!(admin, user_create, request);
-    tell(app, (&name, &line), &answer)?;
+    tell(app, &name, &line, &answer)?;
     tell_life(app, &name, &answer);
     Ok(Done::AsAsked)
 }
@@ -123,7 +121,9 @@ async fn create(app: &mut App<'_>, admin: &Admin, (name, roles): (String, Vec<St
 async fn change_roles(
     app: &mut App<'_>,
     admin: &Admin,
-    (name, add, remove): (String, Vec<String>, Vec<String>),
+    name: String,
+    add: Vec<String>,
+    remove: Vec<String>,
 ) -> Outcome {
     let user = name.clone();
     let request = wire::UserRolesRequest { user, add, remove };
@@ -134,7 +134,7 @@ async fn change_roles(
     } else {
         now(&listed, &name)
     };
-    tell(app, (&name, &line), &answer)
+    tell(app, &name, &line, &answer)
 }
 
 fn now(listed: &wire::UserListResponse, name: &str) -> String {
@@ -145,8 +145,8 @@ fn now(listed: &wire::UserListResponse, name: &str) -> String {
     }
 }
 
-fn tell(app: &mut App<'_>, (name, line): (&str, &str), answer: &wire::AccessResponse) -> Outcome {
-    told(app, ("user", name, line), answer)
+fn tell(app: &mut App<'_>, name: &str, line: &str, answer: &wire::AccessResponse) -> Outcome {
+    told(app, "user", name, line, answer)
 }
 
 /// Somebody had the name before: certificates say of whose life they are.

@@ -50,7 +50,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: RoleCommand) -> Outcome {
     } else {
         now(&listed, &role)
     };
-    told(app, ("role", &role, &line), &answer)
+    told(app, "role", &role, &line, &answer)
 }
 
 fn now(listed: &wire::UserListResponse, role: &str) -> String {

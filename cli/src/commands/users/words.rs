@@ -10,7 +10,9 @@ use crate::{human, json};
 /// A change that is not in force everywhere is not all that was asked for.
 pub(super) fn told(
     app: &mut App<'_>,
-    (what, name, line): (&str, &str, &str),
+    what: &str,
+    name: &str,
+    line: &str,
     answer: &wire::AccessResponse,
 ) -> Outcome {
     if app.out.json {

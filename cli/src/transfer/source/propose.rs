@@ -32,7 +32,7 @@ impl<F: Fn(&[String]) -> Option<Wanted>> Asking for F {}
 pub(super) fn proposals(input: &Arc<Input>, ways: Vec<Way>, with: &impl Asking) -> Vec<Proposal> {
     let tries = (TRIED_BYTES_MAX / input.bytes().max(1)).clamp(*TRIES.start(), *TRIES.end());
     let mut open = Open::default();
-    open.add((0, &[]), ways, with);
+    open.add(0, &[], ways, with);
     let mut found: Vec<Proposal> = Vec::new();
     for _ in 0..tries {
         let Some(((rank, _), (options, wanted))) = open.by_rank.pop_first() else {
@@ -41,7 +41,7 @@ pub(super) fn proposals(input: &Arc<Input>, ways: Vec<Way>, with: &impl Asking) 
         match Source::judge(Arc::clone(input), &wanted) {
             Ok(source) if is_new(&source, &found) => found.push(Proposal { options, source }),
             Ok(_) => {}
-            Err(refusal) => open.add((rank, &options), refusal.into_ways(), with),
+            Err(refusal) => open.add(rank, &options, refusal.into_ways(), with),
         }
         if found.len() == PROPOSALS_MAX {
             break;
@@ -64,7 +64,7 @@ struct Open {
 }
 
 impl Open {
-    fn add(&mut self, (rank, before): (usize, &[String]), ways: Vec<Way>, with: &impl Asking) {
+    fn add(&mut self, rank: usize, before: &[String], ways: Vec<Way>, with: &impl Asking) {
         let followed = ways.into_iter().filter_map(|way| follow(before, way, with));
         for (passed, (options, wanted)) in followed.enumerate() {
             if self.seen.insert(options.clone()) {

@@ -98,13 +98,13 @@ impl World {
             written_ms: at_ms,
             ends_ms,
         };
-        let (content, expires_at_ms) = local.set.living((asked, &replaced), left, moment);
+        let (content, expires_at_ms) = local.set.living(asked, &replaced, left, moment);
         let gives = *asked == Content::Same;
         if gives || (begins && ttl_ms.is_some()) {
             self.ends.insert(dot, (ends_ms.unwrap_or(NEVER_MS), gives));
         }
         self.added += asked.added().unwrap_or(0);
-        self.take(zone, (content, expires_at_ms, Hlc::new(at_ms, 0)), replaced);
+        self.take(zone, content, expires_at_ms, Hlc::new(at_ms, 0), replaced);
         Some(dot)
     }
 
@@ -112,7 +112,9 @@ impl World {
     fn take(
         &mut self,
         zone: usize,
-        (content, expires_at_ms, written_at): (Content, Option<u64>, Hlc),
+        content: Content,
+        expires_at_ms: Option<u64>,
+        written_at: Hlc,
         replaced: CausalContext,
     ) {
         let local = &mut self.zones[zone];
@@ -149,12 +151,13 @@ impl World {
             let outlived = set.outlived().into_iter().filter(|(end, _)| *end <= now_ms);
             let outlived: Vec<Dot> = outlived.map(|(_, dot)| dot).collect();
             if let Some(overdue) = set.with_their_end(&outlived) {
-                let said = (
+                self.take(
+                    zone,
                     overdue.content,
                     Some(overdue.expires_at_ms),
                     overdue.written_at,
+                    overdue.replaced,
                 );
-                self.take(zone, said, overdue.replaced);
             }
         }
     }

@@ -14,3 +14,12 @@ pub(crate) enum Origin {
     /// The core itself, for another request of its own that waits under this number.
     Inner(RequestId),
 }
+
+/// The sender of a request, and how long it waits for the response.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Requester {
+    /// Where the response is sent.
+    pub(crate) origin: Origin,
+    /// When the request times out, on this node's monotonic clock.
+    pub(crate) deadline_ns: u64,
+}

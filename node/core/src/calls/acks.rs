@@ -42,7 +42,7 @@ impl Core {
             }
             Outcome::Lease(proposer, outcome) => {
                 if let Some(waiter) = self.proposed_by(proposer) {
-                    self.in_group(id, |replica, (node, desk)| {
+                    self.in_group(id, |replica, node, desk| {
                         let leases = &mut replica.lead.leases;
                         leases.lease_outcome(&replica.group, node, desk, waiter, outcome);
                     });
@@ -62,7 +62,7 @@ impl Core {
                     1
                 };
                 let (origin, deadline_ns) = (waiter.origin, waiter.deadline_ns);
-                self.in_group(id, |replica, (node, desk)| {
+                self.in_group(id, |replica, node, desk| {
                     let progress = ZoneProgress::new(node, &replica.group, &replica.replication);
                     let acks = &mut replica.lead.zone_acks;
                     acks.say_reached(&progress, desk, origin, deadline_ns, zones, response);

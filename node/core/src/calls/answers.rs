@@ -29,7 +29,7 @@ impl Core {
     }
 
     /// A linearizable read may be served.
-    pub(crate) fn release(&mut self, (ticket, group): (RequestId, GroupId)) {
+    pub(crate) fn release(&mut self, ticket: RequestId, group: GroupId) {
         let Some(waiter) = self.desk.waiting.take(ticket) else {
             return;
         };
@@ -39,8 +39,10 @@ impl Core {
         let origin = waiter.origin;
         let answer = match waiter.what {
             What::Read(..) => {
-                let lent = (&self.node, &mut self.desk);
-                if let Some(ready) = self.views.release(lent, &local.group, (ticket, waiter)) {
+                if let Some(ready) =
+                    self.views
+                        .release(&self.node, &mut self.desk, &local.group, ticket, waiter)
+                {
                     self.serve(ready);
                 }
                 return;
@@ -53,7 +55,7 @@ impl Core {
                 Ok(InnerResponse::ViewConfirmed.into())
             }
             What::Confirm(..) => Err(Error::ViewLost),
-            What::Pin(_, view) => self.views.pinned_at((&self.node, &self.desk), group, view),
+            What::Pin(_, view) => self.views.pinned_at(&self.node, &self.desk, group, view),
             What::Renew(_, lease) => local.lead.leases.renewed(&local.group, &self.node, &lease),
             What::LeaseCheck(check) => {
                 let answer = self.node.check_leases(&check);

@@ -5,7 +5,7 @@ use meridian_causal::OpId;
 
 use crate::api::fitness::take_room;
 use crate::api::inner::{InnerRequest, Prepare};
-use crate::api::origin::Origin;
+use crate::api::origin::{Origin, Requester};
 use crate::api::request::{Request, Response};
 use crate::api::transaction::{TransactionId, Verdict};
 use crate::calls::handover::serve_handover_page;
@@ -55,19 +55,27 @@ impl Core {
             });
         }
         if !self.node.is_here(node, &request) {
-            self.desk.send(&self.node, (node, request), waiter);
+            self.desk.send(&self.node, node, request, waiter);
         } else if let Some(ticket) = self.desk.enter(waiter) {
-            self.request((Origin::Inner(ticket), deadline_ns), request);
+            self.request(
+                Requester {
+                    origin: Origin::Inner(ticket),
+                    deadline_ns,
+                },
+                request,
+            );
         }
     }
 
     fn tell(&mut self, node: NodeId, request: Request) {
         if self.node.is_here(node, &request) {
-            let asker = (Origin::Core, self.node.now.after_ms(PREPARE_MS_MAX));
+            let asker = Requester {
+                origin: Origin::Core,
+                deadline_ns: self.node.now.after_ms(PREPARE_MS_MAX),
+            };
             self.request(asker, request);
         } else {
-            let nobody = (RequestId(0), PREPARE_MS_MAX);
-            self.desk.post(node, nobody, request);
+            self.desk.post(node, RequestId(0), PREPARE_MS_MAX, request);
         }
     }
 
@@ -95,7 +103,7 @@ impl Core {
         let next = attempt.checked_rem(others.clone().count());
         if let Some(node) = next.and_then(|next| others.copied().nth(next)) {
             let waiter = Waiter::of(&routed, What::Control);
-            self.desk.send(&self.node, (node, request), waiter);
+            self.desk.send(&self.node, node, request, waiter);
         }
     }
 
@@ -117,11 +125,7 @@ impl Core {
     }
 
     /// A question for mirrors or replicas that is for this node, whoever leads; anything else is handed back.
-    pub(super) fn inner_to_node(
-        &mut self,
-        from: (Origin, u64),
-        request: Request,
-    ) -> Option<Request> {
+    pub(super) fn inner_to_node(&mut self, from: Requester, request: Request) -> Option<Request> {
         let Request::Inner(inner) = request else {
             return Some(request);
         };
@@ -132,10 +136,9 @@ impl Core {
                 shard,
                 order,
                 pointed,
-            } => {
-                let place = (keyspace, shard);
-                self.mirrors.receive(&self.node, place, (order, pointed))
-            }
+            } => self
+                .mirrors
+                .receive(&self.node, keyspace, shard, order, pointed),
             InnerRequest::MirrorPointer { keyspace } => {
                 Ok(self.mirrors.pointed(&self.node, keyspace))
             }
@@ -144,7 +147,7 @@ impl Core {
                 shard,
                 key,
             } => {
-                self.held_asked(from, (keyspace, shard, key));
+                self.held_asked(from, keyspace, shard, key);
                 return None;
             }
             InnerRequest::Prepare(_)
@@ -158,7 +161,7 @@ impl Core {
             | InnerRequest::Handover(_)
             | InnerRequest::MirrorCut { .. } => return Some(Request::Inner(inner)),
         };
-        self.desk.answer(from.0, answer.map(Into::into));
+        self.desk.answer(from.origin, answer.map(Into::into));
         None
     }
 
@@ -183,7 +186,7 @@ impl Core {
                 return;
             }
             InnerRequest::Handover(request) => {
-                return self.in_group(of, |replica, (node, desk)| {
+                return self.in_group(of, |replica, node, desk| {
                     let page = serve_handover_page(&replica.group, node, desk, &request);
                     desk.answer(routed.origin, page);
                 });
@@ -191,20 +194,23 @@ impl Core {
             InnerRequest::Inquire { id, .. } => What::Inquire(of, id),
             InnerRequest::Measure { .. } => What::Measure(of),
             InnerRequest::ViewPin { id, .. } => {
-                let lent = (&self.node, &mut self.desk);
-                return self.views.pin(lent, &mut self.groups, (routed, id));
+                return self
+                    .views
+                    .pin(&self.node, &mut self.desk, &mut self.groups, routed, id);
             }
             InnerRequest::ViewConfirm { id, pins, .. } => {
-                let lent = (&self.node, &mut self.desk);
                 let groups = &mut self.groups;
-                return self.views.confirm(lent, groups, routed, (id, pins));
+                return self
+                    .views
+                    .confirm(&self.node, &mut self.desk, groups, routed, id, pins);
             }
             InnerRequest::ViewDrop { id, .. } => {
                 return self.views.drop_view(&mut self.groups, id);
             }
             InnerRequest::MirrorCut { zone, report, .. } => {
-                let lent = (&self.node, &mut self.desk);
-                let said = self.mirrors.hear_zone(lent, routed, (zone, report));
+                let said = self
+                    .mirrors
+                    .hear_zone(&self.node, &mut self.desk, routed, zone, report);
                 return self.ask_all(said);
             }
             // These are answered before a group is looked for.
@@ -268,10 +274,10 @@ impl Core {
                 id,
                 shard,
                 attempts,
-            } => self.voted((id, shard, attempts), result),
-            Own::Decision { id, group } => self.decided((id, group), result),
+            } => self.voted(id, shard, attempts, result),
+            Own::Decision { id, group } => self.decided(id, group, result),
             Own::Settle { anchor, id, shard } => {
-                self.in_group(anchor, |replica, (node, desk)| {
+                self.in_group(anchor, |replica, node, desk| {
                     let (decisions, proposer) =
                         (&mut replica.lead.decisions, &mut replica.group.proposer());
                     decisions.followed(proposer, node, desk, id, shard, &result);
@@ -280,14 +286,21 @@ impl Core {
             Own::Inquiry { group, id } => {
                 self.with_proposer(group, |proposer, _, _| inquired(proposer, id, &result));
             }
-            Own::Pin { view, shard, node } => {
-                let (lent, part) = ((&self.node, &mut self.desk), (view, shard, node));
-                let questions = self.views.pinned(lent, &mut self.rng, part, result);
+            Own::Pin(target) => {
+                let questions =
+                    self.views
+                        .pinned(&self.node, &mut self.desk, &mut self.rng, target, result);
                 self.ask_all(questions);
             }
             Own::Confirm { view, shard } => {
-                let (lent, part) = ((&self.node, &mut self.desk), (view, shard));
-                let questions = self.views.confirmed(lent, &mut self.rng, part, result);
+                let questions = self.views.confirmed(
+                    &self.node,
+                    &mut self.desk,
+                    &mut self.rng,
+                    view,
+                    shard,
+                    result,
+                );
                 self.ask_all(questions);
             }
             Own::Measure(asked) => {
@@ -300,13 +313,15 @@ impl Core {
                 }
             }
             Own::ZoneRead(answer) => {
-                let lent = (&self.node, &mut self.desk);
-                if let Some(again) = self.zone_reads.answered(lent, answer, result) {
+                if let Some(again) =
+                    self.zone_reads
+                        .answered(&self.node, &mut self.desk, answer, result)
+                {
                     self.ask(again);
                 }
             }
             Own::Handover(successor, request) => {
-                self.in_group(successor, |replica, (node, _)| {
+                self.in_group(successor, |replica, node, _| {
                     let (polls, proposer) = (
                         &mut replica.lead.handover_polls,
                         &mut replica.group.proposer(),
@@ -315,8 +330,9 @@ impl Core {
                 });
             }
             Own::Mirror { keyspace, ask } => {
-                let lent = (&self.node, &mut self.desk);
-                let said = self.mirrors.answered(lent, (keyspace, ask), result);
+                let said = self
+                    .mirrors
+                    .answered(&self.node, &mut self.desk, keyspace, ask, result);
                 self.ask_all(said);
             }
         }

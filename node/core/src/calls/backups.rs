@@ -23,7 +23,7 @@ impl Core {
         let op = match ask {
             BackupAsk::Begins { .. } | BackupAsk::Whole { .. } | BackupAsk::RestoreWrite(_) => {
                 let restores = matches!(ask, BackupAsk::RestoreWrite(_));
-                let is_done = self.in_group(routed.group, |replica, (node, desk)| {
+                let is_done = self.in_group(routed.group, |replica, node, desk| {
                     let proposer = &mut replica.group.proposer();
                     let answer = back_up(proposer, &mut replica.replication, node, ask);
                     let is_done = answer.is_ok();

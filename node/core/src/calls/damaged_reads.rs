@@ -184,7 +184,7 @@ impl Core {
             };
             let what = What::Forwarded(Error::NoQuorum);
             self.desk
-                .forward_to_leader(&self.node, (&routed, what), Request::Read(read));
+                .forward_to_leader(&self.node, &routed, what, Request::Read(read));
         }
     }
 }

@@ -5,7 +5,7 @@ use meridian_causal::Incarnation;
 use rand::Rng;
 
 use crate::api::lease::LeaseRef;
-use crate::api::origin::Origin;
+use crate::api::origin::Requester;
 use crate::api::request::{
     GroupStatus, KeyspaceAlter, KeyspaceAsk, KeyspaceConflicts, Query, Read, ReadLevel, Request,
     Response,
@@ -17,7 +17,7 @@ use crate::consensus::{Group, Proposer};
 use crate::control::{ControlCommand, ControlOp};
 use crate::core::Core;
 use crate::desk::pending::What;
-use crate::desk::{Desk, Lent, Routed};
+use crate::desk::{Desk, Routed};
 use crate::error::Error;
 use crate::ids::{GroupId, ShardId};
 use crate::lead::backpressure::is_new_write;
@@ -26,7 +26,14 @@ use crate::replica::Replica;
 
 impl Core {
     /// A request: of a client, of another node, or of the core itself.
-    pub(crate) fn request(&mut self, (origin, deadline_ns): (Origin, u64), request: Request) {
+    pub(crate) fn request(
+        &mut self,
+        Requester {
+            origin,
+            deadline_ns,
+        }: Requester,
+        request: Request,
+    ) {
         if !self.members.may_take(&self.node, origin, &request) {
             self.desk.answer(origin, Err(Error::NotAdmitted));
             return;
@@ -34,7 +41,13 @@ impl Core {
         let Some(request) = self.try_local_put(origin, deadline_ns, request) else {
             return;
         };
-        let Some(request) = self.own_affair((origin, deadline_ns), request) else {
+        let Some(request) = self.own_affair(
+            Requester {
+                origin,
+                deadline_ns,
+            },
+            request,
+        ) else {
             return;
         };
         let checked = self.members.check_level_of(&self.node, &request);
@@ -54,17 +67,18 @@ impl Core {
 
     /// What is for this node itself, or for a mirror, is answered; anything else is handed back, without the permission to
     /// forward it.
-    fn own_affair(&mut self, from: (Origin, u64), request: Request) -> Option<Request> {
+    fn own_affair(&mut self, from: Requester, request: Request) -> Option<Request> {
         let request = if let Request::AtHome(inner) = request {
             *inner
         } else {
             let request = self.inner_to_node(from, request)?;
-            let lent = (&self.node, &mut self.desk);
-            self.mirrors.take(lent, from, request)?
+            self.mirrors
+                .take(&self.node, &mut self.desk, from, request)?
         };
         let answer = if let Request::ViewOpen { keyspace } = request {
-            let lent = (&self.node, &mut self.desk);
-            let questions = self.views.open(lent, &mut self.rng, (from, keyspace));
+            let questions =
+                self.views
+                    .open(&self.node, &mut self.desk, &mut self.rng, from, keyspace);
             self.ask_all(questions);
             return None;
         } else if let Request::ViewClose { view } = request {
@@ -77,7 +91,7 @@ impl Core {
         } else {
             return Some(request);
         };
-        self.desk.answer(from.0, Ok(answer));
+        self.desk.answer(from.origin, Ok(answer));
         None
     }
 
@@ -90,10 +104,10 @@ impl Core {
     pub(crate) fn in_group<T: Default>(
         &mut self,
         id: GroupId,
-        act: impl FnOnce(&mut Replica, Lent<'_>) -> T,
+        act: impl FnOnce(&mut Replica, &Node, &mut Desk) -> T,
     ) -> T {
         self.groups
-            .at(id, |replica| act(replica, (&self.node, &mut self.desk)))
+            .at(id, |replica| act(replica, &self.node, &mut self.desk))
     }
 
     /// Like [`Core::in_group`], for code that needs no component of the replica and only queues work for its group.
@@ -113,10 +127,10 @@ impl Core {
         if let Request::Read(read) = &request {
             if let ReadLevel::View { id, node } = read.level {
                 if node == self.node.config.node {
-                    self.read_view(&routed, (read.clone(), id));
+                    self.read_view(&routed, read.clone(), id);
                 } else {
-                    let to = (&routed, Some(node));
-                    self.desk.forward_to(&self.node, to, request);
+                    self.desk
+                        .forward_to(&self.node, &routed, Some(node), request);
                 }
                 return;
             }
@@ -139,12 +153,12 @@ impl Core {
             self.desk.forward(&self.node, &routed, request);
             return;
         }
-        let passed = self.in_group(routed.group, |replica, (node, desk)| {
+        let passed = self.in_group(routed.group, |replica, node, desk| {
             if is_new_write(&request) {
                 replica.group.count_write(node, routed.origin);
             }
             let backpressure = &mut replica.lead.backpressure;
-            backpressure.hold_back(desk, (routed, request))
+            backpressure.hold_back(desk, routed, request)
         });
         if let Some((routed, request)) = passed {
             self.dispatch_now(routed, request);
@@ -152,14 +166,14 @@ impl Core {
     }
 
     /// A read of a view that this core holds a part of. Where room gets short, one for a backup goes, as it keeps old versions on disk.
-    fn read_view(&mut self, routed: &Routed, (read, id): (Read, u64)) {
+    fn read_view(&mut self, routed: &Routed, read: Read, id: u64) {
         if matches!(read.query, Query::Changed(_)) {
             if self.members.has_little_room(&self.node) {
                 self.views.drop_view(&mut self.groups, id);
             }
             self.views.keep_for_backup(self.node.now, id);
         }
-        if let Some(ready) = self.views.read(&mut self.desk, routed, (read, id)) {
+        if let Some(ready) = self.views.read(&mut self.desk, routed, read, id) {
             self.serve(ready);
         }
     }
@@ -188,7 +202,7 @@ impl Core {
             }
             Request::Read(read) => self.read_at_leader(&routed, read),
             Request::Lag { .. } => {
-                self.in_group(id, |replica, (node, desk)| {
+                self.in_group(id, |replica, node, desk| {
                     let lag = replica.zone_progress(node).lag();
                     desk.answer(routed.origin, lag.map(Response::Lag));
                 });
@@ -199,8 +213,8 @@ impl Core {
             Request::LeaseRenew { lease, .. } => self.await_index(&routed, What::Renew(id, lease)),
             Request::LeaseEnd { lease, .. } => self.end_lease(&routed, lease),
             Request::Mirrors { want, .. } => {
-                let lent = (&self.node, &mut self.desk);
-                self.mirrors.asked(lent, &routed, want);
+                self.mirrors
+                    .asked(&self.node, &mut self.desk, &routed, want);
             }
             Request::Backup(ask) => self.backup_asked(&routed, ask),
             Request::KeyspaceCreate(mut create) => {
@@ -254,7 +268,7 @@ impl Core {
     }
 
     fn end_lease(&mut self, routed: &Routed, lease: LeaseRef) {
-        self.in_group(routed.group, |replica, (node, desk)| {
+        self.in_group(routed.group, |replica, node, desk| {
             let (leases, proposer) = (&mut replica.lead.leases, &mut replica.group.proposer());
             leases.end_lease(proposer, node, desk, routed, lease);
         });

@@ -61,11 +61,7 @@ impl Catalog {
 
     /// A keyspace has the name and the data of another one. The handover covers the leases that the old groups know. Those that
     /// such a group has forgotten, or that a home zone has granted which was not there to agree, may still be held.
-    pub(crate) fn inherit_leases(
-        &mut self,
-        old: KeyspaceId,
-        (new, is_promoted): (KeyspaceId, bool),
-    ) {
+    pub(crate) fn inherit_leases(&mut self, old: KeyspaceId, new: KeyspaceId, is_promoted: bool) {
         let Some((before, after)) = self.keyspaces.get(&old).zip(self.keyspaces.get(&new)) else {
             return;
         };

@@ -72,7 +72,8 @@ pub fn mirror_node(
 pub(crate) fn has_mirror(
     catalog: &Catalog,
     place: (KeyspaceId, ShardId),
-    (zone, node): (ZoneId, NodeId),
+    zone: ZoneId,
+    node: NodeId,
 ) -> bool {
     let mirror = catalog.members.mirrors.get(&(place.0, zone));
     let next = mirror.and_then(|mirror| mirror.wanted().get(usize::from(place.1.0)));

@@ -37,7 +37,7 @@ impl Group {
         let (before, count) = others.fold((0, 0), |(before, count), voter| {
             (before + usize::from(rank(voter) < rank(own)), count + 1)
         });
-        apart((before, count), self.election_ticks)
+        apart(before, count, self.election_ticks)
     }
 }
 
@@ -48,7 +48,7 @@ const fn late(drawn: usize, election_ticks: usize) -> usize {
 }
 
 /// The timeout of the voter at a place, of so many that may stand.
-fn apart((place, count): (usize, usize), election_ticks: usize) -> usize {
+fn apart(place: usize, count: usize, election_ticks: usize) -> usize {
     let last = election_ticks.saturating_mul(2).saturating_sub(1);
     let first = election_ticks.saturating_add(HEARD_TICKS).min(last);
     let step = (last - first) / count.saturating_sub(1).max(1);
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn two_that_may_stand_are_most_of_a_timeout_apart() {
-        assert_eq!([0, 1].map(|place| apart((place, 2), 10)), [12, 19]);
+        assert_eq!([0, 1].map(|place| apart(place, 2, 10)), [12, 19]);
     }
 
     /// The last word of the leader reaches both; then one of them stands, and the other has counted so many ticks.
@@ -74,7 +74,7 @@ mod tests {
     fn the_first_that_stands_after_a_cut_is_heard_wherever_ticks_fall() {
         const TICK: usize = 50;
         let election_ticks = 10;
-        let timeout = apart((0, 2), election_ticks);
+        let timeout = apart(0, 2, election_ticks);
         for (own, other) in (0..TICK).flat_map(|own| (0..TICK).map(move |other| (own, other))) {
             for late in 0..TICK {
                 // Own ticks fall at `own`, `own + TICK`, ...; the other's likewise, the last of them `late`.
@@ -100,7 +100,7 @@ mod tests {
         for election_ticks in 1..30 {
             for count in 0..8 {
                 for place in 0..=count {
-                    apart((place, count), election_ticks);
+                    apart(place, count, election_ticks);
                 }
             }
         }

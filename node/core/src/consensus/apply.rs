@@ -59,7 +59,7 @@ impl Group {
             if context.observe {
                 context.work.begin_entry();
             }
-            self.apply_entry(context, (index, content), collected)?;
+            self.apply_entry(context, index, content, collected)?;
             self.history.applied(&self.machine);
             if context.observe {
                 let writes_hash = context.work.entry_hash();
@@ -100,7 +100,8 @@ impl Group {
     fn apply_entry(
         &mut self,
         context: &mut TurnContext<'_, '_>,
-        (index, content): (u64, Content),
+        index: u64,
+        content: Content,
         collected: &mut Collected,
     ) -> Result<(), Error> {
         match content {
@@ -114,7 +115,7 @@ impl Group {
                 collected.catalog_changed = true;
             }
             Content::Members(change, revision) => {
-                self.apply_members(index, (&change, revision))?;
+                self.apply_members(index, &change, revision)?;
             }
         }
         assert!(
@@ -127,7 +128,8 @@ impl Group {
     fn apply_members(
         &mut self,
         index: u64,
-        (change, revision): (&ConfChangeV2, u64),
+        change: &ConfChangeV2,
+        revision: u64,
     ) -> Result<(), Error> {
         let was_alone = self.alone();
         let conf = self
@@ -187,11 +189,11 @@ impl Group {
         let applied = shard.apply(index, command, context.work)?;
         let own = shard.meta().incarnation;
         if let Some(command) = observed {
-            observe_effects((self.id, index), &applied.effects, context.out);
+            observe_effects(self.id, index, &applied.effects, context.out);
             let ended = applied.ended.iter().copied();
             let ended = ended.map(|op_id| Observation::Ended { op_id });
             context.out.observations.extend(ended);
-            observe_stored((self.id, index), context.work, context.out)?;
+            observe_stored(self.id, index, context.work, context.out)?;
             observe_judged(self.id, &command, &applied, context)?;
             observe_stages(&command, context.out);
             observe_commits(self.id, &applied, context.out);
@@ -230,7 +232,7 @@ impl Group {
 }
 
 /// Tells checkers which effects an entry had.
-fn observe_effects((group, index): (GroupId, u64), effects: &[(Dot, Effect)], out: &mut Outputs) {
+fn observe_effects(group: GroupId, index: u64, effects: &[(Dot, Effect)], out: &mut Outputs) {
     out.observations
         .extend(effects.iter().map(|(dot, effect)| Observation::Effect {
             group,
@@ -243,7 +245,8 @@ fn observe_effects((group, index): (GroupId, u64), effects: &[(Dot, Effect)], ou
 
 /// Tells checkers what the keys hold whose records an entry has written.
 fn observe_stored(
-    (group, index): (GroupId, u64),
+    group: GroupId,
+    index: u64,
     work: &Workspace<'_>,
     out: &mut Outputs,
 ) -> Result<(), Error> {

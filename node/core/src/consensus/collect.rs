@@ -82,7 +82,7 @@ impl Group {
         if !context.only_answers {
             self.queue_merges(context.merge_bytes);
             let agreed_ms = context.is_certain.then_some(context.now.wall_ms);
-            self.propose_queue((context.now, agreed_ms), &mut collected);
+            self.propose_queue(context.now, agreed_ms, &mut collected);
         }
         // A leader that has not committed in its term yet lets reads wait.
         if !self.reads.waiting.is_empty() && self.established() {
@@ -131,7 +131,7 @@ impl Group {
         self.shard().map_or(0, |shard| shard.meta().changes)
     }
 
-    fn propose_queue(&mut self, times: (Now, Option<u64>), collected: &mut Collected) {
+    fn propose_queue(&mut self, now: Now, agreed_ms: Option<u64>, collected: &mut Collected) {
         if self.queue.is_empty() && self.control_queue.is_empty() {
             return;
         }
@@ -155,7 +155,7 @@ impl Group {
                 entry.push(op);
             }
             let refused = if accepted {
-                self.propose(times, entry)
+                self.propose(now, agreed_ms, entry)
             } else {
                 entry
             };
@@ -187,7 +187,7 @@ impl Group {
     /// Proposes one entry, or hands its operations back. Once one is refused, so are those queued behind it: the end of
     /// anti-entropy must not enter the log without its joins. A replica that no longer leads proposes nothing (raft-rs
     /// would pass it on).
-    fn propose(&mut self, (now, agreed_ms): (Now, Option<u64>), ops: Vec<Op>) -> Vec<Op> {
+    fn propose(&mut self, now: Now, agreed_ms: Option<u64>, ops: Vec<Op>) -> Vec<Op> {
         if !self.leads() {
             return ops;
         }
@@ -207,8 +207,12 @@ impl Group {
         let bytes = entry.len();
         match self.raft.propose(Vec::new(), entry) {
             Ok(()) => {
-                let place = (self.raft.raft.raft_log.last_index(), self.term());
-                self.proposed.add(place, bytes, command);
+                self.proposed.add(
+                    self.raft.raft.raft_log.last_index(),
+                    self.term(),
+                    bytes,
+                    command,
+                );
                 Vec::new()
             }
             Err(_refusal) => command.ops,

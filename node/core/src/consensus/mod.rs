@@ -199,7 +199,7 @@ struct Role {
 }
 
 /// How a replica of a group takes part in Raft.
-fn raft_config((id, replica): (GroupId, ReplicaId), applied: u64, config: &CoreConfig) -> Config {
+fn raft_config(id: GroupId, replica: ReplicaId, applied: u64, config: &CoreConfig) -> Config {
     let factor = config.timing.factor_of(id);
     Config {
         id: replica.0,
@@ -238,7 +238,7 @@ impl Group {
             .applied()
             .min(log.hard().commit)
             .max(log.truncated().index);
-        let raft_config = raft_config((id, replica), applied, config);
+        let raft_config = raft_config(id, replica, applied, config);
         let history = History::begin(log.last(), &machine);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raft = RawNode::new(&raft_config, log, &logger).map_err(|error| Error::Corruption {

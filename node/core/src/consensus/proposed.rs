@@ -26,7 +26,7 @@ pub(super) struct Proposed {
 
 impl Proposed {
     /// A command has become an entry of so many bytes.
-    pub(super) fn add(&mut self, (index, term): (u64, u64), bytes: usize, command: Command) {
+    pub(super) fn add(&mut self, index: u64, term: u64, bytes: usize, command: Command) {
         if self.bytes.saturating_add(bytes) <= PROPOSED_BYTES_MAX {
             self.bytes += bytes;
             self.known.push_back(Known {
@@ -77,7 +77,7 @@ mod tests {
     fn a_command_is_found_for_its_own_entry_and_for_no_other() {
         let mut proposed = Proposed::default();
         for (index, term) in [(5, 2), (6, 2), (7, 2), (7, 4)] {
-            proposed.add((index, term), 10, command(index * 10 + term));
+            proposed.add(index, term, 10, command(index * 10 + term));
         }
         assert_eq!(take(&mut proposed, 5, 2), Some(52));
         assert_eq!(
@@ -92,8 +92,8 @@ mod tests {
     #[test]
     fn no_more_is_kept_than_there_is_room_for() {
         let mut proposed = Proposed::default();
-        proposed.add((1, 1), PROPOSED_BYTES_MAX, command(1));
-        proposed.add((2, 1), 1, command(2));
+        proposed.add(1, 1, PROPOSED_BYTES_MAX, command(1));
+        proposed.add(2, 1, 1, command(2));
         assert_eq!(take(&mut proposed, 1, 1), Some(1));
         assert_eq!(take(&mut proposed, 2, 1), None);
     }

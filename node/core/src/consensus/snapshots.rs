@@ -109,7 +109,7 @@ impl Snapshots {
     ) -> bool {
         match body {
             RaftSnapshot::Fetch { snapshot, after } => {
-                let page = self.page(node.now, (id, snapshot), after);
+                let page = self.page(node.now, id, snapshot, after);
                 let answer = page.unwrap_or_else(|error| {
                     desk.out.unreadable(&error);
                     if let Some(group) = &mut group {
@@ -148,7 +148,8 @@ impl Snapshots {
     fn page(
         &mut self,
         now: Now,
-        (id, number): (GroupId, u64),
+        id: GroupId,
+        number: u64,
         after: Bytes,
     ) -> Result<RaftSnapshot, Error> {
         let open = self.open.get_mut(&number);

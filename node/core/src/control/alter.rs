@@ -41,7 +41,7 @@ pub(super) fn alter(
         AlterAsk::Change(change) => change,
         AlterAsk::Cancel => return cancel(catalog, &old),
         AlterAsk::Promote { zone, force } => {
-            return promote::promote(catalog, &old, (zone, force), nonce);
+            return promote::promote(catalog, &old, zone, force, nonce);
         }
         AlterAsk::GiveUpReturn => return promote::give_up_return(catalog, &old),
         AlterAsk::FreeLeases { .. } => return Ok(altered(old.id, None)),
@@ -121,7 +121,7 @@ pub(super) fn succeed(
     }
     let id = catalog.next_keyspace;
     catalog.next_keyspace = KeyspaceId(id.0.saturating_add(1));
-    let mut keyspace = placement::keyspace(catalog, id, "", (old.shards, policy), nonce);
+    let mut keyspace = placement::keyspace(catalog, id, "", old.shards, policy, nonce);
     // Fencing tokens compare by the epoch first: those of the successor are greater than any before.
     let epochs = old.groups.iter().map(|group| group.id.epoch);
     let epoch = epochs.max().unwrap_or(0).saturating_add(1);
@@ -302,7 +302,7 @@ fn take_name(catalog: &mut Catalog, old: KeyspaceId) {
         });
         successor.divergence = diverged.or(earlier);
     }
-    catalog.inherit_leases(old, (successor, is_promoted));
+    catalog.inherit_leases(old, successor, is_promoted);
     let past = |keyspace: &Keyspace| keyspace.moved && keyspace.alter.is_none();
     catalog
         .keyspaces
@@ -425,7 +425,7 @@ mod tests {
             zones: zones.collect(),
             nodes: nodes.collect(),
         };
-        placement::found(&seed, (2, Policy::default()), 7, [0; 32], 9).unwrap()
+        placement::found(&seed, 2, Policy::default(), 7, [0; 32], 9).unwrap()
     }
 
     fn change(mode: Mode) -> KeyspaceAlter {

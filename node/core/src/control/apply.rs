@@ -66,7 +66,7 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
             revision,
             nonce,
         } => {
-            incarnations::begin_again(catalog, group, (revision, nonce));
+            incarnations::begin_again(catalog, group, revision, nonce);
             Ok(NOTED)
         }
         ControlOp::Restore(op) => restore::restore(catalog, op),
@@ -82,9 +82,9 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
 
 fn take_report(catalog: &mut Catalog, group: GroupId, report: AlterReport) {
     if let AlterReport::Settled { voters, revision } = &report {
-        nodes::settled(catalog, group, (voters, *revision));
+        nodes::settled(catalog, group, voters, *revision);
     } else if let AlterReport::Mirror { zone, round, step } = report {
-        mirrors::report(catalog, (group.keyspace, zone), (round, step));
+        mirrors::report(catalog, (group.keyspace, zone), round, step);
     } else if let AlterReport::Leases(report) = report {
         leases::report(catalog, group, report);
     } else {
@@ -129,7 +129,7 @@ pub(super) fn place_as(
     let policy = policy.settle(catalog, create.near)?;
     let id = catalog.next_keyspace;
     catalog.next_keyspace = KeyspaceId(id.0.saturating_add(1));
-    let keyspace = placement::keyspace(catalog, id, first_name, (shards, policy), nonce);
+    let keyspace = placement::keyspace(catalog, id, first_name, shards, policy, nonce);
     catalog.keyspaces.insert(id, keyspace);
     catalog.begin_without_leases(id);
     Ok(Response::KeyspaceCreated(id))

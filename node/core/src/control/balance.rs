@@ -244,7 +244,7 @@ mod tests {
             mode,
             ..Policy::default()
         };
-        let mut catalog = found(&seed, (32, policy), 7, [0; 32], 9).unwrap();
+        let mut catalog = found(&seed, 32, policy, 7, [0; 32], 9).unwrap();
         catalog.level = Level::MEMBERS;
         catalog
     }

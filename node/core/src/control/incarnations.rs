@@ -90,7 +90,7 @@ const fn is_served(keyspace: &Keyspace) -> bool {
 
 /// All replicas of a group have said that they are empty, going by a revision of the catalog: nothing has changed since. Where nobody
 /// else has what it had, it stays without a leader: to serve it empty would deny what was acknowledged.
-pub(super) fn begin_again(catalog: &mut Catalog, id: GroupId, (revision, nonce): (u64, u64)) {
+pub(super) fn begin_again(catalog: &mut Catalog, id: GroupId, revision: u64, nonce: u64) {
     let keyspace = catalog.keyspaces.get(&id.keyspace);
     let may = keyspace.is_some_and(|found| !is_served(found) || is_missed(found, id));
     if !may || catalog.revision != revision {
@@ -153,7 +153,7 @@ mod tests {
             zones: (1..=zones).map(zone).collect(),
             nodes: (1..=zones * 3).map(node).collect(),
         };
-        placement::found(&seed, (1, Policy::default()), 7, [0; 32], 9).unwrap()
+        placement::found(&seed, 1, Policy::default(), 7, [0; 32], 9).unwrap()
     }
 
     fn first_group(catalog: &Catalog) -> GroupRecord {
@@ -166,7 +166,7 @@ mod tests {
         let mut catalog = catalog(2);
         let before = first_group(&catalog);
         let revision = catalog.revision;
-        begin_again(&mut catalog, before.id, (revision, 3));
+        begin_again(&mut catalog, before.id, revision, 3);
         let after = first_group(&catalog);
         assert_eq!(after.id.epoch, before.id.epoch + 1);
         assert_ne!(after.incarnation, before.incarnation);
@@ -183,7 +183,7 @@ mod tests {
         let before = first_group(&catalog);
         let revision = catalog.revision;
         catalog.revision += 1;
-        begin_again(&mut catalog, before.id, (revision, 3));
+        begin_again(&mut catalog, before.id, revision, 3);
         assert_eq!(first_group(&catalog), before);
     }
 
@@ -192,7 +192,7 @@ mod tests {
         let mut catalog = catalog(1);
         let before = first_group(&catalog);
         let revision = catalog.revision;
-        begin_again(&mut catalog, before.id, (revision, 3));
+        begin_again(&mut catalog, before.id, revision, 3);
         assert_eq!(first_group(&catalog), before);
     }
 }

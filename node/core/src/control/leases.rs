@@ -86,7 +86,7 @@ mod tests {
             zones: (1..=3).map(zone).collect(),
             nodes: (1..=3).map(node).collect(),
         };
-        let mut catalog = found(&seed, (2, Policy::default()), 7, [0; 32], 9).unwrap();
+        let mut catalog = found(&seed, 2, Policy::default(), 7, [0; 32], 9).unwrap();
         catalog.level = Level::NEWEST;
         for node in 1..=3 {
             admit(&mut catalog, node, false);
@@ -227,7 +227,7 @@ mod tests {
             panic!("not altered: {altered:?}");
         };
         catalog.keyspaces.get_mut(&successor).unwrap().name = "default".to_owned();
-        catalog.inherit_leases(KeyspaceId::DEFAULT, (successor, false));
+        catalog.inherit_leases(KeyspaceId::DEFAULT, successor, false);
         successor
     }
 
@@ -246,7 +246,7 @@ mod tests {
     fn a_promoted_mirror_does_not_know_the_leases_of_the_home_that_is_gone() {
         let mut catalog = catalog();
         let successor = altered(&mut catalog, Mode::Sync);
-        catalog.inherit_leases(KeyspaceId::DEFAULT, (successor, true));
+        catalog.inherit_leases(KeyspaceId::DEFAULT, successor, true);
         assert_eq!(waiting(&catalog, successor), [ZoneId::GLOBAL.0]);
     }
 }

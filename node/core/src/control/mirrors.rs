@@ -143,7 +143,8 @@ fn at_rest(catalog: &mut Catalog, keyspace: KeyspaceId, zone: ZoneId) -> Option<
 pub(super) fn report(
     catalog: &mut Catalog,
     (keyspace, zone): (KeyspaceId, ZoneId),
-    (round, step): (u64, MirrorStep),
+    round: u64,
+    step: MirrorStep,
 ) {
     let revision = catalog.revision.saturating_add(1);
     let Some(mirror) = at_rest(catalog, keyspace, zone) else {
@@ -262,7 +263,7 @@ mod tests {
             let Some(round) = mirror.next.as_ref().map(|next| next.round) else {
                 return;
             };
-            report(catalog, PLACE, (round, *step));
+            report(catalog, PLACE, round, *step);
             catalog.revision += 1;
         }
     }
@@ -306,7 +307,7 @@ mod tests {
         go(&mut catalog, &[MirrorStep::Filled]);
         let round = catalog.members.mirrors[&PLACE].next.as_ref().unwrap().round;
         go(&mut catalog, &[MirrorStep::Behind, MirrorStep::Filled]);
-        report(&mut catalog, PLACE, (round, MirrorStep::HandedOver));
+        report(&mut catalog, PLACE, round, MirrorStep::HandedOver);
         assert_eq!(count(&catalog, 4), 0);
     }
 

@@ -55,8 +55,8 @@ pub(super) fn change(catalog: &mut Catalog, ask: NodeAsk) -> Result<Response, Er
             Ok(Response::NodeChanged(node))
         }
         NodeAsk::Remove { name } => remove(catalog, &name),
-        NodeAsk::ZoneAdd { name } => zones::add(catalog, (name, false)),
-        NodeAsk::WitnessAdd { name } => zones::add(catalog, (name, true)),
+        NodeAsk::ZoneAdd { name } => zones::add(catalog, name, false),
+        NodeAsk::WitnessAdd { name } => zones::add(catalog, name, true),
         NodeAsk::ZoneRetire { name, .. } => retire::begin(catalog, &name),
         NodeAsk::ZoneRemove { name } => zones::remove(catalog, &name),
         // It needs chance, and is an operation of its own.
@@ -276,11 +276,7 @@ pub(super) fn place(catalog: &mut Catalog, plan: &Plan) {
 }
 
 /// A group says who its members are: if they are those wanted, nobody else is needed any more.
-pub(super) fn settled(
-    catalog: &mut Catalog,
-    group: GroupId,
-    (voters, revision): (&[ReplicaId], u64),
-) {
+pub(super) fn settled(catalog: &mut Catalog, group: GroupId, voters: &[ReplicaId], revision: u64) {
     let moving = catalog.members.moving.get(&group);
     if moving.is_none_or(|moving| revision < moving.since) {
         return;

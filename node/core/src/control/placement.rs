@@ -22,7 +22,8 @@ const CONTROL_VOTERS_MAX: usize = 5;
 /// The catalog of a cluster that begins.
 pub(crate) fn found(
     seed: &ClusterSeed,
-    (shards, policy): (u16, Policy),
+    shards: u16,
+    policy: Policy,
     cluster_id: u128,
     token_key: [u8; 32],
     nonce: u64,
@@ -67,7 +68,8 @@ pub(crate) fn found(
         &catalog,
         KeyspaceId::DEFAULT,
         "default",
-        (shards, policy),
+        shards,
+        policy,
         nonce,
     );
     catalog.keyspaces.insert(KeyspaceId::DEFAULT, keyspace);
@@ -79,7 +81,8 @@ pub(super) fn keyspace(
     catalog: &Catalog,
     id: KeyspaceId,
     name: &str,
-    (shards, policy): (u16, Policy),
+    shards: u16,
+    policy: Policy,
     nonce: u64,
 ) -> Keyspace {
     let walls: Vec<ZoneId> = match policy.mode {
@@ -345,7 +348,7 @@ mod tests {
 
     #[test]
     fn no_zone_of_three_has_a_majority_of_the_control_voters() {
-        let mut catalog = found(&seed(3, 3), (4, Policy::default()), 7, [0; 32], 9).unwrap();
+        let mut catalog = found(&seed(3, 3), 4, Policy::default(), 7, [0; 32], 9).unwrap();
         let zones = |catalog: &Catalog| -> Vec<u64> {
             let voters = control_voters_of(catalog).into_iter();
             voters.map(|id| id.node().0 / 10).collect()
@@ -365,7 +368,7 @@ mod tests {
 
     #[test]
     fn first_catalog_has_a_group_per_shard_and_zone_with_distinct_incarnations() {
-        let catalog = found(&seed(3, 3), (4, Policy::default()), 7, [0; 32], 9).unwrap();
+        let catalog = found(&seed(3, 3), 4, Policy::default(), 7, [0; 32], 9).unwrap();
         let groups = &catalog.keyspaces[&KeyspaceId::DEFAULT].groups;
         assert_eq!(groups.len(), 12);
         let distinct: std::collections::BTreeSet<_> =
@@ -380,7 +383,7 @@ mod tests {
 
     #[test]
     fn shards_take_turns_over_the_nodes_of_a_zone() {
-        let catalog = found(&seed(1, 3), (3, Policy::default()), 7, [0; 32], 9).unwrap();
+        let catalog = found(&seed(1, 3), 3, Policy::default(), 7, [0; 32], 9).unwrap();
         let groups = &catalog.keyspaces[&KeyspaceId::DEFAULT].groups;
         let first: std::collections::BTreeSet<_> =
             groups.iter().map(|group| group.voters[0]).collect();
@@ -393,7 +396,7 @@ mod tests {
             mode: Mode::Sync,
             ..Policy::default()
         };
-        let catalog = found(&seed(3, 3), (6, policy), 7, [0; 32], 9).unwrap();
+        let catalog = found(&seed(3, 3), 6, policy, 7, [0; 32], 9).unwrap();
         let groups = &catalog.keyspaces[&KeyspaceId::DEFAULT].groups;
         assert_eq!(groups.len(), 6);
         for group in groups {
@@ -419,20 +422,20 @@ mod tests {
             home: Some(ZoneId(2)),
             ..Policy::default()
         };
-        let catalog = found(&seed(3, 1), (6, policy.clone()), 7, [0; 32], 9).unwrap();
+        let catalog = found(&seed(3, 1), 6, policy.clone(), 7, [0; 32], 9).unwrap();
         let groups = &catalog.keyspaces[&KeyspaceId::DEFAULT].groups;
         assert!(
             groups
                 .iter()
                 .all(|group| group.founders[0].node().0 / 10 == 2)
         );
-        assert!(found(&seed(2, 1), (6, policy), 7, [0; 32], 9).is_err());
+        assert!(found(&seed(2, 1), 6, policy, 7, [0; 32], 9).is_err());
     }
 
     /// A catalog after bootstrap, the raise of the feature level and the correction of the voters.
     fn corrected(sizes: &[u64]) -> Catalog {
         let seed = uneven_seed(sizes);
-        let mut catalog = found(&seed, (1, Policy::default()), 7, [0; 32], 9).unwrap();
+        let mut catalog = found(&seed, 1, Policy::default(), 7, [0; 32], 9).unwrap();
         assert_eq!(spread_control_voters(&catalog), None, "voters cannot move");
         catalog.level = Level::NEWEST;
         if let Some(op) = spread_control_voters(&catalog) {

@@ -36,7 +36,7 @@ pub(super) fn begin(catalog: &mut Catalog, name: &str) -> Result<Response, Error
         )));
     }
     let obstacles = catalog.keyspaces.values();
-    let obstacles = obstacles.filter_map(|keyspace| obstacle(catalog, keyspace, (zone, name)));
+    let obstacles = obstacles.filter_map(|keyspace| obstacle(catalog, keyspace, zone, name));
     let obstacles: BTreeSet<String> = obstacles.collect();
     if !obstacles.is_empty() {
         let obstacles: Vec<String> = obstacles.into_iter().collect();
@@ -57,11 +57,7 @@ pub(super) fn begin(catalog: &mut Catalog, name: &str) -> Result<Response, Error
 }
 
 /// What has to be done with a keyspace first, with the command.
-fn obstacle(
-    catalog: &Catalog,
-    keyspace: &Keyspace,
-    (zone, lost): (ZoneId, &str),
-) -> Option<String> {
+fn obstacle(catalog: &Catalog, keyspace: &Keyspace, zone: ZoneId, lost: &str) -> Option<String> {
     let (policy, name) = (&keyspace.policy, keyspace.name.as_str());
     let is_there = policy.zones.contains(&zone) || keyspace.has_groups_in(zone);
     if !is_there || (keyspace.moved && !keyspace.is_deposed()) {
@@ -93,7 +89,7 @@ fn obstacle(
             "keyspace {name} is stored only in {lost}, so retiring that zone loses all its data. Delete the keyspace first: kv \
              keyspace delete {name}"
         )),
-        Mode::Sync => Some(sync_obstacle(catalog, keyspace, (zone, lost))),
+        Mode::Sync => Some(sync_obstacle(catalog, keyspace, zone, lost)),
         Mode::Snapshot if policy.home == Some(zone) => Some(format!(
             "{lost} is the home zone of keyspace {name}. Promote one of its mirrors, for example: {}",
             catalog.promote_hint(keyspace)
@@ -103,7 +99,7 @@ fn obstacle(
 }
 
 /// The ways to continue with a `sync` keyspace that has a voter in the lost zone. Each keeps locks and conditional writes global.
-fn sync_obstacle(catalog: &Catalog, keyspace: &Keyspace, (zone, lost): (ZoneId, &str)) -> String {
+fn sync_obstacle(catalog: &Catalog, keyspace: &Keyspace, zone: ZoneId, lost: &str) -> String {
     let (policy, name) = (&keyspace.policy, &keyspace.name);
     let mut others: Vec<ZoneId> = catalog.peopled_zones().filter(|id| *id != zone).collect();
     // Its home comes first, then its other zones; further zones only fill the gap.
@@ -157,7 +153,7 @@ fn forget_zone(keyspace: &mut Keyspace, zone: ZoneId) {
 }
 
 /// All groups of the zone `by` are through with a stage.
-pub(super) fn report(catalog: &mut Catalog, (zone, since): (ZoneId, u64), by: ZoneId) {
+pub(super) fn report(catalog: &mut Catalog, zone: ZoneId, since: u64, by: ZoneId) {
     let retiring = catalog.zone_states.retiring.get_mut(&zone);
     if let Some(retiring) = retiring.filter(|retiring| retiring.since == since) {
         retiring.ready.insert(by);
@@ -230,7 +226,7 @@ mod tests {
                 })
                 .collect(),
         };
-        let mut catalog = found(&seed, (2, policy), 7, [0; 32], 9).unwrap();
+        let mut catalog = found(&seed, 2, policy, 7, [0; 32], 9).unwrap();
         catalog.level = Level::NEWEST;
         catalog.revision = 1;
         catalog
@@ -254,7 +250,7 @@ mod tests {
     fn both_ready(catalog: &mut Catalog) {
         let since = catalog.zone_states.retiring[&LOST].since;
         for by in [ZoneId(1), ZoneId(2)] {
-            report(catalog, (LOST, since), by);
+            report(catalog, LOST, since, by);
         }
         catalog.revision += 1;
     }
@@ -274,7 +270,7 @@ mod tests {
         let keyspace = &catalog.keyspaces[&KeyspaceId::DEFAULT];
         assert_eq!(keyspace.policy.zones, [ZoneId(1), ZoneId(2)]);
         assert_eq!(keyspace.groups.len(), 4);
-        super::super::zones::add(&mut catalog, ("z3".to_owned(), false)).unwrap();
+        super::super::zones::add(&mut catalog, "z3".to_owned(), false).unwrap();
         assert!(
             catalog.zones.contains_key(&ZoneId(4)),
             "a number is given once"
@@ -287,12 +283,12 @@ mod tests {
         begin(&mut catalog, "z3").unwrap();
         catalog.revision += 1;
         let since = catalog.zone_states.retiring[&LOST].since;
-        report(&mut catalog, (LOST, since), ZoneId(1));
+        report(&mut catalog, LOST, since, ZoneId(1));
         begin_again(&mut catalog, ZoneId(1));
-        report(&mut catalog, (LOST, since), ZoneId(2));
+        report(&mut catalog, LOST, since, ZoneId(2));
         assert_eq!(catalog.zone_states.retiring[&LOST].stage, Stage::Fencing);
         both_ready(&mut catalog);
-        report(&mut catalog, (LOST, since), ZoneId(1));
+        report(&mut catalog, LOST, since, ZoneId(1));
         assert!(catalog.zone_states.retiring[&LOST].ready.is_empty());
     }
 

@@ -14,7 +14,8 @@ use crate::limits::ZONES_MAX;
 /// Another zone; one that `is_witness` votes on the catalog and keeps no keys.
 pub(super) fn add(
     catalog: &mut Catalog,
-    (name, is_witness): (String, bool),
+    name: String,
+    is_witness: bool,
 ) -> Result<Response, Error> {
     if let Ok(zone) = named(catalog, &name) {
         // Whoever was not answered asks again.
@@ -110,8 +111,8 @@ mod tests {
 
     fn catalog() -> Catalog {
         let mut catalog = Catalog::default();
-        add(&mut catalog, ("a".to_owned(), false)).unwrap();
-        add(&mut catalog, ("b".to_owned(), false)).unwrap();
+        add(&mut catalog, "a".to_owned(), false).unwrap();
+        add(&mut catalog, "b".to_owned(), false).unwrap();
         catalog
     }
 
@@ -130,7 +131,7 @@ mod tests {
     #[test]
     fn a_witness_gets_no_keyspace_and_is_refused_by_name() {
         let mut catalog = catalog();
-        add(&mut catalog, ("w".to_owned(), true)).unwrap();
+        add(&mut catalog, "w".to_owned(), true).unwrap();
         let all = Policy::default().settle(&catalog, ZoneId(1)).unwrap();
         assert_eq!(all.zones, [ZoneId(1), ZoneId(2)]);
         let named = Policy {
@@ -139,7 +140,7 @@ mod tests {
         };
         let refused = named.settle(&catalog, ZoneId(1)).unwrap_err().to_string();
         assert!(refused.contains("w is a witness"), "{refused}");
-        assert!(add(&mut catalog, ("w".to_owned(), false)).is_err());
+        assert!(add(&mut catalog, "w".to_owned(), false).is_err());
     }
 
     #[test]

@@ -52,7 +52,8 @@ impl Desk {
     pub(crate) fn learn_leader(
         &mut self,
         node: &Node,
-        (group, asked): (GroupId, NodeId),
+        group: GroupId,
+        asked: NodeId,
         answer: &Result<Response, Error>,
     ) {
         match answer {

@@ -38,9 +38,6 @@ pub(crate) struct Desk {
     pub(crate) out: Outputs,
 }
 
-/// What a group, or what is over all of them, is lent while it does something.
-pub(crate) type Lent<'a> = (&'a Node, &'a mut Desk);
-
 /// A request on its way to a group.
 pub(crate) struct Routed {
     pub(crate) origin: Origin,

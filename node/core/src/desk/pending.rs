@@ -102,11 +102,7 @@ pub(crate) enum Own {
     /// What became of a transaction that is prepared in a group.
     Inquiry { group: GroupId, id: TransactionId },
     /// A shard's part of a view.
-    Pin {
-        view: u64,
-        shard: ShardId,
-        node: NodeId,
-    },
+    Pin(PinTarget),
     /// That a shard's part of a view is good.
     Confirm { view: u64, shard: ShardId },
     /// What an origin of a replica has, for the replica's age.
@@ -120,6 +116,15 @@ pub(crate) enum Own {
         keyspace: KeyspaceId,
         ask: MirrorAsk,
     },
+}
+
+/// The shard replica on which a read view is being pinned.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PinTarget {
+    pub(crate) view: u64,
+    pub(crate) shard: ShardId,
+    /// The node that is believed to lead the shard.
+    pub(crate) node: NodeId,
 }
 
 /// Why a request waits here.

@@ -34,10 +34,10 @@ impl Desk {
         if routed.group.spans_zones() && is_eventual(&request) {
             let own = node.config.node;
             let nearest = node.nearest(routed.group, |other| *other != own);
-            self.forward_to(node, (routed, nearest), request);
+            self.forward_to(node, routed, nearest, request);
         } else {
             let what = What::Forwarded(unheard(&request));
-            self.forward_to_leader(node, (routed, what), request);
+            self.forward_to_leader(node, routed, what, request);
         }
     }
 
@@ -45,7 +45,8 @@ impl Desk {
     pub(crate) fn forward_to_leader(
         &mut self,
         node: &Node,
-        (routed, what): (&Routed, What),
+        routed: &Routed,
+        what: What,
         mut request: Request,
     ) {
         let leader = self.leader_elsewhere(node, routed.group);
@@ -63,38 +64,34 @@ impl Desk {
             away: Some(away),
             ..Waiter::of(routed, what)
         };
-        self.send(node, (asked, request), waiter);
+        self.send(node, asked, request, waiter);
     }
 
     /// Passes a request on to a node, whoever leads.
     pub(crate) fn forward_to(
         &mut self,
         node: &Node,
-        (routed, to): (&Routed, Option<NodeId>),
+        routed: &Routed,
+        to: Option<NodeId>,
         mut request: Request,
     ) {
         let what = What::Forwarded(unheard(&request));
         match to.filter(|_| may_go_on(routed.origin, &mut request)) {
-            Some(to) => self.send(node, (to, request), Waiter::of(routed, what)),
+            Some(to) => self.send(node, to, request, Waiter::of(routed, what)),
             None => self.answer(routed.origin, Err(nobody(routed, to))),
         }
     }
 
     /// Sends a request to a node; whoever waits is answered by its answer, or by their deadline.
-    pub(crate) fn send(&mut self, node: &Node, (to, request): (NodeId, Request), waiter: Waiter) {
+    pub(crate) fn send(&mut self, node: &Node, to: NodeId, request: Request, waiter: Waiter) {
         let deadline_ms = waiter.deadline_ns.saturating_sub(node.now.mono_ns) / MS;
         if let Some(id) = self.enter(waiter) {
-            self.post(to, (id, deadline_ms), request);
+            self.post(to, id, deadline_ms, request);
         }
     }
 
     /// A request leaves. Nobody waits for the answer to number 0.
-    pub(crate) fn post(
-        &mut self,
-        to: NodeId,
-        (id, deadline_ms): (RequestId, u64),
-        request: Request,
-    ) {
+    pub(crate) fn post(&mut self, to: NodeId, id: RequestId, deadline_ms: u64, request: Request) {
         let message = PeerMessage::Forward {
             id,
             deadline_ms,
@@ -113,7 +110,7 @@ impl Desk {
         let mut waiter = self.waiting.take(id)?;
         let mut result = result.map(Response::unpacked);
         if let Some(away) = waiter.away.take() {
-            self.learn_leader(node, (away.group, away.asked), &result);
+            self.learn_leader(node, away.group, away.asked, &result);
             if let Err(Error::NotLeader { leader }) = result {
                 let next = leader
                     .filter(|next| *next != away.asked && !node.is_this_core(*next, away.group));
@@ -123,7 +120,7 @@ impl Desk {
                         asked: next,
                         again: None,
                     });
-                    self.send(node, (next, *request), waiter);
+                    self.send(node, next, *request, waiter);
                     return None;
                 }
                 result = Err(Node::led_elsewhere(away.group, waiter.origin, leader));

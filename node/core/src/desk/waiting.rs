@@ -201,7 +201,7 @@ impl What {
                 Own::Vote { .. }
                 | Own::Settle { .. }
                 | Own::Inquiry { .. }
-                | Own::Pin { .. }
+                | Own::Pin(_)
                 | Own::Confirm { .. }
                 | Own::Measure(_)
                 | Own::ZoneRead(_)

@@ -80,7 +80,8 @@ impl Backpressure {
     pub(crate) fn hold_back(
         &mut self,
         desk: &mut Desk,
-        (routed, request): (Routed, Request),
+        routed: Routed,
+        request: Request,
     ) -> Option<(Routed, Request)> {
         if self.breach_ms.is_none() || !is_new_write(&request) {
             return Some((routed, request));

@@ -10,7 +10,7 @@ use crate::api::transaction::{TransactionId, Verdict};
 use crate::api::write::Waiter;
 use crate::consensus::{Group, Proposer};
 use crate::desk::pending::Own;
-use crate::desk::{Desk, Lent, Question, To};
+use crate::desk::{Desk, Question, To};
 use crate::error::Error;
 use crate::ids::{GroupId, ShardId};
 use crate::limits::{INQUIRE_AFTER_MS, PREPARE_MS_MAX};
@@ -86,10 +86,10 @@ impl Decisions {
             forgetting_ns: 0,
         };
         self.settling.insert(id, settling);
-        self.tell(node, (shard.group(), id))
+        self.tell(node, shard.group(), id)
     }
 
-    fn tell(&mut self, node: &Node, (anchor, id): (GroupId, TransactionId)) -> Vec<Question> {
+    fn tell(&mut self, node: &Node, anchor: GroupId, id: TransactionId) -> Vec<Question> {
         let Some(settling) = self.settling.get_mut(&id) else {
             return Vec::new();
         };
@@ -118,8 +118,10 @@ impl Decisions {
     /// A part has followed a decision. The entry that forgets those that all have followed, once there are enough.
     fn part_followed(
         &mut self,
-        (node, desk): Lent<'_>,
-        (id, shard): (TransactionId, ShardId),
+        node: &Node,
+        desk: &mut Desk,
+        id: TransactionId,
+        shard: ShardId,
     ) -> Option<Op> {
         let settling = self.settling.get_mut(&id)?;
         settling.remaining.remove(&shard);
@@ -158,7 +160,7 @@ impl Decisions {
                     settling.forgetting_ns = node.now.mono_ns;
                     self.followed.push(id);
                 }
-                Some(_) => questions.extend(self.tell(node, (shard.group(), id))),
+                Some(_) => questions.extend(self.tell(node, shard.group(), id)),
             }
         }
         self.settling.retain(|id, _| decided.contains_key(id));
@@ -166,7 +168,7 @@ impl Decisions {
     }
 
     /// Asks what became of parts that were prepared some time ago.
-    fn inquire(&mut self, (node, desk): Lent<'_>, shard: &Shard) -> Vec<Question> {
+    fn inquire(&mut self, node: &Node, desk: &mut Desk, shard: &Shard) -> Vec<Question> {
         let (group, prepared) = (shard.group(), shard.locks().prepared());
         self.ask_ns.retain(|id, _| prepared.contains_key(id));
         let again_ns = node.now.after_ms(INQUIRE_AFTER_MS);
@@ -218,7 +220,7 @@ impl Decisions {
     ) {
         let forgets = result
             .is_ok()
-            .then(|| self.part_followed((node, desk), (id, shard)));
+            .then(|| self.part_followed(node, desk, id, shard));
         if let Some(op) = forgets.flatten().filter(|_| proposer.leads()) {
             proposer.enqueue(op);
         }
@@ -242,7 +244,7 @@ impl Decisions {
             return Vec::new();
         };
         let mut questions = self.follow_up(node, shard, is_coordinated);
-        questions.extend(self.inquire((node, desk), shard));
+        questions.extend(self.inquire(node, desk, shard));
         questions
     }
 }

@@ -47,7 +47,7 @@ impl Core {
             session: None,
         };
         self.desk
-            .forward_to_leader(&self.node, (&routed, what), Request::Read(read));
+            .forward_to_leader(&self.node, &routed, what, Request::Read(read));
     }
 }
 

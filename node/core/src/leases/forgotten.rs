@@ -12,7 +12,7 @@ use crate::lead::leases::Waits;
 impl Core {
     /// Lets a request wait, or refuses it, where no lease is granted now. Else it is handed back.
     pub(super) fn withhold(&mut self, id: GroupId, waits: Waits) -> Option<Waits> {
-        let withheld = self.in_group(id, |replica, (node, _)| {
+        let withheld = self.in_group(id, |replica, node, _| {
             replica.lead.leases.forgotten.withheld(&replica.group, node)
         });
         // An owner has lost the answer.
@@ -22,10 +22,10 @@ impl Core {
         let is_first = withheld == Withheld::ToBeNoted;
         if is_first {
             let now = self.node.now;
-            self.in_group(id, |replica, _| replica.lead.leases.forgotten.want(now));
+            self.in_group(id, |replica, _, _| replica.lead.leases.forgotten.want(now));
             self.may_grant(id);
         }
-        self.in_group(id, |replica, (node, desk)| {
+        self.in_group(id, |replica, node, desk| {
             let leases = &mut replica.lead.leases;
             if is_first || waits.acquire.wait {
                 leases.wait_for_lease(desk, waits);
@@ -39,7 +39,7 @@ impl Core {
 
     /// Whether a group grants leases now. What the catalog is to know of them, the control group is told.
     pub(super) fn may_grant(&mut self, id: GroupId) -> bool {
-        let (report, may_grant) = self.in_group(id, |replica, (node, _)| {
+        let (report, may_grant) = self.in_group(id, |replica, node, _| {
             replica
                 .lead
                 .leases
@@ -47,7 +47,7 @@ impl Core {
                 .lease_report(&replica.group, node)
         });
         if let Some((report, attempt)) = report {
-            self.tell_alter((id, AlterReport::Leases(report)), attempt);
+            self.tell_alter(id, AlterReport::Leases(report), attempt);
         }
         may_grant
     }

@@ -26,7 +26,7 @@ impl Core {
     /// A request for a lease, at its leader.
     pub(crate) fn lease_acquire(&mut self, routed: &Routed, acquire: LeaseAcquire) {
         let id = routed.group;
-        let waits = self.in_group(id, |replica, (node, desk)| {
+        let waits = self.in_group(id, |replica, node, desk| {
             let proposer = &mut replica.group.proposer();
             replica
                 .lead
@@ -52,7 +52,7 @@ impl Core {
             // Those that wait are found again.
             return;
         }
-        self.in_group(id, |replica, (node, desk)| {
+        self.in_group(id, |replica, node, desk| {
             for name in names {
                 if let Some(waits) = replica.lead.leases.first(&name, node.now) {
                     propose_acquire(&mut replica.group.proposer(), node, desk, waits);
@@ -64,7 +64,7 @@ impl Core {
     /// Time passed: what a leader does about leases and expiry.
     pub(crate) fn tend(&mut self, id: GroupId) {
         let now = self.node.now;
-        let grants = self.in_group(id, |replica, (node, desk)| {
+        let grants = self.in_group(id, |replica, node, desk| {
             let proposer = &mut replica.group.proposer();
             replica.lead.leases.tend_leases(proposer, node, desk)
         });
@@ -72,10 +72,10 @@ impl Core {
             return;
         }
         self.may_grant(id);
-        let wanted = self.in_group(id, |replica, _| replica.lead.leases.free_and_wanted(now));
+        let wanted = self.in_group(id, |replica, _, _| replica.lead.leases.free_and_wanted(now));
         self.offer(id, wanted);
         let mut clears_left = self.clears_left;
-        let checks = self.in_group(id, |replica, (node, _)| {
+        let checks = self.in_group(id, |replica, node, _| {
             let leases = &mut replica.lead.leases;
             leases.expire_due(&mut replica.group.proposer(), node, &mut clears_left);
             leases.leases_to_check(&replica.group, node)

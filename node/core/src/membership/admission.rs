@@ -113,7 +113,8 @@ impl Admission {
     /// # Errors
     /// A store of another cluster or node, or one that does not read.
     pub(crate) fn open(
-        (read, synced_to): (&dyn Read, u64),
+        read: &dyn Read,
+        synced_to: u64,
         config: &CoreConfig,
         rng: &mut StdRng,
     ) -> Result<Self, OpenError> {
@@ -284,7 +285,7 @@ impl Admission {
                         around.hearing.answers(from);
                     }
                     around.hearing.told(from, unheard);
-                    self.answer(from, (heard, run), around);
+                    self.answer(from, heard, run, around);
                 } else if standing == Standing::Member && self.lacks_catalog(&cluster, around) {
                     let answer = Message::Known {
                         store,
@@ -331,7 +332,7 @@ impl Admission {
         is_new && self.written && cluster == around.config.seed.cluster
     }
 
-    fn answer(&mut self, from: NodeId, (heard, run): (Heard, u64), around: &mut Around<'_>) {
+    fn answer(&mut self, from: NodeId, heard: Heard, run: u64, around: &mut Around<'_>) {
         let store = heard.store;
         let record = around.catalog.nodes.get(&from);
         let own = record.filter(|record| record.store == Some(store));

@@ -21,7 +21,7 @@ use crate::api::message::Admission as Said;
 use crate::api::origin::Origin;
 use crate::api::request::Request;
 use crate::catalog::Catalog;
-use crate::desk::Lent;
+use crate::desk::Desk;
 use crate::error::Error;
 use crate::ids::{Generation, NodeId};
 use crate::membership::Members;
@@ -111,7 +111,7 @@ impl Members {
     }
 
     /// Serves once all others have answered, or had their time.
-    pub(crate) fn tick_clearance(&mut self, (node, desk): Lent<'_>) {
+    pub(crate) fn tick_clearance(&mut self, node: &Node, desk: &mut Desk) {
         let (own, asked) = (node.config.node, &self.asked);
         let mut others = node.catalog.nodes.keys().filter(|other| **other != own);
         let have_answered = others.all(|other| asked.answered.contains(other));
@@ -120,14 +120,15 @@ impl Members {
             && self.clearance == Clearance::Asked
             && (have_answered || waited)
         {
-            self.learn_clearance((node, desk), Clearance::Given);
+            self.learn_clearance(node, desk, Clearance::Given);
         }
     }
 
     /// Lends what the admission needs of all this.
     fn admit<T>(
         &mut self,
-        (node, desk): Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         act: impl FnOnce(&mut Admission, &mut Around<'_>) -> T,
     ) -> Option<T> {
         let progress = self.progress(node);
@@ -146,21 +147,22 @@ impl Members {
     }
 
     /// Says hello where it is due, and looks who has answered.
-    pub(crate) fn tick_admission(&mut self, (node, desk): Lent<'_>) {
-        let ticked = self.admit((node, &mut *desk), |admission, around| {
+    pub(crate) fn tick_admission(&mut self, node: &Node, desk: &mut Desk) {
+        let ticked = self.admit(node, &mut *desk, |admission, around| {
             admission.tick(node.now, around)
         });
         if ticked == Some(true) {
             let nodes = &node.catalog.nodes;
             self.contacts.retain(|other| nodes.contains_key(other));
-            self.find_detours((node, desk));
+            self.find_detours(node, desk);
         }
     }
 
     /// A node has said something of a store: what of this one, and how far it knew that before.
     pub(super) fn hear(
         &mut self,
-        lent: Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         from: NodeId,
         said: Said,
     ) -> Option<(Testimony, u64)> {
@@ -168,8 +170,8 @@ impl Members {
         if matches!(said, Said::Known { .. }) {
             self.strangers.remove(&from);
         }
-        self.record_contact(lent.0, from, &said);
-        let heard = self.admit(lent, |admission, around| {
+        self.record_contact(node, from, &said);
+        let heard = self.admit(node, desk, |admission, around| {
             admission.receive(from, said, around)
         });
         let heard = heard.flatten();
@@ -197,7 +199,12 @@ impl Members {
     }
 
     /// There is no way back from a denial. False: nothing changes.
-    pub(super) fn learn_clearance(&mut self, (node, desk): Lent<'_>, clearance: Clearance) -> bool {
+    pub(super) fn learn_clearance(
+        &mut self,
+        node: &Node,
+        desk: &mut Desk,
+        clearance: Clearance,
+    ) -> bool {
         let known = self.clearance;
         if node.config.planted.old_disk_serves
             || known == clearance

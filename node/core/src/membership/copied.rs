@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use crate::api::output::Notice;
 use crate::catalog::level::Level;
-use crate::desk::Lent;
+use crate::desk::Desk;
 use crate::membership::Members;
 use crate::node::Node;
 use crate::replica::groups::Groups;
@@ -126,7 +126,8 @@ impl Members {
     /// Another node says how far it has known this store before this process was started.
     pub(super) fn compare_progress(
         &mut self,
-        (node, desk): Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         groups: &mut Groups,
         earlier: u64,
     ) {
@@ -145,11 +146,11 @@ impl Members {
             );
             desk.out.notices.push(Notice::Damaged { detail });
         }
-        self.distrust_store((node, desk), groups);
+        self.distrust_store(node, desk, groups);
     }
 
     /// The store is an old copy: groups that nobody else has go into quarantine.
-    pub(crate) fn distrust_store(&mut self, (node, desk): Lent<'_>, groups: &mut Groups) {
+    pub(crate) fn distrust_store(&mut self, node: &Node, desk: &mut Desk, groups: &mut Groups) {
         if self.copy_since.is_some() {
             return;
         }

@@ -32,7 +32,7 @@ use crate::api::fitness::Unfit;
 use crate::api::message::PeerMessage;
 use crate::catalog::Catalog;
 use crate::catalog::level::Level;
-use crate::desk::Lent;
+use crate::desk::Desk;
 use crate::ids::NodeId;
 use crate::limits::NODES_MAX;
 use crate::node::Node;
@@ -43,16 +43,16 @@ pub(super) fn are_known(catalog: &Catalog) -> bool {
 }
 
 /// By way of whom each node is reached that is not heard here, as far as there is a way.
-fn find(catalog: &Catalog, own: NodeId, (hearing, unfit): (&Hearing, &Unfit)) -> Detours {
+fn find(catalog: &Catalog, own: NodeId, hearing: &Hearing, unfit: &Unfit) -> Detours {
     let detour = |to: NodeId| {
-        let able = able_to_reach(catalog, (own, to), hearing);
+        let able = able_to_reach(catalog, own, to, hearing);
         Some((to, one_of(&able, to, unfit)?))
     };
     hearing.unheard().filter_map(detour).collect()
 }
 
 /// Who can pass on what `own` has for a node that it does not hear.
-fn able_to_reach(catalog: &Catalog, (own, to): (NodeId, NodeId), hearing: &Hearing) -> Vec<NodeId> {
+fn able_to_reach(catalog: &Catalog, own: NodeId, to: NodeId, hearing: &Hearing) -> Vec<NodeId> {
     let zone_of = |node| catalog.nodes.get(&node).map(|record| record.zone);
     let (Some(here), Some(there)) = (zone_of(own), zone_of(to)) else {
         return Vec::new();
@@ -84,9 +84,8 @@ fn one_of(able: &[NodeId], to: NodeId, unfit: &Unfit) -> Option<NodeId> {
 
 impl Members {
     /// At core 0, after a look at who is heard. The own catalog may be behind: where others say whom they hear, all know of detours.
-    pub(super) fn find_detours(&mut self, (node, desk): Lent<'_>) {
-        let known = (&self.hearing, &*self.unfit);
-        let found = find(&node.catalog, node.config.node, known);
+    pub(super) fn find_detours(&mut self, node: &Node, desk: &mut Desk) {
+        let found = find(&node.catalog, node.config.node, &self.hearing, &self.unfit);
         let nodes = &node.catalog.nodes;
         self.strangers.retain(|other, _| !nodes.contains_key(other));
         if *self.detours != found && !node.config.planted.no_detours {
@@ -104,7 +103,7 @@ impl Members {
     }
 
     /// Whatever leaves for nodes that are not heard takes its detour. To be called whenever a driver may take messages out.
-    pub(crate) fn take_detours(&self, (node, desk): Lent<'_>) {
+    pub(crate) fn take_detours(&self, node: &Node, desk: &mut Desk) {
         if self.detours.is_empty() && self.strangers.is_empty() {
             return;
         }
@@ -146,7 +145,8 @@ impl Members {
     /// A message that `by` has passed on: what it holds for this node, and from whom; or it is passed on once more.
     pub(crate) fn detoured(
         &mut self,
-        (node, desk): Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         by: NodeId,
         detour: Detour,
     ) -> Option<(NodeId, PeerMessage)> {

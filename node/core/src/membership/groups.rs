@@ -13,7 +13,7 @@ use crate::consensus::{Group, Machine};
 use crate::control;
 use crate::control::Control;
 use crate::core::Core;
-use crate::desk::Lent;
+use crate::desk::Desk;
 use crate::error::Error;
 use crate::ids::{Generation, GroupId, ReplicaId};
 use crate::membership::Members;
@@ -127,7 +127,7 @@ impl Core {
             self.node.check_level(&catalog)?;
             self.node.set_catalog(Arc::clone(&catalog));
             self.desk.out.catalog = Some(catalog);
-            self.members.check_seed((&self.node, &mut self.desk));
+            self.members.check_seed(&self.node, &mut self.desk);
             self.place_groups(self.node.now)?;
         }
         Ok(())
@@ -259,7 +259,7 @@ impl Core {
 
 impl Members {
     /// Says once in what the cluster file differs from the catalog.
-    pub(crate) fn check_seed(&mut self, (node, desk): Lent<'_>) {
+    pub(crate) fn check_seed(&mut self, node: &Node, desk: &mut Desk) {
         let is_told = self.admission.is_none() || node.config.joins;
         if is_told || self.seed_checked || node.catalog.revision == 0 {
             return;

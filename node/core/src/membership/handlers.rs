@@ -24,27 +24,29 @@ impl Core {
 
     /// What a node says of its store, or of this one.
     pub(crate) fn admission_message(&mut self, from: NodeId, said: Said) {
-        let heard = self.members.hear((&self.node, &mut self.desk), from, said);
+        let heard = self.members.hear(&self.node, &mut self.desk, from, said);
         let Some((testimony, earlier)) = heard else {
             return;
         };
         if testimony == Testimony::Replaced {
             self.learn_clearance(Clearance::Denied(Denial::Replaced));
         }
-        let lent = (&self.node, &mut self.desk);
         if testimony == Testimony::OnRecord {
             self.members
-                .compare_progress((lent.0, &mut *lent.1), &mut self.groups, earlier);
+                .compare_progress(&self.node, &mut self.desk, &mut self.groups, earlier);
         }
-        self.members.tick_clearance(lent);
+        self.members.tick_clearance(&self.node, &mut self.desk);
     }
 
     /// Whether the node may serve is decided anew. Where it may not, nobody waits for an answer from this store any longer. What was proposed
     /// may stand.
     pub(crate) fn learn_clearance(&mut self, clearance: Clearance) {
-        let lent = (&self.node, &mut self.desk);
         let is_denied = matches!(clearance, Clearance::Denied(_));
-        if !self.members.learn_clearance(lent, clearance) || !is_denied {
+        if !self
+            .members
+            .learn_clearance(&self.node, &mut self.desk, clearance)
+            || !is_denied
+        {
             return;
         }
         for waiter in self.desk.waiting.of_clients(self.node.config.node) {
@@ -65,7 +67,7 @@ impl Core {
     /// At the leader of the control group: what one of another group says of that.
     pub(crate) fn hear_report(&mut self, routed: &Routed, group: GroupId, report: AlterReport) {
         if let AlterReport::Retired { zone, since } = report {
-            return self.hear_retired(routed, group, (zone, since));
+            return self.hear_retired(routed, group, zone, since);
         }
         let AlterReport::Empty { replica, revision } = report else {
             return self.control(routed, ControlOp::AlterReport { group, report });
@@ -88,13 +90,19 @@ impl Core {
     }
 
     /// Of a zone that is lost for good, a group has done its part.
-    fn hear_retired(&mut self, routed: &Routed, group: GroupId, lost: (ZoneId, u64)) {
+    fn hear_retired(&mut self, routed: &Routed, group: GroupId, lost: ZoneId, since: u64) {
         let catalog = &self.node.catalog;
-        if self.members.hear_through(catalog, group, lost) {
+        if self.members.hear_through(catalog, group, lost, since) {
             let by = group.zone;
-            return self.control(routed, ControlOp::Retired { lost, by });
+            return self.control(
+                routed,
+                ControlOp::Retired {
+                    lost: (lost, since),
+                    by,
+                },
+            );
         }
-        let heard = Response::ZoneAdded(lost.0);
+        let heard = Response::ZoneAdded(lost);
         self.desk.answer(routed.origin, Ok(heard));
     }
 

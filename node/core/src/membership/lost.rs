@@ -75,7 +75,7 @@ mod tests {
             }],
             nodes: (1..=3).map(node).collect(),
         };
-        found(&seed, (1, Policy::default()), 7, [0; 32], 9).unwrap()
+        found(&seed, 1, Policy::default(), 7, [0; 32], 9).unwrap()
     }
 
     fn of_first_group(catalog: &Catalog) -> (GroupId, Vec<ReplicaId>) {

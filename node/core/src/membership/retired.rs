@@ -15,7 +15,7 @@ use crate::membership::Members;
 use crate::membership::contacts::RECENT_MS;
 use crate::node::Node;
 
-fn refusal(catalog: &Catalog, old: &Keyspace, (lost, silent_ms): (ZoneId, u64)) -> Error {
+fn refusal(catalog: &Catalog, old: &Keyspace, lost: ZoneId, silent_ms: u64) -> Error {
     let (zone, name) = (
         catalog.zones.get(&lost).map_or("", String::as_str),
         &old.name,
@@ -45,7 +45,7 @@ pub(super) struct Through {
 
 impl Through {
     /// True when all groups have said so that the zone of `group` has beside the lost one.
-    fn hear(&mut self, catalog: &Catalog, group: GroupId, (lost, since): (ZoneId, u64)) -> bool {
+    fn hear(&mut self, catalog: &Catalog, group: GroupId, lost: ZoneId, since: u64) -> bool {
         let retiring = &catalog.zone_states.retiring;
         let is_under_way = |zone, since| {
             let found = retiring.get(&zone);
@@ -93,7 +93,7 @@ impl Members {
         let Some(lost) = needed.find(|zone| silent_ms(*zone) >= SILENT_MS) else {
             return Ok(());
         };
-        Err(refusal(catalog, old, (lost, silent_ms(lost))))
+        Err(refusal(catalog, old, lost, silent_ms(lost)))
     }
 
     /// A group is through with a stage. Whether its whole zone is.
@@ -101,9 +101,10 @@ impl Members {
         &mut self,
         catalog: &Catalog,
         group: GroupId,
-        lost: (ZoneId, u64),
+        lost: ZoneId,
+        since: u64,
     ) -> bool {
-        self.through.hear(catalog, group, lost)
+        self.through.hear(catalog, group, lost, since)
     }
 
     /// Rejects the retirement of a zone that is alive: this node, or a node that it reaches, belongs to the zone or has recently

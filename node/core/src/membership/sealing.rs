@@ -32,7 +32,7 @@ const SEALING_MS_MAX: u64 = 5_000;
 impl Core {
     /// Time passed for a group of a keyspace that may be on its way.
     pub(crate) fn tick_alter(&mut self, id: GroupId) {
-        let requests = self.in_group(id, |replica, (node, desk)| {
+        let requests = self.in_group(id, |replica, node, desk| {
             let polls = &mut replica.lead.handover_polls;
             polls
                 .handover_requests(&replica.group, node)
@@ -53,12 +53,12 @@ impl Core {
             is_due.then_some((report, replica.told.attempts))
         });
         if let Some((report, attempt)) = due {
-            self.tell_alter((id, report), attempt);
+            self.tell_alter(id, report, attempt);
         }
     }
 
     /// Tells the control group something of an alter, or of a mirror that moves, in the name of a group.
-    pub(crate) fn tell_alter(&mut self, (group, report): (GroupId, AlterReport), attempt: usize) {
+    pub(crate) fn tell_alter(&mut self, group: GroupId, report: AlterReport, attempt: usize) {
         let request = Request::AlterReport {
             group,
             report,

@@ -18,7 +18,7 @@ use crate::api::request::{Request, Response};
 use crate::api::transaction::OpenView;
 use crate::catalog::mirrors::mirror_zones;
 use crate::desk::pending::{MirrorAsk, Own, What};
-use crate::desk::{Lent, Question, Routed, To};
+use crate::desk::{Desk, Question, Routed, To};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, RequestId, ShardId};
 use crate::limits::{CUT_IDLE_MS, CUTS_OPEN_MAX, MIRROR_ASKED_MAX, MIRROR_LISTENS_MS};
@@ -154,7 +154,7 @@ impl Mirrors {
             let to = To::Node(node.config.node);
             questions.push(Question::new(to, Request::ViewOpen { keyspace }, own));
         }
-        questions.extend(self.ask_nodes(node, (keyspace, &zones)));
+        questions.extend(self.ask_nodes(node, keyspace, &zones));
         questions
     }
 
@@ -162,7 +162,8 @@ impl Mirrors {
     pub(super) fn cut_opened(
         &mut self,
         node: &Node,
-        (keyspace, began): (KeyspaceId, Now),
+        keyspace: KeyspaceId,
+        began: Now,
         result: Result<Response, Error>,
     ) -> Vec<Question> {
         let Some(cuts) = self.cuts.get_mut(&keyspace) else {
@@ -202,7 +203,8 @@ impl Mirrors {
     /// This core does not lead any longer: its cuts are of no use. What is to be said of them.
     pub(super) fn abandon_cuts(
         &mut self,
-        (node, desk): Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         keyspace: KeyspaceId,
     ) -> Vec<Question> {
         let Some(cuts) = self.cuts.remove(&keyspace) else {
@@ -222,9 +224,11 @@ impl Mirrors {
     /// The holder of a zone says what it shows, and asks for the newest cut. What is to be said of one that is lost.
     pub(crate) fn hear_zone(
         &mut self,
-        (node, desk): Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         routed: &Routed,
-        (zone, report): (ZoneId, ZoneReport),
+        zone: ZoneId,
+        report: ZoneReport,
     ) -> Vec<Question> {
         let now = node.now;
         let keyspace = routed.group.keyspace;
@@ -261,14 +265,16 @@ impl Mirrors {
             });
         let answer = InnerResponse::MirrorCut { offer };
         desk.answer(routed.origin, Ok(answer.into()));
-        self.answer_asked((node, desk), (keyspace, &zones));
+        self.answer_asked(node, desk, keyspace, &zones);
         lost.iter().flat_map(OpenView::closing).collect()
     }
 
     pub(super) fn answer_asked(
         &mut self,
-        (node, desk): Lent<'_>,
-        (keyspace, zones): (KeyspaceId, &[ZoneId]),
+        node: &Node,
+        desk: &mut Desk,
+        keyspace: KeyspaceId,
+        zones: &[ZoneId],
     ) {
         let nodes = nodes_of(&node.catalog, zones);
         let Some(cuts) = self.cuts.get_mut(&keyspace) else {
@@ -291,14 +297,20 @@ impl Mirrors {
     }
 
     /// Something about the mirrors of a keyspace, where its cuts are taken.
-    pub(crate) fn asked(&mut self, (node, desk): Lent<'_>, routed: &Routed, want: MirrorWant) {
+    pub(crate) fn asked(
+        &mut self,
+        node: &Node,
+        desk: &mut Desk,
+        routed: &Routed,
+        want: MirrorWant,
+    ) {
         let keyspace = routed.group.keyspace;
         if mirror_zones(&node.catalog, keyspace).is_empty() {
             desk.answer(routed.origin, Err(not_mirrored()));
             return;
         }
         match want {
-            MirrorWant::Now => self.take_now((node, desk), routed),
+            MirrorWant::Now => self.take_now(node, desk, routed),
             MirrorWant::Shown | MirrorWant::Status => {
                 let status = Box::new(self.status(node, keyspace));
                 desk.answer(routed.origin, Ok(Response::Mirror(status)));
@@ -307,7 +319,7 @@ impl Mirrors {
     }
 
     /// Takes a cut at once, and answers when every node of the mirror zones shows it.
-    fn take_now(&mut self, (node, desk): Lent<'_>, routed: &Routed) {
+    fn take_now(&mut self, node: &Node, desk: &mut Desk, routed: &Routed) {
         let keyspace = routed.group.keyspace;
         let asked = self.cuts.get(&keyspace).map_or(0, |cuts| cuts.asked.len());
         if asked >= MIRROR_ASKED_MAX {

@@ -210,7 +210,8 @@ impl Mirrors {
     /// What this node has of the shard of the keyspace before.
     pub(super) fn base_of(
         &self,
-        (node, groups): (&Node, &Groups),
+        node: &Node,
+        groups: &Groups,
         (keyspace, shard): (KeyspaceId, ShardId),
     ) -> Option<Base> {
         let old = node.predecessor(keyspace)?;

@@ -54,7 +54,7 @@ use crate::api::request::Response;
 use crate::catalog::AlterReport;
 use crate::catalog::mirrors::mirror_zones;
 use crate::desk::pending::MirrorAsk;
-use crate::desk::{Lent, Question};
+use crate::desk::{Desk, Question};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 use crate::node::Node;
@@ -89,7 +89,7 @@ type Range = (Vec<u8>, Vec<u8>);
 
 impl Mirrors {
     /// What the store holds of mirrors, once.
-    fn load(&mut self, (node, desk): Lent<'_>) {
+    fn load(&mut self, node: &Node, desk: &mut Desk) {
         if !std::mem::replace(&mut self.loaded, true) {
             let loaded = self
                 .load_parts(node)
@@ -142,30 +142,37 @@ impl Mirrors {
     }
 
     /// What was to be written is: what is to be asked next.
-    pub(crate) fn settle(&mut self, (node, desk): Lent<'_>, groups: &Groups) -> Vec<Question> {
-        let questions = self.settle_parts((node, &mut *desk), groups);
-        self.settle_pointers((node, desk));
+    pub(crate) fn settle(
+        &mut self,
+        node: &Node,
+        desk: &mut Desk,
+        groups: &Groups,
+    ) -> Vec<Question> {
+        let questions = self.settle_parts(node, &mut *desk, groups);
+        self.settle_pointers(node, desk);
         questions
     }
 
     /// An answer to something that was asked for the mirrors' sake: what is to be said then.
     pub(crate) fn answered(
         &mut self,
-        (node, desk): Lent<'_>,
-        (keyspace, ask): (KeyspaceId, MirrorAsk),
+        node: &Node,
+        desk: &mut Desk,
+        keyspace: KeyspaceId,
+        ask: MirrorAsk,
         result: Result<Response, Error>,
     ) -> Vec<Question> {
         match ask {
-            MirrorAsk::Opened { began } => return self.cut_opened(node, (keyspace, began), result),
-            MirrorAsk::Cut { sent_ns } => self.cut_offered(node, (keyspace, sent_ns), result),
-            MirrorAsk::Part { shard } => self.part_reported(node, (keyspace, shard), result),
+            MirrorAsk::Opened { began } => return self.cut_opened(node, keyspace, began, result),
+            MirrorAsk::Cut { sent_ns } => self.cut_offered(node, keyspace, sent_ns, result),
+            MirrorAsk::Part { shard } => self.part_reported(node, keyspace, shard, result),
             MirrorAsk::Page { shard, view } => {
-                self.page_arrived(node, ((keyspace, shard), view), result);
+                self.page_arrived(node, (keyspace, shard), view, result);
             }
-            MirrorAsk::Pointer { sent_ns } => self.pointer_told(node, (keyspace, sent_ns), result),
-            MirrorAsk::Shown { node: of } => self.node_shows((node, desk), (keyspace, of), result),
+            MirrorAsk::Pointer { sent_ns } => self.pointer_told(node, keyspace, sent_ns, result),
+            MirrorAsk::Shown { node: of } => self.node_shows(node, desk, keyspace, of, result),
             MirrorAsk::NextPart { shard, round } => {
-                self.next_part_reported((keyspace, shard), round, result);
+                self.next_part_reported(keyspace, shard, round, result);
             }
             MirrorAsk::NextHolder { round } => self.next_holder_shows(keyspace, round, result),
         }

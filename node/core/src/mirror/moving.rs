@@ -92,7 +92,8 @@ impl Zone {
     fn step(
         &mut self,
         now: Now,
-        (mirror, next): (&Mirror, &MirrorMove),
+        mirror: &Mirror,
+        next: &MirrorMove,
         planted: bool,
     ) -> Option<MirrorStep> {
         if !next.is_sealed {
@@ -141,7 +142,7 @@ impl Mirrors {
         let found = node.catalog.keyspaces.get(&keyspace);
         let at_rest = found.is_some_and(Keyspace::is_at_rest);
         let planted = node.config.planted.mirror_moves_empty;
-        let step = zone.step(node.now, (mirror, next), planted);
+        let step = zone.step(node.now, mirror, next, planted);
         let questions = zone.ask_next(node.now, keyspace, mirror);
         let step = step.filter(|_| at_rest);
         let told = step.and_then(|step| zone.tell_step(node, keyspace, step));
@@ -151,7 +152,8 @@ impl Mirrors {
     /// One of the next nodes says how far it is, or does not answer.
     pub(super) fn next_part_reported(
         &mut self,
-        (keyspace, shard): (KeyspaceId, ShardId),
+        keyspace: KeyspaceId,
+        shard: ShardId,
         round: u64,
         result: Result<Response, Error>,
     ) {

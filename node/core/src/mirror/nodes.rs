@@ -15,7 +15,7 @@ use crate::api::request::{Answer, Response};
 use crate::catalog::Catalog;
 use crate::catalog::mirrors::mirror_zones;
 use crate::desk::pending::{MirrorAsk, Own};
-use crate::desk::{Lent, Question, To};
+use crate::desk::{Desk, Question, To};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 use crate::node::Node;
@@ -56,7 +56,8 @@ impl Mirrors {
     pub(super) fn ask_nodes(
         &mut self,
         node: &Node,
-        (keyspace, zones): (KeyspaceId, &[ZoneId]),
+        keyspace: KeyspaceId,
+        zones: &[ZoneId],
     ) -> Vec<Question> {
         let Some(cuts) = self.cuts.get_mut(&keyspace) else {
             return Vec::new();
@@ -87,27 +88,35 @@ impl Mirrors {
     /// A node has said what it shows, or has not.
     pub(super) fn node_shows(
         &mut self,
-        lent: Lent<'_>,
-        (keyspace, node): (KeyspaceId, NodeId),
+        node: &Node,
+        desk: &mut Desk,
+        keyspace: KeyspaceId,
+        peer: NodeId,
         result: Result<Response, Error>,
     ) {
         let Some(cuts) = self.cuts.get_mut(&keyspace) else {
             return;
         };
-        cuts.nodes.asked.remove(&node);
+        cuts.nodes.asked.remove(&peer);
         let cut_ms = match result {
             Ok(Response::Read(Answer::Mirrored(_, stamp))) => stamp.cut_ms,
             // A node of an older release looks for the key, and would pass the question on.
             Err(Error::NotLeader { .. }) => u64::MAX,
             Ok(_) | Err(_) => return,
         };
-        cuts.nodes.shown_ms.insert(node, cut_ms);
-        let zones = mirror_zones(&lent.0.catalog, keyspace);
-        self.answer_asked(lent, (keyspace, &zones));
+        cuts.nodes.shown_ms.insert(peer, cut_ms);
+        let zones = mirror_zones(&node.catalog, keyspace);
+        self.answer_asked(node, desk, keyspace, &zones);
     }
 
     /// Another node asks which cut this one shows.
-    pub(crate) fn say_shown(&self, (node, desk): Lent<'_>, origin: Origin, keyspace: KeyspaceId) {
+    pub(crate) fn say_shown(
+        &self,
+        node: &Node,
+        desk: &mut Desk,
+        origin: Origin,
+        keyspace: KeyspaceId,
+    ) {
         let shown = self.shown(node, keyspace).and_then(|stamp| {
             let answer = stamp.map(|stamp| Answer::Mirrored(Box::new(Answer::Holds(true)), stamp));
             let unshown = Error::Stale {

@@ -12,13 +12,13 @@ use meridian_storage::{Read, StorageError, Visitor};
 
 use super::Mirrors;
 use crate::api::mirror::{MirrorStamp, MirrorWant};
-use crate::api::origin::Origin;
+use crate::api::origin::{Origin, Requester};
 use crate::api::output::{Pinned, ReleasedRead};
 use crate::api::request::{
     Answer, Filter, Query, Read as ReadRequest, ReadLevel, Request, Response,
 };
 use crate::catalog::mirrors::{mirror_node, mirror_zones};
-use crate::desk::{Desk, Lent, Routed};
+use crate::desk::{Desk, Routed};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::node::Node;
@@ -127,7 +127,8 @@ impl Read for MirrorRead<'_> {
 /// Answers a query from a generation.
 pub(crate) fn serve(
     read: &dyn Read,
-    (keyspace, shards): (KeyspaceId, u16),
+    keyspace: KeyspaceId,
+    shards: u16,
     query: &Query,
     stamp: MirrorStamp,
 ) -> Result<Answer, Error> {
@@ -157,8 +158,12 @@ impl Mirrors {
     /// A client's request at this node: handed back where it is not a mirror's, else answered.
     pub(crate) fn take(
         &self,
-        (node, desk): Lent<'_>,
-        (origin, deadline_ns): (Origin, u64),
+        node: &Node,
+        desk: &mut Desk,
+        Requester {
+            origin,
+            deadline_ns,
+        }: Requester,
         request: Request,
     ) -> Option<Request> {
         let keyspace = match &request {
@@ -216,9 +221,9 @@ impl Mirrors {
             && shown_by(&read.query)
             && asks_mirror(read.level)
         {
-            self.read((node, &mut *desk), (&routed, shard), read)
+            self.read(node, &mut *desk, &routed, shard, read)
         } else {
-            Err(not_home((node, &*desk), keyspace, shard))
+            Err(not_home(node, &*desk, keyspace, shard))
         };
         if let Err(error) = answered {
             desk.answer(origin, Err(error));
@@ -229,8 +234,10 @@ impl Mirrors {
     /// The pointer is read here, once for the request, unless the request names a generation.
     pub(crate) fn read(
         &self,
-        (node, desk): Lent<'_>,
-        (routed, shard): (&Routed, ShardId),
+        node: &Node,
+        desk: &mut Desk,
+        routed: &Routed,
+        shard: ShardId,
         mut read: ReadRequest,
     ) -> Result<(), Error> {
         let generation = if let ReadLevel::Mirror { generation } = read.level {
@@ -248,18 +255,21 @@ impl Mirrors {
         }
         let holder = mirror_node(&node.catalog, (read.keyspace, shard), node.zone());
         if holder == Some(node.config.node) {
-            return self.serve((node, desk), routed.origin, ((shard, generation), read));
+            return self.serve(node, desk, routed.origin, shard, generation, read);
         }
         read.level = ReadLevel::Mirror { generation };
-        desk.forward_to(node, (routed, holder), Request::Read(read));
+        desk.forward_to(node, routed, holder, Request::Read(read));
         Ok(())
     }
 
     fn serve(
         &self,
-        (node, desk): Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         origin: Origin,
-        ((shard, generation), read): ((ShardId, u64), ReadRequest),
+        shard: ShardId,
+        generation: u64,
+        read: ReadRequest,
     ) -> Result<(), Error> {
         let part = self.parts.get(&(read.keyspace, shard));
         let held = part.and_then(|part| part.held(generation));
@@ -283,7 +293,7 @@ impl Mirrors {
             age_ms: age_ms.unwrap_or(by_clock_ms),
         };
         let pinned = Pinned::of(node.engine.view()?);
-        let released = |id| ReleasedRead::of_mirror(id, (read.keyspace, read.query), pinned, stamp);
+        let released = |id| ReleasedRead::of_mirror(id, read.keyspace, read.query, pinned, stamp);
         match origin {
             Origin::Driver(id) => desk.out.reads.push(released(id)),
             Origin::Core => {}
@@ -321,7 +331,7 @@ impl Mirrors {
 }
 
 /// Where the home zone of a keyspace is.
-fn not_home((node, desk): (&Node, &Desk), keyspace: KeyspaceId, shard: ShardId) -> Error {
+fn not_home(node: &Node, desk: &Desk, keyspace: KeyspaceId, shard: ShardId) -> Error {
     let catalog = &node.catalog;
     let policy = catalog.keyspaces.get(&keyspace).map(|found| &found.policy);
     let home = policy.and_then(|policy| policy.home).unwrap_or_default();

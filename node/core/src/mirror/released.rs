@@ -16,7 +16,8 @@ impl ReleasedRead {
     /// A read of a generation that a mirror holds.
     pub(crate) fn of_mirror(
         id: RequestId,
-        (keyspace, query): (KeyspaceId, Query),
+        keyspace: KeyspaceId,
+        query: Query,
         pinned: Pinned,
         stamp: MirrorStamp,
     ) -> Self {
@@ -47,8 +48,7 @@ impl ReleasedRead {
     /// Serves it: from the pinned state, or from the engine as it is now. `shards` is how many the keyspace has.
     pub fn serve(&self, engine: &dyn Read, shards: u16) -> Result<Answer, Error> {
         if let (Some(stamp), Some(pinned)) = (self.mirror, &self.pinned) {
-            let of = (self.keyspace, shards);
-            return mirror::serve(&*pinned.view, of, &self.query, stamp);
+            return mirror::serve(&*pinned.view, self.keyspace, shards, &self.query, stamp);
         }
         let answer = match &self.pinned {
             Some(pinned) => pinned.read(|state| self.read(state, shards)),
@@ -65,8 +65,7 @@ impl ReleasedRead {
 
 impl ReleasedRead {
     fn read(&self, state: &dyn Read, shards: u16) -> Result<Answer, Error> {
-        let of = (self.keyspace, shards);
-        reads::serve_at(state, of, &self.query, self.ended_by_ms)
+        reads::serve_at(state, self.keyspace, shards, &self.query, self.ended_by_ms)
     }
 }
 

@@ -15,7 +15,7 @@ use super::Mirrors;
 use super::reading::MirrorRead;
 use crate::api::message::{PeerMessage, Replication};
 use crate::catalog::mirrors::has_mirror;
-use crate::desk::Lent;
+use crate::desk::Desk;
 use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ShardId, Side};
 use crate::limits::{
@@ -42,8 +42,11 @@ impl Mirrors {
     /// A group of the keyspace that takes over asks for something of the mirror of its shard in this zone.
     pub(crate) fn seed_asked(
         &mut self,
-        (node, desk): Lent<'_>,
-        (shard, to, passed): (ShardId, Side, bool),
+        node: &Node,
+        desk: &mut Desk,
+        shard: ShardId,
+        to: Side,
+        passed: bool,
         arrived: Arrived,
     ) {
         if let Some(next) = self.seeds_elsewhere(node, shard, to).filter(|_| !passed) {
@@ -64,9 +67,7 @@ impl Mirrors {
             body,
         } = arrived;
         let answer = match body {
-            Replication::CompareOpen { session } => {
-                self.seed_open(node, (session, shard, from, to))
-            }
+            Replication::CompareOpen { session } => self.seed_open(node, session, shard, from, to),
             Replication::CompareHashes { session, from } => {
                 self.seed_hashes(node.now, session, from)
             }
@@ -115,7 +116,10 @@ impl Mirrors {
     fn seed_open(
         &mut self,
         node: &Node,
-        (session, shard, from, to): (u64, ShardId, Side, Side),
+        session: u64,
+        shard: ShardId,
+        from: Side,
+        to: Side,
     ) -> Result<Replication, Error> {
         let lost = Replication::CompareLost { session };
         if !node.is_seed_of(shard, from, to) || self.seeds.len() >= VIEWS_MAX {
@@ -184,9 +188,14 @@ impl Mirrors {
         };
         seed.used_at = now;
         let shown = MirrorRead::new(&*seed.view, seed.generation);
-        let limits = (COMPARE_RANGES_MAX, COMPARE_RANGE_KEYS);
-        let ranges =
-            anti_entropy::range_hashes_at(&shown, (seed.place, &seed.received), &from, limits)?;
+        let ranges = anti_entropy::range_hashes_at(
+            &shown,
+            seed.place,
+            &seed.received,
+            &from,
+            COMPARE_RANGES_MAX,
+            COMPARE_RANGE_KEYS,
+        )?;
         Ok(Replication::CompareRanges {
             session,
             from,
@@ -232,10 +241,6 @@ impl Node {
             && from.zone == zone
             && to.zone == zone
             && self.is_own_shard(shard)
-            && has_mirror(
-                &self.catalog,
-                (to.keyspace, shard),
-                (zone, self.config.node),
-            )
+            && has_mirror(&self.catalog, (to.keyspace, shard), zone, self.config.node)
     }
 }

@@ -13,8 +13,7 @@ impl Core {
         if self.node.catalog.revision == 0 {
             return;
         }
-        let lent = (&self.node, &mut self.desk);
-        self.mirrors.load(lent);
+        self.mirrors.load(&self.node, &mut self.desk);
         self.dropped.extend(self.mirrors.drop_gone(&self.node));
         self.dropped.extend(self.mirrors.drop_left(&self.node));
         self.tick_cuts();
@@ -22,7 +21,7 @@ impl Core {
             self.tell_of_mirror(told);
         }
         self.tick_zones();
-        let pages = self.mirrors.tick_parts((&self.node, &self.groups));
+        let pages = self.mirrors.tick_parts(&self.node, &self.groups);
         self.ask_all(pages);
         self.mirrors.tick_seeds(self.node.now);
     }
@@ -42,8 +41,8 @@ impl Core {
             let questions = if is_open && group.is_some_and(Group::is_current) {
                 self.mirrors.tend_cuts(&self.node, keyspace)
             } else {
-                let lent = (&self.node, &mut self.desk);
-                self.mirrors.abandon_cuts(lent, keyspace)
+                self.mirrors
+                    .abandon_cuts(&self.node, &mut self.desk, keyspace)
             };
             self.ask_all(questions);
         }
@@ -57,7 +56,7 @@ impl Core {
         let mut keyspaces: Vec<KeyspaceId> = self.node.catalog.keyspaces.keys().copied().collect();
         keyspaces.retain(|keyspace| mirror_zones(&self.node.catalog, *keyspace).contains(&zone));
         for keyspace in keyspaces {
-            let ahead = self.mirrors.ask_ahead(&self.node, (keyspace, came_later));
+            let ahead = self.mirrors.ask_ahead(&self.node, keyspace, came_later);
             self.ask_all(Vec::from_iter(ahead));
             if self.node.holds_pointer(keyspace) {
                 let parts = self.mirrors.ask_parts(&self.node, keyspace);
@@ -70,8 +69,8 @@ impl Core {
     }
 
     fn tell_of_mirror(&mut self, told: Due) {
-        if let Some((report, attempt)) = told {
-            self.tell_alter(report, attempt);
+        if let Some(((group, report), attempt)) = told {
+            self.tell_alter(group, report, attempt);
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::api::request::Response;
 use crate::api::transaction::TransactionId;
 use crate::catalog::mirrors::mirror_node;
 use crate::desk::pending::{MirrorAsk, Own};
-use crate::desk::{Lent, Question, To};
+use crate::desk::{Desk, Question, To};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::limits::{MIRROR_ASK_MS_MAX, MIRROR_ASK_MS_MIN};
@@ -258,7 +258,8 @@ impl Mirrors {
     pub(super) fn ask_ahead(
         &mut self,
         node: &Node,
-        (keyspace, came_later): (KeyspaceId, bool),
+        keyspace: KeyspaceId,
+        came_later: bool,
     ) -> Option<Question> {
         let zone = self.zones.entry(keyspace).or_default();
         zone.came_later = came_later;
@@ -301,7 +302,8 @@ impl Mirrors {
     pub(super) fn cut_offered(
         &mut self,
         node: &Node,
-        (keyspace, sent_ns): (KeyspaceId, u64),
+        keyspace: KeyspaceId,
+        sent_ns: u64,
         result: Result<Response, Error>,
     ) {
         let now = node.now;
@@ -367,7 +369,8 @@ impl Mirrors {
     pub(super) fn part_reported(
         &mut self,
         node: &Node,
-        (keyspace, shard): (KeyspaceId, ShardId),
+        keyspace: KeyspaceId,
+        shard: ShardId,
         result: Result<Response, Error>,
     ) {
         let shards = node.shards_of(keyspace);
@@ -409,7 +412,8 @@ impl Mirrors {
     pub(super) fn pointer_told(
         &mut self,
         node: &Node,
-        (keyspace, sent_ns): (KeyspaceId, u64),
+        keyspace: KeyspaceId,
+        sent_ns: u64,
         result: Result<Response, Error>,
     ) {
         let writes = node.is_own_shard(ShardId(0));
@@ -462,7 +466,7 @@ impl Mirrors {
         any
     }
 
-    pub(super) fn settle_pointers(&mut self, (node, desk): Lent<'_>) {
+    pub(super) fn settle_pointers(&mut self, node: &Node, desk: &mut Desk) {
         let mut flipped = false;
         for zone in self.zones.values_mut() {
             let Some(pointer) = zone.writing.take() else {

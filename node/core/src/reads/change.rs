@@ -43,7 +43,8 @@ impl Change {
 /// Changes of keys and parts as those of keys; and the last number that they reach to, where they would be of more bytes.
 pub(super) fn of_keys(
     changes: Vec<Change>,
-    state: (Whole<'_>, Conflicts),
+    whole: Whole<'_>,
+    shows: Conflicts,
     bytes_max: usize,
 ) -> Result<(Vec<Change>, Option<u64>), Error> {
     let last_of = |change: &Change| (change.key.slice_ref(key_of(&change.key)), change.number);
@@ -56,7 +57,7 @@ pub(super) fn of_keys(
             told.push(change);
         } else if is_last && map_bytes > bytes_max {
             return Ok((told, Some(change.number.saturating_sub(1))));
-        } else if is_last && let Some(change) = as_it_stands(change, state)? {
+        } else if is_last && let Some(change) = as_it_stands(change, whole, shows)? {
             map_bytes += change.content.map().map_or(0, |_| change.size_bytes());
             told.push(change);
         }
@@ -67,7 +68,8 @@ pub(super) fn of_keys(
 /// Fields that a delete had not seen are still there. A value that shows in the place of a map has its own change.
 fn as_it_stands(
     change: Change,
-    (whole, shows): (Whole<'_>, Conflicts),
+    whole: Whole<'_>,
+    shows: Conflicts,
 ) -> Result<Option<Change>, Error> {
     let key = change.key.slice_ref(key_of(&change.key));
     let set = whole.load(&key)?;

@@ -40,8 +40,8 @@ pub(super) fn page(read: &dyn Read, place: Place, asked: &Changed) -> Result<Ans
     match asked.want {
         Want::Nothing => {}
         Want::Gone if page.full => {}
-        Want::Gone => gone(read, (place, since), &asked.from, &mut page)?,
-        Want::Entries => entries(read, (place, since), &asked.from, &mut page)?,
+        Want::Gone => gone(read, place, since, &asked.from, &mut page)?,
+        Want::Entries => entries(read, place, since, &asked.from, &mut page)?,
         Want::Digest => digest(read, place, &asked.from, &mut page)?,
     }
     Ok(Answer::Changed(Box::new(page)))
@@ -55,7 +55,8 @@ fn can_tell(meta: &ShardMeta, since: LogPlace) -> bool {
 
 fn entries(
     read: &dyn Read,
-    (place, since): (Place, u64),
+    place: Place,
+    since: u64,
     from: &[u8],
     page: &mut ChangedPage,
 ) -> Result<(), Error> {
@@ -65,7 +66,7 @@ fn entries(
         if since > 0 && VersionKey::header(stored, record)?.index <= since {
             return Ok(ControlFlow::Continue(()));
         }
-        let lasting = lasting(Whole::logged(read, place), (stored, record), &leased)?;
+        let lasting = lasting(Whole::logged(read, place), stored, record, &leased)?;
         // Where all is wanted, nothing need be said of a key that holds nothing.
         if since > 0 || lasting.leased > 0 || lasting.set.has_live() {
             bytes += record.len() + map_bytes(&lasting.set);
@@ -82,7 +83,7 @@ fn entries(
 fn digest(read: &dyn Read, place: Place, from: &[u8], page: &mut ChangedPage) -> Result<(), Error> {
     let leased = leases::all_attached(read, place)?;
     walk(read, place, from, page, &mut |page, stored, record| {
-        let lasting = lasting(Whole::logged(read, place), (stored, record), &leased)?;
+        let lasting = lasting(Whole::logged(read, place), stored, record, &leased)?;
         if lasting.set.has_live() {
             let (sum, keys) = page.digest;
             page.digest = (sum.wrapping_add(digest_of(&lasting)), keys + 1);
@@ -129,7 +130,8 @@ fn walk(
 /// What a record holds but for what vanishes with a lease.
 fn lasting(
     whole: Whole<'_>,
-    (stored, record): (&[u8], &[u8]),
+    stored: &[u8],
+    record: &[u8],
     leased: &BTreeMap<Bytes, Vec<OpId>>,
 ) -> Result<ChangedKey, Error> {
     let set = whole.visited(stored, record)?;
@@ -158,7 +160,8 @@ fn lasting(
 /// Keys that have gone, in that order.
 fn gone(
     read: &dyn Read,
-    (place, since): (Place, u64),
+    place: Place,
+    since: u64,
     from: &[u8],
     page: &mut ChangedPage,
 ) -> Result<(), Error> {

@@ -186,7 +186,7 @@ impl Window<'_> {
             self.limits.bytes,
         );
         let (changes, through) = self.finish(group)?;
-        let (changes, cut) = of_keys(changes, (whole, shows), bytes)?;
+        let (changes, cut) = of_keys(changes, whole, shows, bytes)?;
         Ok((changes, cut.unwrap_or(through)))
     }
 

@@ -40,13 +40,14 @@ pub fn serve(
     shards: u16,
     query: &Query,
 ) -> Result<Answer, Error> {
-    serve_at(read, (keyspace, shards), query, None)
+    serve_at(read, keyspace, shards, query, None)
 }
 
 /// The same, where whoever reads a key finds nothing that has ended by a time.
 pub(crate) fn serve_at(
     read: &dyn Read,
-    (keyspace, shards): (KeyspaceId, u16),
+    keyspace: KeyspaceId,
+    shards: u16,
     query: &Query,
     ended_by_ms: Option<u64>,
 ) -> Result<Answer, Error> {

@@ -32,7 +32,7 @@ pub(super) fn since(read: &dyn Read, place: Place, asked: &Touched) -> Result<To
         .after
         .filter(|after| after.incarnation == through.incarnation);
     let keys = match after.filter(|after| told.contains(&after.change)) {
-        Some(after) => Found::new(&asked.prefix).all(read, (place, &meta), after.change)?,
+        Some(after) => Found::new(&asked.prefix).all(read, place, &meta, after.change)?,
         None => None,
     };
     Ok(TouchedKeys { through, keys })
@@ -61,11 +61,12 @@ impl<'q> Found<'q> {
     fn all(
         mut self,
         read: &dyn Read,
-        (place, meta): (Place, &ShardMeta),
+        place: Place,
+        meta: &ShardMeta,
         after: u64,
     ) -> Result<Option<Vec<Bytes>>, Error> {
         if after < meta.changes {
-            self.take_effects(read, (place, meta), after)?;
+            self.take_effects(read, place, meta, after)?;
             let ended = ChangeKey::range(place, after + 1, u64::MAX);
             self.take_changes(read, ended, |stored, record| {
                 Ok(ChangeKey::decode_record(stored, record)?.1.key)
@@ -83,7 +84,8 @@ impl<'q> Found<'q> {
     fn take_effects(
         &mut self,
         read: &dyn Read,
-        (place, meta): (Place, &ShardMeta),
+        place: Place,
+        meta: &ShardMeta,
         after: u64,
     ) -> Result<(), Error> {
         for (incarnation, received) in meta.received.iter() {

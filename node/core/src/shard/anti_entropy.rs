@@ -31,16 +31,24 @@ pub fn range_hashes(
     keys_per_range: usize,
 ) -> Result<Vec<(Bytes, u128)>, Error> {
     let received = received(read, group)?;
-    let limits = (max_ranges, keys_per_range);
-    range_hashes_at(read, (group.into(), &received), from, limits)
+    range_hashes_at(
+        read,
+        group.into(),
+        &received,
+        from,
+        max_ranges,
+        keys_per_range,
+    )
 }
 
 /// The same of a shard that has received a vector which does not stand in `read`.
 pub fn range_hashes_at(
     read: &dyn Read,
-    (place, received): (Place, &VersionVector),
+    place: Place,
+    received: &VersionVector,
     from: &[u8],
-    (max_ranges, keys_per_range): (usize, usize),
+    max_ranges: usize,
+    keys_per_range: usize,
 ) -> Result<Vec<(Bytes, u128)>, Error> {
     let mut ranges = Vec::new();
     let mut keys = 0;

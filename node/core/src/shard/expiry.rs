@@ -156,7 +156,7 @@ impl Step<'_, '_, '_> {
             if over.is_empty() || self.planted.ended_lives_on {
                 break;
             }
-            self.expire_held(key, held, (agreed_ms, &over))?;
+            self.expire_held(key, held, agreed_ms, &over)?;
             held = self.hold(key)?;
         }
         Ok(held)
@@ -165,14 +165,15 @@ impl Step<'_, '_, '_> {
     fn expire_key(&mut self, key: &Bytes, dots: &[Dot]) -> Result<(), Error> {
         let held = self.hold(key)?;
         let now_ms = self.header.hlc.wall_ms();
-        self.expire_held(key, held, (now_ms, dots))
+        self.expire_held(key, held, now_ms, dots)
     }
 
     fn expire_held(
         &mut self,
         key: &Bytes,
         mut held: Held,
-        (now_ms, dots): (u64, &[Dot]),
+        now_ms: u64,
+        dots: &[Dot],
     ) -> Result<(), Error> {
         let over: Vec<(Dot, Option<OpId>)> = past(&held.set, now_ms)
             .filter(|sibling| dots.contains(&sibling.dot))

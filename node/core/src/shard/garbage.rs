@@ -93,7 +93,7 @@ impl Shard {
             if left == 0 {
                 break;
             }
-            let looked_at = self.next_tombstones(read, (incarnation, through), left)?;
+            let looked_at = self.next_tombstones(read, incarnation, through, left)?;
             left = left.saturating_sub(looked_at.len());
             looked_at_in_all = looked_at_in_all.saturating_add(looked_at.len());
             for key in looked_at {
@@ -113,7 +113,8 @@ impl Shard {
     fn next_tombstones(
         &mut self,
         read: &dyn Read,
-        (incarnation, through): (Incarnation, u64),
+        incarnation: Incarnation,
+        through: u64,
         limit: usize,
     ) -> Result<Vec<Bytes>, Error> {
         let (from, to) = TombstoneKey::through(self.group.into(), incarnation, through);

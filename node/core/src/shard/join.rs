@@ -43,7 +43,8 @@ impl Step<'_, '_, '_> {
     /// Joins `states`, which are all that the view holds in a range, with all that stands here in it.
     pub(super) fn compare_join(
         &mut self,
-        (snapshot, ends_after_ms): (&VersionVector, Option<u64>),
+        snapshot: &VersionVector,
+        ends_after_ms: Option<u64>,
         (from, to): (&[u8], &[u8]),
         states: &[(Bytes, Bytes)],
     ) -> Result<(), Error> {
@@ -65,7 +66,7 @@ impl Step<'_, '_, '_> {
         );
         let mut changed = false;
         for (key, theirs) in joins {
-            changed |= self.join_key(&key, &theirs, (snapshot, ends_after_ms))?;
+            changed |= self.join_key(&key, &theirs, snapshot, ends_after_ms)?;
         }
         if changed {
             self.lose_changes()?;
@@ -75,8 +76,12 @@ impl Step<'_, '_, '_> {
 
     /// The same, where the entry says what time it is.
     pub(super) fn compare_join_at(&mut self, join: &JoinAt) -> Result<(), Error> {
-        let comparison = (&join.snapshot, Some(join.ends_after_ms));
-        self.compare_join(comparison, (&join.from, &join.to), &join.states)
+        self.compare_join(
+            &join.snapshot,
+            Some(join.ends_after_ms),
+            (&join.from, &join.to),
+            &join.states,
+        )
     }
 
     /// Every key of ours in a range, each with the empty set: what the other side holds unless it says otherwise.
@@ -106,7 +111,8 @@ impl Step<'_, '_, '_> {
         &mut self,
         key: &[u8],
         theirs: &SiblingSet,
-        (snapshot, ends_after_ms): (&VersionVector, Option<u64>),
+        snapshot: &VersionVector,
+        ends_after_ms: Option<u64>,
     ) -> Result<bool, Error> {
         let mut held = self.hold(key)?;
         held.damaged.repair(&mut held.set, theirs);
@@ -149,7 +155,8 @@ impl Step<'_, '_, '_> {
             {
                 self.enter_op_id(
                     op_id,
-                    (key, None),
+                    key,
+                    None,
                     sibling.dot,
                     &CausalContext::from_dot(sibling.dot),
                 );

@@ -148,10 +148,11 @@ impl Step<'_, '_, '_> {
     /// is asked afterwards.
     pub(super) fn leased_write(
         &mut self,
-        (lease, home): (&LeaseRef, bool),
+        lease: &LeaseRef,
+        home: bool,
         op: &WriteOp,
     ) -> Result<(), Error> {
-        let known = self.remembered(op.op_id, (&op.key, &op.content))?;
+        let known = self.remembered(op.op_id, &op.key, &op.content)?;
         let refused = known.is_none()
             && home
             && !self.meta.is_sealed()
@@ -226,7 +227,7 @@ impl Step<'_, '_, '_> {
         if replaced.is_empty() {
             return Ok(());
         }
-        let effect = self.effect(key, &held.set, (&Content::Tombstone, replaced, None));
+        let effect = self.effect(key, &held.set, &Content::Tombstone, replaced, None);
         let dot = self.next_dot();
         self.take_effect(dot, effect, held).map(drop)
     }

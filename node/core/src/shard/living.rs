@@ -12,7 +12,9 @@ impl Step<'_, '_, '_> {
     /// What a write leaves, and when it expires, where `left` is what groups at earlier feature levels say.
     pub(super) fn living(
         &self,
-        (set, asked, replaced): (&SiblingSet, &Content, &CausalContext),
+        set: &SiblingSet,
+        asked: &Content,
+        replaced: &CausalContext,
         left: (Content, Option<u64>),
         given_ms: Option<u64>,
     ) -> (Content, Option<u64>) {
@@ -25,7 +27,7 @@ impl Step<'_, '_, '_> {
             written_ms: self.header.hlc.wall_ms(),
             ends_ms: given_ms,
         };
-        set.living((asked, replaced), left.0, write)
+        set.living(asked, replaced, left.0, write)
     }
 
     /// What was added in one zone while another gave the key an end gets that end by an ordinary write: nobody else would ever give it one.
@@ -59,7 +61,7 @@ impl Step<'_, '_, '_> {
             for dot in outlived {
                 replaced.insert(*dot);
             }
-            self.effect(key, &held.set, (&Content::Tombstone, replaced, None))
+            self.effect(key, &held.set, &Content::Tombstone, replaced, None)
         };
         let dot = self.next_dot();
         self.take_effect(dot, effect, held).map(drop)

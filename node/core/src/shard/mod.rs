@@ -194,13 +194,11 @@ impl Shard {
         self.meta.hlc = self.meta.hlc.max(command.hlc);
         let mut step = Step::new(
             self,
-            (
-                Header {
-                    index,
-                    hlc: command.hlc,
-                },
-                command.agreed_ms,
-            ),
+            Header {
+                index,
+                hlc: command.hlc,
+            },
+            command.agreed_ms,
             work,
         );
         for op in command.ops {
@@ -256,7 +254,7 @@ impl Step<'_, '_, '_> {
                 from,
                 to,
                 states,
-            } => self.compare_join((snapshot, None), (from, to), states)?,
+            } => self.compare_join(snapshot, None, (from, to), states)?,
             Op::CompareJoinAt(join) => self.compare_join_at(join)?,
             Op::CompareEnd { snapshot } => self.compare_end(snapshot)?,
             Op::CompareRemember {
@@ -282,7 +280,7 @@ impl Step<'_, '_, '_> {
             Op::Forget { ids } => self.forget(ids),
             Op::LeaseAcquire(acquire) => self.lease_acquire(acquire)?,
             Op::LeaseEnd { leases, waiter } => self.lease_end(leases, *waiter)?,
-            Op::LeasedWrite { lease, home, write } => self.leased_write((lease, *home), write)?,
+            Op::LeasedWrite { lease, home, write } => self.leased_write(lease, *home, write)?,
             Op::LeaseGone { lease } => self.lease_gone(lease)?,
             Op::Expire { keys } => self.expire(keys)?,
             Op::Degrade { short } => self.meta.short = short.iter().copied().collect(),

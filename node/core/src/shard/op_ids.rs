@@ -32,7 +32,8 @@ impl Step<'_, '_, '_> {
     pub(super) fn remembered(
         &self,
         op_id: OpId,
-        (key, content): (&[u8], &Content),
+        key: &[u8],
+        content: &Content,
     ) -> Result<Option<WriteOutcome>, Error> {
         let adds = content.adds();
         if let Some(operation) = self.known(op_id)? {
@@ -112,14 +113,15 @@ impl Step<'_, '_, '_> {
     fn find(&self, id: u128) -> Result<Option<(u64, OpIdRecord)>, Error> {
         // What this entry enters is not stored yet, but in the index.
         let stored = self.meta.op_first_index..self.header.index;
-        find(self.work, self.place, (self.op_index, stored), id)
+        find(self.work, self.place, self.op_index, stored, id)
     }
 
     /// Remembers what an operation did, and how many fields came or went by it, where that is known.
     pub(super) fn enter_op_id(
         &mut self,
         op_id: OpId,
-        (key, changed): (&[u8], Option<i64>),
+        key: &[u8],
+        changed: Option<i64>,
         dot: Dot,
         context: &CausalContext,
     ) {
@@ -219,7 +221,7 @@ impl Shard {
     pub fn remembers(&self, read: &dyn Read, op_id: OpId) -> Result<bool, Error> {
         let place = self.group.into();
         let stored = self.meta.op_first_index..self.meta.applied.saturating_add(1);
-        let found = find(read, place, (&self.op_index, stored), op_id.id)?;
+        let found = find(read, place, &self.op_index, stored, op_id.id)?;
         Ok(found.is_some())
     }
 }
@@ -228,7 +230,8 @@ impl Shard {
 fn find(
     read: &dyn Read,
     place: Place,
-    (op_index, stored): (&OpIndex, Range<u64>),
+    op_index: &OpIndex,
+    stored: Range<u64>,
     id: u128,
 ) -> Result<Option<(u64, OpIdRecord)>, Error> {
     for index in op_index.entries(id).filter(|index| stored.contains(index)) {

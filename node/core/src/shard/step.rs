@@ -51,7 +51,8 @@ pub(super) struct Held {
 impl<'s, 'w, 'e> Step<'s, 'w, 'e> {
     pub(super) fn new(
         shard: &'s mut Shard,
-        (header, agreed_ms): (Header, Option<u64>),
+        header: Header,
+        agreed_ms: Option<u64>,
         work: &'w mut Workspace<'e>,
     ) -> Self {
         Self {

@@ -402,7 +402,7 @@ impl Step<'_, '_, '_> {
             };
             let is_complete = unread.is_none();
             let held = unread.map_or_else(|| self.hold(key), Ok)?;
-            write.replaced = match self.plan_write((key, &held), (intent, content))? {
+            write.replaced = match self.plan_write(key, &held, intent, content)? {
                 Ok(replaced) => replaced,
                 Err(refusal) => return Ok(Err(refusal.into())),
             };
@@ -455,7 +455,7 @@ impl Step<'_, '_, '_> {
                 write.replaced.join(&held.set.numbers());
             }
             if held.involves_parts(&write.content) {
-                let done = self.write_with_parts(&write, (None, Some(tag)))?;
+                let done = self.write_with_parts(&write, None, Some(tag))?;
                 written.push((done.dot, done.context));
                 continue;
             }
@@ -463,10 +463,15 @@ impl Step<'_, '_, '_> {
                 self.require_values(&held)?;
             }
             let replaced = self.with_dropped(write.replaced, &held.set);
-            let asked = (&write.content, replaced, write.expires_at_ms);
             let effect = Effect {
                 transaction: Some(tag),
-                ..self.effect(&write.key, &held.set, asked)
+                ..self.effect(
+                    &write.key,
+                    &held.set,
+                    &write.content,
+                    replaced,
+                    write.expires_at_ms,
+                )
             };
             let dot = self.next_dot();
             let context = self.take_effect(dot, effect, held)?;

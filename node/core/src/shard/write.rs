@@ -19,7 +19,7 @@ impl Step<'_, '_, '_> {
     /// Applies a write and notes its outcome for whoever waits.
     pub(super) fn write(&mut self, op: &WriteOp) -> Result<(), Error> {
         let counted_anew = op.content.adds() && self.planted.recount_retries;
-        let known = self.remembered(op.op_id, (&op.key, &op.content))?;
+        let known = self.remembered(op.op_id, &op.key, &op.content)?;
         let outcome = match known.filter(|_| !counted_anew) {
             Some(outcome) => outcome,
             None if self.meta.is_sealed() => WriteOutcome::Moving,
@@ -36,7 +36,7 @@ impl Step<'_, '_, '_> {
 
     fn write_once(&mut self, op: &WriteOp) -> Result<WriteOutcome, Error> {
         let held = self.hold_in_time(&op.key)?;
-        let replaced = match self.plan_write((&op.key, &held), (&op.intent, &op.content))? {
+        let replaced = match self.plan_write(&op.key, &held, &op.intent, &op.content)? {
             Ok(replaced) => replaced,
             Err(refusal) => return Ok(refusal.into()),
         };
@@ -51,12 +51,12 @@ impl Step<'_, '_, '_> {
                 replaced,
                 expires_at_ms: op.expires_at_ms,
             };
-            self.write_with_parts(&write, (Some(op.op_id), None))?
+            self.write_with_parts(&write, Some(op.op_id), None)?
         } else {
             self.write_plain(op, replaced, held)?
         };
         let changed = number.filter(|_| !op.content.adds());
-        self.enter_op_id(op.op_id, (&op.key, changed), dot, &context);
+        self.enter_op_id(op.op_id, &op.key, changed, dot, &context);
         Ok(WriteOutcome::Written {
             dot,
             context,
@@ -71,10 +71,9 @@ impl Step<'_, '_, '_> {
         replaced: CausalContext,
         held: Held,
     ) -> Result<Done, Error> {
-        let asked = (&op.content, replaced, op.expires_at_ms);
         let effect = Effect {
             op_id: Some(op.op_id),
-            ..self.effect(&op.key, &held.set, asked)
+            ..self.effect(&op.key, &held.set, &op.content, replaced, op.expires_at_ms)
         };
         let number = number_added(&op.content, &effect.content);
         let dot = self.next_dot();
@@ -89,23 +88,26 @@ impl Step<'_, '_, '_> {
     /// What a write replaces, if it may be done now.
     pub(super) fn plan_write(
         &self,
-        (key, held): (&Bytes, &Held),
-        (intent, content): (&WriteIntent, &Content),
+        key: &Bytes,
+        held: &Held,
+        intent: &WriteIntent,
+        content: &Content,
     ) -> Result<Result<CausalContext, Refusal>, Error> {
         if needs_value(intent, content) {
             self.require_values(held)?;
         }
         if held.involves_parts(content) {
-            return self.planned_with_parts((key, held), (intent, content));
+            return self.planned_with_parts(key, held, intent, content);
         }
-        Ok(self.planned(&held.set, (intent, content)))
+        Ok(self.planned(&held.set, intent, content))
     }
 
     /// The same of a key without parts.
     pub(super) fn planned(
         &self,
         set: &SiblingSet,
-        (intent, content): (&WriteIntent, &Content),
+        intent: &WriteIntent,
+        content: &Content,
     ) -> Result<CausalContext, Refusal> {
         let shown = self.meta.shows.shown(set);
         let compared = self.meta.shows.compared(set, self.meta.level);
@@ -131,7 +133,9 @@ impl Step<'_, '_, '_> {
         &self,
         key: &Bytes,
         set: &SiblingSet,
-        (asked, replaced, expires_at_ms): (&Content, CausalContext, Option<u64>),
+        asked: &Content,
+        replaced: CausalContext,
+        expires_at_ms: Option<u64>,
     ) -> Effect {
         let mut greatest = Cow::Borrowed(set);
         if self.planted.counts_by_maximum {
@@ -144,7 +148,7 @@ impl Step<'_, '_, '_> {
             Err(_) => (Content::Nothing, CausalContext::new()),
         };
         let (content, expires_at_ms) =
-            self.living((set, asked, &replaced), (content, expires_at_ms), given_ms);
+            self.living(set, asked, &replaced, (content, expires_at_ms), given_ms);
         // Whoever writes has seen what is shown: that is to lose, however wrong the clock by which it was written.
         let after = set
             .written_last()

@@ -54,7 +54,7 @@ impl Core {
     /// A transaction at the leader of its anchor.
     pub(crate) fn transact(&mut self, routed: Routed, transaction: Transaction) {
         let takes_room = take_room(transaction.then.iter().chain(&transaction.otherwise));
-        let may_begin = self.in_group(routed.group, |replica, (node, desk)| {
+        let may_begin = self.in_group(routed.group, |replica, node, desk| {
             may_begin(&replica.group, node, desk, &routed, takes_room)
         });
         if !may_begin {
@@ -72,7 +72,7 @@ impl Core {
             }
         };
         if parts.len() > 1 && !self.remembers(routed.group, transaction.op_id) {
-            self.coordinate(routed, (transaction, parts));
+            self.coordinate(routed, transaction, parts);
             return;
         }
         let (id, op_id) = (routed.group, transaction.op_id);
@@ -99,7 +99,8 @@ impl Core {
     fn coordinate(
         &mut self,
         routed: Routed,
-        (transaction, parts): (Transaction, BTreeMap<ShardId, Part>),
+        transaction: Transaction,
+        parts: BTreeMap<ShardId, Part>,
     ) {
         if self.coordinations.open.len() >= COORDINATIONS_MAX {
             let what = "the table of active transactions".to_owned();
@@ -134,11 +135,11 @@ impl Core {
         self.coordinations.open.insert(id, coordination);
         self.desk.stage(&self.node, id, Stage::Began);
         for shard in others {
-            self.ask_vote((id, shard, 0));
+            self.ask_vote(id, shard, 0);
         }
     }
 
-    fn ask_vote(&mut self, (id, shard, attempts): (TransactionId, ShardId, u32)) {
+    fn ask_vote(&mut self, id: TransactionId, shard: ShardId, attempts: u32) {
         let Some(open) = self.coordinations.open.get(&id) else {
             return;
         };
@@ -175,7 +176,9 @@ impl Core {
     /// A shard has voted, or will not.
     pub(crate) fn voted(
         &mut self,
-        (id, shard, attempts): (TransactionId, ShardId, u32),
+        id: TransactionId,
+        shard: ShardId,
+        attempts: u32,
         result: Result<Response, Error>,
     ) {
         let Some(open) = self.coordinations.open.get_mut(&id) else {
@@ -198,7 +201,7 @@ impl Core {
         };
         let is_named = matches!(error, Error::NotLeader { leader: Some(_) });
         if is_named && attempts < VOTE_ATTEMPTS_MAX {
-            self.ask_vote((id, shard, attempts + 1));
+            self.ask_vote(id, shard, attempts + 1);
             return;
         }
         let unseen = matches!(
@@ -255,7 +258,7 @@ impl Core {
                 at: 0,
             };
             if let Some(open) = self.coordinations.open.remove(&id) {
-                self.tell_others((id, &open), verdict);
+                self.tell_others(id, &open, verdict);
                 self.coordinations.open.insert(id, open);
             }
         }
@@ -264,7 +267,8 @@ impl Core {
     /// The decision is applied and written, or not to be seen any more.
     pub(crate) fn decided(
         &mut self,
-        (id, group): (TransactionId, GroupId),
+        id: TransactionId,
+        group: GroupId,
         result: Result<Response, Error>,
     ) {
         let Some(mut open) = self.coordinations.close(id) else {
@@ -273,20 +277,20 @@ impl Core {
         match result {
             Ok(Response::Transacted(mut transacted)) => {
                 if transacted.repeated {
-                    self.tell_others((id, &open), Verdict::Aborted);
+                    self.tell_others(id, &open, Verdict::Aborted);
                 } else {
                     let shards = self.node.shards_of(open.transaction.keyspace);
                     transacted.results =
                         merged_results(&open, &transacted, |key| shard_of(key, shards));
                     self.desk.stage(&self.node, id, Stage::Told);
-                    let questions = self.in_group(group, |replica, (node, _)| {
+                    let questions = self.in_group(group, |replica, node, _| {
                         replica.lead.decisions.carry(&replica.group, node, id)
                     });
                     self.ask_all(questions);
                 }
                 let origins = std::mem::take(&mut open.origins);
                 let decided = Response::Transacted(transacted);
-                self.in_group(group, |replica, (node, desk)| {
+                self.in_group(group, |replica, node, desk| {
                     let progress = ZoneProgress::new(node, &replica.group, &replica.replication);
                     let acks = &mut replica.lead.zone_acks;
                     acks.say_decided(&progress, desk, open.deadline_ns, origins, &decided);
@@ -301,7 +305,7 @@ impl Core {
                 );
             }
             Err(error) if error.effect() == EffectOf::None => {
-                self.end_without_effect((id, open), error);
+                self.end_without_effect(id, open, error);
             }
             Err(Error::Poisoned) => answer_once(&mut open, Err(Error::Poisoned), &mut self.desk),
             // It may yet commit: the parts ask.
@@ -319,17 +323,17 @@ impl Core {
     /// The attempt ends without effect: nothing was decided, and nobody can decide it any more.
     fn give_up(&mut self, id: TransactionId, error: Error) {
         if let Some(open) = self.coordinations.close(id) {
-            self.end_without_effect((id, open), error);
+            self.end_without_effect(id, open, error);
         }
     }
 
-    fn end_without_effect(&mut self, (id, mut open): (TransactionId, Coordination), error: Error) {
+    fn end_without_effect(&mut self, id: TransactionId, mut open: Coordination, error: Error) {
         self.desk.stage(&self.node, id, Stage::Aborted);
-        self.tell_others((id, &open), Verdict::Aborted);
+        self.tell_others(id, &open, Verdict::Aborted);
         answer_once(&mut open, Err(error), &mut self.desk);
     }
 
-    fn tell_others(&mut self, (id, open): (TransactionId, &Coordination), verdict: Verdict) {
+    fn tell_others(&mut self, id: TransactionId, open: &Coordination, verdict: Verdict) {
         let keyspace = open.transaction.keyspace;
         for shard in open.others() {
             if let Some(group) = self.node.own_group(keyspace, shard) {

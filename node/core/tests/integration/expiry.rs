@@ -14,7 +14,7 @@ fn disagreeing(risen: bool) -> World {
         world.rise();
     }
     world.write(0, "forever", "1").unwrap();
-    world.write_for(0, ("k", "1"), HOUR_MS);
+    world.write_for(0, "k", "1", HOUR_MS);
     world.run(1_000);
     (world.ahead_ms[0], world.ahead_ms[1]) = (24 * HOUR_MS, 24 * HOUR_MS);
     world.run(3_000);
@@ -77,7 +77,7 @@ fn expired(planted: PlantedBugs) -> World {
     (0..ZONES).for_each(|node| world.restart(node));
     world.run(5_000);
     for number in 0..SESSIONS {
-        world.write_for(number % ZONES, (&format!("session-{number}"), "1"), 5_000);
+        world.write_for(number % ZONES, &format!("session-{number}"), "1", 5_000);
     }
     world.run(2_000);
     assert_eq!([0, 1, 2].map(|node| records(&world, node)), [SESSIONS; 3]);

@@ -44,7 +44,7 @@ fn text(text: &str) -> Bytes {
 }
 
 /// An acquisition, by its owner and the number of the attempt.
-fn attempt(name: &str, (owner, number): (u128, u64), wait: bool) -> LeaseAcquire {
+fn attempt(name: &str, owner: u128, number: u64, wait: bool) -> LeaseAcquire {
     LeaseAcquire {
         keyspace: KeyspaceId::DEFAULT,
         name: text(name),
@@ -82,7 +82,7 @@ impl World {
     fn start(&mut self, node: usize) {
         self.starts += 1;
         let policy = Policy::default();
-        let config = cores::config((node, self.starts), (1, NODES), (SHARDS, &policy));
+        let config = cores::config(node, self.starts, 1, NODES, SHARDS, &policy);
         let engine: Arc<dyn Engine> = self.engines[node].clone();
         self.cores[node] = Some(Core::open(config, engine, self.now()).unwrap());
     }
@@ -160,7 +160,7 @@ impl World {
     }
 
     fn acquire(&mut self, node: usize, name: &str, owner: u128, wait_ms: u64) -> u64 {
-        let acquire = attempt(name, (owner, 1), wait_ms > 0);
+        let acquire = attempt(name, owner, 1, wait_ms > 0);
         self.ask(node, Request::LeaseAcquire(acquire), wait_ms.max(1_000))
     }
 
@@ -315,7 +315,7 @@ fn a_request_whose_client_is_gone_waits_no_longer_and_the_next_one_gets_the_leas
     let node = (world.leader("a") + 1) % NODES;
     let gone = world.acquire(node, "a", 2, 20_000);
     let next = world.acquire(node, "a", 3, 20_000);
-    let left = world.withdraw(node, attempt("a", (2, 1), true));
+    let left = world.withdraw(node, attempt("a", 2, 1, true));
     assert_eq!(left, Err(Error::LeaseLost), "nothing was granted to it");
     assert_eq!(world.answer(gone), Some(Err(Error::LeaseHeld)));
     world.end(&holder);
@@ -330,7 +330,7 @@ fn a_lease_that_nobody_has_heard_of_ends_at_once() {
         let unheard = world.acquire(node, "a", 2, 0);
         let lease = world.granted(unheard);
         let next = world.acquire(node, "a", 3, 20_000);
-        let ended = world.withdraw(node, attempt("a", (2, 1), false));
+        let ended = world.withdraw(node, attempt("a", 2, 1, false));
         assert_eq!(ended, Ok(Response::LeaseEnded));
         let next = world.granted(next);
         assert!(next.token > lease.token);
@@ -344,11 +344,11 @@ fn a_lease_that_a_later_attempt_has_heard_of_stands() {
     let node = world.leader("a");
     let unheard = world.acquire(node, "a", 2, 0);
     let lease = world.granted(unheard);
-    let again = Request::LeaseAcquire(attempt("a", (2, 2), true));
+    let again = Request::LeaseAcquire(attempt("a", 2, 2, true));
     let heard = world.ask((node + 1) % NODES, again, 1_000);
     assert_eq!(world.granted(heard), lease);
     for number in [1, 2] {
-        let left = world.withdraw(node, attempt("a", (2, number), true));
+        let left = world.withdraw(node, attempt("a", 2, number, true));
         assert_eq!(left, Err(Error::LeaseLost), "attempt {number}");
     }
     let renewed = world.renew(node, &lease);
@@ -362,7 +362,7 @@ fn a_later_attempt_of_one_that_waits_takes_its_place() {
     let node = world.leader("a");
     let first = world.acquire(node, "a", 2, 20_000);
     let other = world.acquire(node, "a", 3, 20_000);
-    let again = Request::LeaseAcquire(attempt("a", (2, 2), true));
+    let again = Request::LeaseAcquire(attempt("a", 2, 2, true));
     let second = world.ask(node, again, 20_000);
     assert_eq!(world.answer(first), Some(Err(Error::LeaseHeld)));
     world.end(&holder);

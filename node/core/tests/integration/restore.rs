@@ -58,8 +58,11 @@ fn version(key: &str, value: Option<&str>, written_ms: u64) -> Effect {
 
 fn write(
     world: &mut World,
-    (node, keyspace, zone): (usize, KeyspaceId, u16),
-    (first, effects): (u64, Vec<Effect>),
+    node: usize,
+    keyspace: KeyspaceId,
+    zone: u16,
+    first: u64,
+    effects: Vec<Effect>,
     op_floor_ms: u64,
 ) -> Result<Received, Error> {
     let restored = Restored {
@@ -81,9 +84,9 @@ fn write(
 /// Sends versions to all zones, twice, and asks how far they have come.
 fn fill(world: &mut World, keyspace: KeyspaceId, zone: u16, effects: &[Effect]) -> Vec<u64> {
     for node in (0..ZONES).chain(0..ZONES) {
-        write(world, (node, keyspace, zone), (1, effects.to_vec()), 0).unwrap();
+        write(world, node, keyspace, zone, 1, effects.to_vec(), 0).unwrap();
     }
-    let mut received = |node| write(world, (node, keyspace, zone), (0, vec![]), 0).unwrap();
+    let mut received = |node| write(world, node, keyspace, zone, 0, vec![], 0).unwrap();
     (0..ZONES).map(|node| received(node).through).collect()
 }
 
@@ -154,12 +157,12 @@ fn a_keyspace_that_shows_the_newest_version_does_so_from_its_first_moment_and_ke
     };
     world.run(100);
     let floor = world.now().wall_ms;
-    write(&mut world, (1, id, 1), (0, vec![]), floor).unwrap();
+    write(&mut world, 1, id, 1, 0, vec![], floor).unwrap();
     world.run(100);
-    let early = write(&mut world, (1, id, 1), (0, vec![]), floor).unwrap();
+    let early = write(&mut world, 1, id, 1, 0, vec![], floor).unwrap();
     assert_eq!(early.op_floor_ms, 0, "it is not ready to serve");
     world.run(5_000);
-    let ready = write(&mut world, (1, id, 1), (0, vec![]), floor).unwrap();
+    let ready = write(&mut world, 1, id, 1, 0, vec![], floor).unwrap();
     assert_eq!(ready.op_floor_ms, floor);
     fill(&mut world, id, 3, &[version("k", None, 9)]);
     world.run(5_000);
@@ -182,10 +185,10 @@ fn a_retry_from_before_the_restore_is_told_that_its_outcome_is_unknown() {
     let id = begin(&mut world, "monday", Mode::Async).unwrap();
     let floor = world.now().wall_ms;
     for node in 0..ZONES {
-        write(&mut world, (node, id, 1), (0, vec![]), floor).unwrap();
+        write(&mut world, node, id, 1, 0, vec![], floor).unwrap();
     }
     world.run(100);
-    let told = write(&mut world, (2, id, 1), (0, vec![]), floor).unwrap();
+    let told = write(&mut world, 2, id, 1, 0, vec![], floor).unwrap();
     assert_eq!(told.op_floor_ms, floor);
     end(&mut world, id, false).unwrap();
     let op_id = OpId {
@@ -210,7 +213,7 @@ fn one_that_is_begun_again_or_given_up_leaves_nothing() {
     world.rise();
     let first = begin(&mut world, "monday", Mode::Async).unwrap();
     let second = begin(&mut world, "monday", Mode::Async).unwrap();
-    let late = write(&mut world, (0, first, 1), (0, vec![]), 0);
+    let late = write(&mut world, 0, first, 1, 0, vec![], 0);
     assert_eq!(late, Err(Error::KeyspaceNotFound));
     assert_eq!(end(&mut world, first, false), Err(Error::KeyspaceNotFound));
     end(&mut world, second, true).unwrap();
@@ -226,7 +229,7 @@ fn a_name_that_is_taken_and_a_keyspace_that_serves_are_left_alone() {
     assert_eq!(end(&mut world, id, false), Err(Error::KeyspaceExists));
     let living = world.keyspace(0);
     let versions = vec![version("k", Some("1"), 5)];
-    let refused = write(&mut world, (0, living, 1), (1, versions), 0);
+    let refused = write(&mut world, 0, living, 1, 1, versions, 0);
     assert_eq!(refused, Err(Error::KeyspaceNotFound));
     assert_eq!(end(&mut world, living, true), Err(Error::KeyspaceNotFound));
     assert!(

@@ -39,7 +39,7 @@ impl Node {
                 joins: false,
                 core_index: u32::try_from(index).unwrap(),
                 core_count: u32::try_from(CORES).unwrap(),
-                ..cores::config((0, 1), (1, 1), (SHARDS, &Policy::default()))
+                ..cores::config(0, 1, 1, 1, SHARDS, &Policy::default())
             };
             Core::open(config, engine.clone(), cores::now(1_000)).unwrap()
         };
@@ -119,7 +119,7 @@ impl Node {
         holding.lease
     }
 
-    fn put(&mut self, lease: &LeaseRef, (key, id): (&str, u128)) {
+    fn put(&mut self, lease: &LeaseRef, key: &str, id: u128) {
         let write = Write {
             keyspace: KeyspaceId::DEFAULT,
             key: key.to_owned().into(),
@@ -157,7 +157,7 @@ fn keys_vanish_with_a_lease_that_the_other_core_keeps() {
     let lease = node.acquire("a");
     let keys: Vec<String> = (0..16).map(|n| format!("k{n}")).collect();
     for (key, id) in keys.iter().zip(2..) {
-        node.put(&lease, (key, id));
+        node.put(&lease, key, id);
     }
     assert!(keys.iter().all(|key| node.is_live(key)));
     node.run(4_000);

@@ -30,7 +30,8 @@ pub(crate) fn key_to_wire(stamp: Stamp, log: Incarnation) -> Bytes {
 /// When the key was as it is shown, in the numbers of its shard's log; nothing for a key without a record, which may have
 /// been written and forgotten in between.
 pub(crate) fn span_to_wire(
-    (shard, log): (ShardId, Incarnation),
+    shard: ShardId,
+    log: Incarnation,
     stamp: Stamp,
     through: u64,
 ) -> Option<kv::HeldSpan> {
@@ -84,12 +85,14 @@ impl Scope<'_> {
     pub(crate) fn stamped(
         &self,
         get: kv::GetResponse,
-        (shard, stamp, held_through): (ShardId, Stamp, u64),
+        shard: ShardId,
+        stamp: Stamp,
+        held_through: u64,
     ) -> kv::GetResponse {
         let log = self.log_of(shard);
         kv::GetResponse {
             stamp: key_to_wire(stamp, log),
-            span: span_to_wire((shard, log), stamp, held_through),
+            span: span_to_wire(shard, log, stamp, held_through),
             ..get
         }
     }

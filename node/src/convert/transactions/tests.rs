@@ -24,7 +24,7 @@ fn catalog() -> Catalog {
 fn scoped<T>(check: impl FnOnce(Scope<'_>) -> T) -> T {
     let catalog = catalog();
     check(
-        Scope::find(&catalog, "", (ZoneId(1), 0))
+        Scope::find(&catalog, "", ZoneId(1), 0)
             .unwrap()
             .by(Rights::all()),
     )
@@ -212,7 +212,7 @@ fn catalog_of_incarnations(nonce: u64) -> Catalog {
 /// What a comparison with a stamp of index 40 of one incarnation, and one of a range, come to in another.
 fn understood(given_by: &Catalog, here: &Catalog) -> (Stamp, u128) {
     let scope = |catalog| {
-        Scope::find(catalog, "", (ZoneId(1), 0))
+        Scope::find(catalog, "", ZoneId(1), 0)
             .unwrap()
             .by(Rights::all())
     };

@@ -9,19 +9,19 @@ use crate::redis::reply::Reply;
 use crate::redis::view::View;
 
 pub(super) fn expire(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    limit(view, words, (Unit::SECONDS, "expire"))
+    limit(view, words, Unit::SECONDS, "expire")
 }
 
 pub(super) fn pexpire(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    limit(view, words, (Unit::MILLISECONDS, "pexpire"))
+    limit(view, words, Unit::MILLISECONDS, "pexpire")
 }
 
 pub(super) fn expireat(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    limit(view, words, (Unit::SECONDS_SINCE_1970, "expireat"))
+    limit(view, words, Unit::SECONDS_SINCE_1970, "expireat")
 }
 
 pub(super) fn pexpireat(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    limit(view, words, (Unit::MILLISECONDS_SINCE_1970, "pexpireat"))
+    limit(view, words, Unit::MILLISECONDS_SINCE_1970, "pexpireat")
 }
 
 pub(super) fn persist(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
@@ -83,7 +83,7 @@ impl When {
     }
 }
 
-fn limit(view: &mut View, words: Words<'_>, (unit, command): (Unit, &str)) -> Result<Reply, Reply> {
+fn limit(view: &mut View, words: Words<'_>, unit: Unit, command: &str) -> Result<Reply, Reply> {
     let whens = When::read(words.from(3))?;
     let at_ms = unit.at_ms(words.at(2), view.now_ms)?;
     let at_ms = at_ms.ok_or_else(|| refusals::expire_time(command))?;
@@ -106,7 +106,7 @@ fn limit(view: &mut View, words: Words<'_>, (unit, command): (Unit, &str)) -> Re
 const ABSENT: i64 = -2;
 const LASTING: i64 = -1;
 
-fn time(view: &mut View, words: Words<'_>, (from_ms, ms): (u64, u64)) -> Result<Reply, Reply> {
+fn time(view: &mut View, words: Words<'_>, from_ms: u64, ms: u64) -> Result<Reply, Reply> {
     let Some(found) = view.metadata(words.key())? else {
         return Ok(Reply::Number(ABSENT));
     };
@@ -118,17 +118,17 @@ fn time(view: &mut View, words: Words<'_>, (from_ms, ms): (u64, u64)) -> Result<
 }
 
 pub(super) fn ttl(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    time(view, words, (view.now_ms, 1000))
+    time(view, words, view.now_ms, 1000)
 }
 
 pub(super) fn pttl(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    time(view, words, (view.now_ms, 1))
+    time(view, words, view.now_ms, 1)
 }
 
 pub(super) fn expiretime(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    time(view, words, (0, 1000))
+    time(view, words, 0, 1000)
 }
 
 pub(super) fn pexpiretime(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
-    time(view, words, (0, 1))
+    time(view, words, 0, 1)
 }

@@ -43,7 +43,7 @@ impl Setting {
     pub(in crate::redis) fn read(words: Words<'_>, now_ms: u64) -> Result<(Self, &Bytes), Reply> {
         let name = words.at(0);
         let timed = |unit, command| {
-            let at_ms = time(unit, words.at(2), (command, now_ms))?;
+            let at_ms = time(unit, words.at(2), command, now_ms)?;
             let setting = Self {
                 expires_at_ms: Some(at_ms),
                 ..Self::PLAIN
@@ -93,7 +93,7 @@ impl Setting {
             if setting.keeps_time {
                 return Err(refusals::syntax());
             }
-            setting.expires_at_ms = Some(time(unit, given, ("set", now_ms))?);
+            setting.expires_at_ms = Some(time(unit, given, "set", now_ms)?);
         }
         Ok(setting)
     }
@@ -129,11 +129,7 @@ pub(super) fn condition<'a>(
 }
 
 /// A point in time that a value is given; it is after 1970, and may be past.
-pub(super) fn time(
-    unit: Unit,
-    argument: &[u8],
-    (command, now_ms): (&str, u64),
-) -> Result<u64, Reply> {
+pub(super) fn time(unit: Unit, argument: &[u8], command: &str, now_ms: u64) -> Result<u64, Reply> {
     let refused = || refusals::expire_time(command);
     if crate::redis::arguments::number(argument)? <= 0 {
         return Err(refused());

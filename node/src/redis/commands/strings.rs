@@ -51,7 +51,7 @@ pub(super) fn getex(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
         return Ok(Reply::Nothing);
     };
     if let Some(timed) = timed {
-        let time = |(unit, given): (Unit, &Bytes)| set::time(unit, given, ("getex", view.now_ms));
+        let time = |(unit, given): (Unit, &Bytes)| set::time(unit, given, "getex", view.now_ms);
         let at_ms = timed.map(time).transpose()?;
         if found.expires_at_ms != at_ms {
             view.expire(words.key(), found.clone(), at_ms);

@@ -62,8 +62,8 @@ impl Session {
         };
         let mut done = Ok(());
         match listens {
-            Listens::Begin => done = self.subscribe(&mut own, (topic, names), confirm),
-            Listens::End => unsubscribe(&mut own, (topic, names), confirm),
+            Listens::Begin => done = self.subscribe(&mut own, topic, names, confirm),
+            Listens::End => unsubscribe(&mut own, topic, names, confirm),
         }
         self.subscribed = Some(own).filter(|own| !own.names.is_empty());
         done
@@ -85,7 +85,8 @@ impl Session {
     fn subscribe(
         &self,
         own: &mut Subscribed,
-        (topic, names): (Topic, &[Bytes]),
+        topic: Topic,
+        names: &[Bytes],
         confirm: impl Fn(Reply, usize),
     ) -> Result<(), Reply> {
         self.may_listen_to_all(topic, names)?;
@@ -97,7 +98,7 @@ impl Session {
             )));
         }
         for name in names.iter().map(|name| Bytes::copy_from_slice(name)) {
-            all.add((topic, name.clone()), own.id, own.listener.clone());
+            all.add(topic, name.clone(), own.id, own.listener.clone());
             own.names.insert((topic, name.clone()), self.database);
             confirm(Reply::Bulk(name), own.names.len());
         }
@@ -108,14 +109,17 @@ impl Session {
         rights::check_offered(&self.door.service)?;
         names
             .iter()
-            .try_for_each(|name| self.may_listen(self.database, (topic, name)))
+            .try_for_each(|name| self.may_listen(self.database, topic, name))
     }
 
-    fn may_listen(&self, database: usize, name: (Topic, &[u8])) -> Result<(), Reply> {
+    fn may_listen(&self, database: usize, topic: Topic, name: &[u8]) -> Result<(), Reply> {
         let keyspace = self.door.keyspace(database).unwrap_or_default();
         rights::judge(
-            (&self.door.service, keyspace),
-            (&self.bearer.rights(), Right::Read),
+            &self.door.service,
+            keyspace,
+            &self.bearer.rights(),
+            Right::Read,
+            topic,
             name,
         )
     }
@@ -128,7 +132,7 @@ impl Session {
             return ControlFlow::Break(());
         }
         for ((topic, name), database) in self.subscribed.iter().flat_map(|own| &own.names) {
-            if let Err(refusal) = self.may_listen(*database, (*topic, name)) {
+            if let Err(refusal) = self.may_listen(*database, *topic, name) {
                 self.say(&refusal);
                 return ControlFlow::Break(());
             }
@@ -219,7 +223,8 @@ impl Session {
 /// Without names: of all.
 fn unsubscribe(
     own: &mut Subscribed,
-    (topic, names): (Topic, &[Bytes]),
+    topic: Topic,
+    names: &[Bytes],
     confirm: impl Fn(Reply, usize),
 ) {
     let mut ending: Vec<_> = names.iter().map(|name| (topic, name.clone())).collect();

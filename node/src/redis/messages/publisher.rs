@@ -47,9 +47,12 @@ impl Publisher {
     ) -> Result<Reply, Reply> {
         rights::check_offered(&self.service)?;
         rights::judge(
-            (&self.service, &self.keyspace),
-            (&self.rights, Right::Write),
-            (Topic::Channel, channel),
+            &self.service,
+            &self.keyspace,
+            &self.rights,
+            Right::Write,
+            Topic::Channel,
+            channel,
         )?;
         // Copies: a few bytes that wait would keep all that was read with them.
         let message = Published {

@@ -27,9 +27,12 @@ pub(super) fn check_offered(service: &KvService) -> Result<(), Reply> {
 
 /// A pattern is judged by all names that begin as it does.
 pub(super) fn judge(
-    (service, keyspace): (&KvService, &str),
-    (rights, right): (&Rights, Right),
-    (topic, name): (Topic, &[u8]),
+    service: &KvService,
+    keyspace: &str,
+    rights: &Rights,
+    right: Right,
+    topic: Topic,
+    name: &[u8],
 ) -> Result<(), Reply> {
     if name.len() > CHANNEL_BYTES_MAX {
         return Err(Reply::error(format!(
@@ -38,7 +41,7 @@ pub(super) fn judge(
     }
     let catalog = service.calls.shared.catalog();
     let verdict = match (catalog.keyspace_named(keyspace), topic) {
-        (None, _) => rights.judge_named(&catalog, (right, keyspace)),
+        (None, _) => rights.judge_named(&catalog, right, keyspace),
         (Some(keyspace), Topic::Channel) => rights.judge(right, What::Key(keyspace, name)),
         (Some(keyspace), Topic::Pattern) => {
             let from = pattern::prefix(name);

@@ -39,7 +39,8 @@ impl Redis {
             Asker::new(
                 service,
                 name,
-                (Arc::new(Rights::all().clone()), self.patience),
+                Arc::new(Rights::all().clone()),
+                self.patience,
             )
         })
     }

@@ -41,7 +41,7 @@ fn play(call: &Call, run: &Rc<Run>) -> mlua::Result<Reply> {
     run.limit_heap(&lua)?;
     let watching = Rc::clone(run);
     lua.set_interrupt(move |_| watching.step().map(|()| VmState::Continue));
-    let scope = scope(&lua, (call, run))?;
+    let scope = scope(&lua, call, run)?;
     let script = lua.load(&call.script.code[..]).set_name("@user_script");
     let script = script.set_mode(ChunkMode::Binary).set_environment(scope);
     let protected: Function = lua.globals().get("pcall")?;
@@ -65,7 +65,7 @@ fn play(call: &Call, run: &Rc<Run>) -> mlua::Result<Reply> {
 }
 
 /// All names that a script knows.
-fn scope(lua: &Lua, (call, run): (&Call, &Rc<Run>)) -> mlua::Result<Table> {
+fn scope(lua: &Lua, call: &Call, run: &Rc<Run>) -> mlua::Result<Table> {
     static PRELUDE: LazyLock<Vec<u8>> =
         LazyLock::new(|| compiled(include_bytes!("prelude.lua")).unwrap_or_default());
     let texts = |words: &[Bytes]| {

@@ -40,7 +40,7 @@ pub(super) fn library(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
             if values.len() == REDIS_SCRIPT_ARGUMENTS_MAX {
                 return Err(mlua::Error::runtime("too many return values at once"));
             }
-            values.push(read((lua, &own), &mut rest, READ_DEPTH_MAX)?);
+            values.push(read(lua, &own, &mut rest, READ_DEPTH_MAX)?);
         }
         Ok(MultiValue::from_vec(values))
     };
@@ -62,7 +62,7 @@ fn head(out: &mut Vec<u8>, length: usize, marks: [Option<u8>; 3]) {
 }
 
 /// A mark that holds a small length itself, if it is one.
-fn small(out: &mut Vec<u8>, length: usize, (mark, most): (u8, u8)) -> bool {
+fn small(out: &mut Vec<u8>, length: usize, mark: u8, most: u8) -> bool {
     let length = u8::try_from(length).ok().filter(|length| *length <= most);
     out.extend(length.map(|length| mark | length));
     length.is_some()
@@ -77,7 +77,7 @@ fn write(out: &mut Buffer<'_>, value: &Value, depth: usize) -> mlua::Result<()> 
         Value::Number(number) => write_number(*number, &mut header),
         Value::String(text) => {
             let text = text.as_bytes();
-            if !small(&mut header, text.len(), (0xa0, 31)) {
+            if !small(&mut header, text.len(), 0xa0, 31) {
                 head(
                     &mut header,
                     text.len(),
@@ -147,7 +147,7 @@ fn write_table(out: &mut Buffer<'_>, table: &Table, depth: usize) -> mlua::Resul
     let is_array = greatest == Some(length);
     let (fixed, wide) = if is_array { (0x90, 0xdc) } else { (0x80, 0xde) };
     let mut header = Vec::new();
-    if !small(&mut header, length, (fixed, 15)) {
+    if !small(&mut header, length, fixed, 15) {
         head(&mut header, length, [None, Some(wide), Some(wide + 1)]);
     }
     out.push(&header)?;
@@ -182,7 +182,7 @@ fn length(rest: &mut &[u8], width: usize) -> mlua::Result<usize> {
     usize::try_from(unsigned(rest, width)?).map_err(|_too_long| bad())
 }
 
-fn read((lua, run): (&Lua, &Run), rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
+fn read(lua: &Lua, run: &Run, rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
     run.step()?;
     let depth = depth.checked_sub(1).ok_or_else(bad)?;
     let mark = bytes(rest, 1)?.first().copied().unwrap_or(0xc1);
@@ -190,8 +190,8 @@ fn read((lua, run): (&Lua, &Run), rest: &mut &[u8], depth: usize) -> mlua::Resul
     let width = |first: u8| 1_usize << (mark - first);
     Ok(match mark {
         0..=0x7f => Value::Number(mark.into()),
-        0x80..=0x8f => read_map((lua, run), rest, (low(0x0f), depth))?,
-        0x90..=0x9f => read_list((lua, run), rest, (low(0x0f), depth))?,
+        0x80..=0x8f => read_map(lua, run, rest, low(0x0f), depth)?,
+        0x90..=0x9f => read_list(lua, run, rest, low(0x0f), depth)?,
         0xa0..=0xbf => text(lua, rest, low(0x1f))?,
         0xc0 => Value::Nil,
         0xc2 | 0xc3 => Value::Boolean(mark == 0xc3),
@@ -216,11 +216,11 @@ fn read((lua, run): (&Lua, &Run), rest: &mut &[u8], depth: usize) -> mlua::Resul
         }
         0xdc | 0xdd => {
             let length = length(rest, 2 * width(0xdc))?;
-            read_list((lua, run), rest, (length, depth))?
+            read_list(lua, run, rest, length, depth)?
         }
         0xde | 0xdf => {
             let length = length(rest, 2 * width(0xde))?;
-            read_map((lua, run), rest, (length, depth))?
+            read_map(lua, run, rest, length, depth)?
         }
         0xe0..=0xff => Value::Number(mark.cast_signed().into()),
         0xc1 | 0xc7..=0xc9 | 0xd4..=0xd8 => return Err(bad()),
@@ -232,26 +232,30 @@ fn text(lua: &Lua, rest: &mut &[u8], length: usize) -> mlua::Result<Value> {
 }
 
 fn read_list(
-    (lua, run): (&Lua, &Run),
+    lua: &Lua,
+    run: &Run,
     rest: &mut &[u8],
-    (count, depth): (usize, usize),
+    count: usize,
+    depth: usize,
 ) -> mlua::Result<Value> {
     let table = lua.create_table()?;
     for place in 1..=count {
-        table.raw_set(place, read((lua, run), rest, depth)?)?;
+        table.raw_set(place, read(lua, run, rest, depth)?)?;
     }
     Ok(Value::Table(table))
 }
 
 fn read_map(
-    (lua, run): (&Lua, &Run),
+    lua: &Lua,
+    run: &Run,
     rest: &mut &[u8],
-    (count, depth): (usize, usize),
+    count: usize,
+    depth: usize,
 ) -> mlua::Result<Value> {
     let table = lua.create_table()?;
     for _ in 0..count {
-        let key = read((lua, run), rest, depth)?;
-        table.raw_set(key, read((lua, run), rest, depth)?)?;
+        let key = read(lua, run, rest, depth)?;
+        table.raw_set(key, read(lua, run, rest, depth)?)?;
     }
     Ok(Value::Table(table))
 }

@@ -54,9 +54,7 @@ impl AdminService {
             ZoneId::GLOBAL => ZoneId::GLOBAL.to_string(),
             _ => shared.zone_name.clone(),
         };
-        let rows = sums
-            .iter()
-            .map(|(to, sum)| row(&subject, (&from, *to), sum));
+        let rows = sums.iter().map(|(to, sum)| row(&subject, &from, *to, sum));
         Ok(rows.collect())
     }
 }
@@ -89,7 +87,7 @@ impl Sum {
     }
 }
 
-fn row(subject: &Subject, (from, to): (&str, ZoneId), lag: &Sum) -> pb::LagRow {
+fn row(subject: &Subject, from: &str, to: ZoneId, lag: &Sum) -> pb::LagRow {
     let to = subject.catalog.zones.get(&to);
     let bound = subject.policy.max_lag_ms;
     pb::LagRow {

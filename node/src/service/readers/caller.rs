@@ -32,10 +32,10 @@ impl Caller {
     pub(super) fn scope<'a>(
         &'a self,
         service: &KvService,
-        (catalog, keyspace): (&'a Catalog, &str),
+        catalog: &'a Catalog,
+        keyspace: &str,
     ) -> Result<Scope<'a>, Failure> {
         let shared = &service.calls.shared;
-        let here = (shared.zone, shared.clock.times());
-        Ok(Scope::find(catalog, keyspace, here)?.by(&self.rights))
+        Ok(Scope::find(catalog, keyspace, shared.zone, shared.clock.times())?.by(&self.rights))
     }
 }

@@ -65,7 +65,7 @@ impl Readers for ReadersService {
         request: Request<kv::PartReadRequest>,
     ) -> Result<Response<kv::PartReadResponse>, Status> {
         let (caller, asked) = self.admit(request)?;
-        let page = page::read((&self.kv, &self.pace), &caller, &asked).await;
+        let page = page::read(&self.kv, &self.pace, &caller, &asked).await;
         size::answer(page, caller.answer_bytes_max, size::none)
     }
 

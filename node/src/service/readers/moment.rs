@@ -16,6 +16,7 @@ use crate::calls::Ask;
 use crate::convert::scope::Scope;
 use crate::convert::{Failure, views};
 use crate::cores::Kind;
+use crate::service::CallContext;
 use crate::service::KvService;
 
 pub(super) async fn open(
@@ -24,7 +25,7 @@ pub(super) async fn open(
     asked: &kv::PartsOpenRequest,
 ) -> Result<kv::PartsOpenResponse, Failure> {
     let catalog = service.calls.shared.catalog();
-    let scope = caller.scope(service, (&catalog, &asked.keyspace))?;
+    let scope = caller.scope(service, &catalog, &asked.keyspace)?;
     scope
         .rights
         .judge(Right::Read, What::Part(scope.keyspace))?;
@@ -36,7 +37,7 @@ pub(super) async fn open(
         ..kv::Moment::default()
     };
     if !asked.any_time {
-        fix(service, (caller, &scope), &mut moment).await?;
+        fix(service, caller, &scope, &mut moment).await?;
     }
     let pins = scope
         .view(&moment.view)
@@ -44,7 +45,7 @@ pub(super) async fn open(
         .unwrap_or_default();
     let nearest = |shard: u16| {
         let pinned = pins.get(usize::from(shard)).copied();
-        nearest(service, &scope, (ShardId(shard), pinned)).unwrap_or_default()
+        nearest(service, &scope, ShardId(shard), pinned).unwrap_or_default()
     };
     Ok(kv::PartsOpenResponse {
         nodes: (0..scope.keyspace.shards).map(nearest).collect(),
@@ -54,7 +55,8 @@ pub(super) async fn open(
 
 async fn fix(
     service: &KvService,
-    (caller, scope): (&Caller, &Scope<'_>),
+    caller: &Caller,
+    scope: &Scope<'_>,
     moment: &mut kv::Moment,
 ) -> Result<(), Failure> {
     let shown = service.calls.mirror_shown(scope.keyspace, caller.timeout);
@@ -62,7 +64,13 @@ async fn fix(
         (moment.generation, moment.time_ms) = (shown.generation, shown.cut_ms);
         return Ok(());
     }
-    let opened = service.open_view(&scope.keyspace.name, (&caller.rights, caller.timeout));
+    let opened = service.open_view(
+        &scope.keyspace.name,
+        CallContext {
+            rights: &caller.rights,
+            timeout: caller.timeout,
+        },
+    );
     (moment.view, moment.time_ms) = (opened.await?.view, scope.times.wall_ms);
     Ok(())
 }
@@ -71,7 +79,8 @@ async fn fix(
 fn nearest(
     service: &KvService,
     scope: &Scope<'_>,
-    (shard, pinned): (ShardId, Option<NodeId>),
+    shard: ShardId,
+    pinned: Option<NodeId>,
 ) -> Option<String> {
     let (catalog, keyspace) = (scope.catalog, scope.keyspace.id);
     let group = catalog.serving(keyspace, shard, scope.zone);
@@ -98,7 +107,7 @@ pub(super) async fn keep(
     asked: &kv::PartsKeepRequest,
 ) -> Result<kv::PartsKeepResponse, Failure> {
     let catalog = service.calls.shared.catalog();
-    let scope = caller.scope(service, (&catalog, &asked.keyspace))?;
+    let scope = caller.scope(service, &catalog, &asked.keyspace)?;
     let verdict = scope
         .rights
         .judge(Right::Read, What::Part(scope.keyspace))?;

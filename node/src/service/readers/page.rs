@@ -27,12 +27,13 @@ use crate::service::size::{ENVELOPE_BYTES, Page};
 type Keys = Vec<(Bytes, SiblingSet)>;
 
 pub(super) async fn read(
-    (service, pace): (&KvService, &Pace),
+    service: &KvService,
+    pace: &Pace,
     caller: &Caller,
     asked: &kv::PartReadRequest,
 ) -> Result<kv::PartReadResponse, Failure> {
     let catalog = service.calls.shared.catalog();
-    let scope = caller.scope(service, (&catalog, &asked.keyspace))?;
+    let scope = caller.scope(service, &catalog, &asked.keyspace)?;
     let Some((ask, level)) = ask(&scope, asked)? else {
         return Ok(kv::PartReadResponse::default());
     };
@@ -46,7 +47,7 @@ pub(super) async fn read(
     };
     let read = keys.len() * PART_ROW_BYTES;
     let room = Page::new(caller.answer_bytes_max, KEY_SIZE_BYTES_MAX + ENVELOPE_BYTES);
-    let page = page_of((keys, more), scope.shows(), room);
+    let page = page_of(keys, more, scope.shows(), room);
     turn.took(read + page.encoded_len());
     Ok(if asked.keys_only {
         without_values(page)
@@ -113,7 +114,7 @@ fn failure(scope: &Scope<'_>, level: ReadLevel, error: Error) -> Failure {
     }
 }
 
-fn page_of((keys, more): (Keys, bool), shows: Conflicts, mut room: Page) -> kv::PartReadResponse {
+fn page_of(keys: Keys, more: bool, shows: Conflicts, mut room: Page) -> kv::PartReadResponse {
     let last = keys.last().filter(|_| more);
     let mut next = last.map(|(key, _)| Bytes::from([key, &[0][..]].concat()));
     let mut rows = Vec::with_capacity(keys.len());

@@ -34,19 +34,19 @@ pub(super) async fn tell(
 ) -> Result<kv::TouchedResponse, Failure> {
     let arrived = Instant::now();
     let catalog = service.calls.shared.catalog();
-    let scope = caller.scope(service, (&catalog, &asked.keyspace))?;
+    let scope = caller.scope(service, &catalog, &asked.keyspace)?;
     judge(&scope, &asked.prefix)?;
     if catalog.level < Level::CACHES {
         return Err(Failure::caches_wait());
     }
     if let Some(after) = positions_in(&scope, &asked.revision) {
         let wait = Duration::from_millis(asked.wait_ms.into()).min(TOUCHED_WAIT_MAX);
-        wait_for_change(service, (&scope, &after), wait.min(caller.timeout / 2)).await?;
+        wait_for_change(service, &scope, &after, wait.min(caller.timeout / 2)).await?;
     }
     let waited = arrived.elapsed();
     // The keyspace may be another one by now.
     let catalog = service.calls.shared.catalog();
-    let scope = caller.scope(service, (&catalog, &asked.keyspace))?;
+    let scope = caller.scope(service, &catalog, &asked.keyspace)?;
     let asks = asks(&scope, asked, judge(&scope, &asked.prefix)?);
     let answers = service
         .calls
@@ -59,7 +59,7 @@ pub(super) async fn tell(
     });
     Ok(kv::TouchedResponse {
         waited_ms: u32::try_from(waited.as_millis()).unwrap_or(0),
-        ..together((&scope, caller), touched.collect::<Result<_, _>>()?)
+        ..together(&scope, caller, touched.collect::<Result<_, _>>()?)
     })
 }
 
@@ -96,7 +96,8 @@ fn positions_in(scope: &Scope<'_>, revision: &[u8]) -> Option<Positions> {
 
 async fn wait_for_change(
     service: &KvService,
-    (scope, after): (&Scope<'_>, &Positions),
+    scope: &Scope<'_>,
+    after: &Positions,
     wait: Duration,
 ) -> Result<(), Failure> {
     let pause = sleep(wait.min(TOUCHED_PAUSE_PER_SHARD * u32::from(scope.keyspace.shards)));
@@ -162,10 +163,7 @@ fn asks(scope: &Scope<'_>, asked: &kv::TouchedRequest, verdict: Verdict) -> Vec<
 }
 
 /// What the shards have said, as far as one message holds it.
-fn together(
-    (scope, caller): (&Scope<'_>, &Caller),
-    touched: Vec<TouchedKeys>,
-) -> kv::TouchedResponse {
+fn together(scope: &Scope<'_>, caller: &Caller, touched: Vec<TouchedKeys>) -> kv::TouchedResponse {
     let positions = shards(scope).zip(touched.iter().map(|one| one.through));
     let revision = revision_of(scope, &positions.collect());
     let mut room = Page::new(caller.answer_bytes_max, revision.len() + ENVELOPE_BYTES);

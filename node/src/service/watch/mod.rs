@@ -80,7 +80,8 @@ impl KvService {
         let scope = Scope::find(
             &catalog,
             &request.keyspace,
-            (self.calls.shared.zone, self.calls.shared.clock.times()),
+            self.calls.shared.zone,
+            self.calls.shared.clock.times(),
         )?;
         let selection = selection(request.keys)?;
         let judge = judgement(scope.keyspace, &selection);

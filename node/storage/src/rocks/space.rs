@@ -115,7 +115,7 @@ impl Space {
             return Ok(());
         }
         let (room, reserve_bytes) = (Room::of(&self.path)?, self.reserve_bytes);
-        let credit = grant(room, (reserve_bytes, self.amplification), bytes)?;
+        let credit = grant(room, reserve_bytes, self.amplification, bytes)?;
         self.credit_bytes.store(credit, Ordering::Relaxed);
         Ok(())
     }
@@ -132,7 +132,8 @@ impl Space {
 /// The credit left after a write of `bytes`, or the refusal.
 fn grant(
     room: Room,
-    (reserve_bytes, amplification): (u64, u64),
+    reserve_bytes: u64,
+    amplification: u64,
     bytes: u64,
 ) -> Result<u64, StorageError> {
     let reserve_bytes = room.reserve_bytes(reserve_bytes);
@@ -162,14 +163,14 @@ mod tests {
     #[test]
     fn a_roomy_disk_grants_the_largest_credit() {
         assert_eq!(
-            grant(room(50 * GIB), (GIB, AMPLIFICATION), 100),
+            grant(room(50 * GIB), GIB, AMPLIFICATION, 100),
             Ok(CREDIT_BYTES_MAX)
         );
     }
 
     #[test]
     fn credit_shrinks_as_the_reserve_comes_near() {
-        assert_eq!(grant(room(GIB + 8_000), (GIB, AMPLIFICATION), 100), Ok(900));
+        assert_eq!(grant(room(GIB + 8_000), GIB, AMPLIFICATION, 100), Ok(900));
     }
 
     #[test]
@@ -178,9 +179,9 @@ mod tests {
             free_bytes: GIB + 80,
             reserve_bytes: GIB,
         };
-        assert_eq!(grant(room(GIB + 80), (GIB, AMPLIFICATION), 100), Err(full));
-        assert!(grant(room(0), (GIB, AMPLIFICATION), 1).is_err());
-        assert!(grant(room(0), (0, AMPLIFICATION), 1).is_err());
+        assert_eq!(grant(room(GIB + 80), GIB, AMPLIFICATION, 100), Err(full));
+        assert!(grant(room(0), GIB, AMPLIFICATION, 1).is_err());
+        assert!(grant(room(0), 0, AMPLIFICATION, 1).is_err());
     }
 
     #[test]
@@ -212,11 +213,11 @@ mod tests {
             free_bytes: 40 << 20,
             total_bytes: 64 << 20,
         };
-        assert!(grant(small, (GIB, AMPLIFICATION), 100).is_ok());
+        assert!(grant(small, GIB, AMPLIFICATION, 100).is_ok());
         let nearly_full = Room {
             free_bytes: 8 << 20,
             total_bytes: 64 << 20,
         };
-        assert!(grant(nearly_full, (GIB, AMPLIFICATION), 100).is_err());
+        assert!(grant(nearly_full, GIB, AMPLIFICATION, 100).is_err());
     }
 }

@@ -115,7 +115,7 @@ fn even(look: &Look, opened: &Opened, reading: &ReadingArgs) -> Result<(), Refus
         return Ok(());
     };
     let width = survey.columns.len();
-    let mut doubt = uneven((found, width), look.writing.delimiter);
+    let mut doubt = uneven(found, width, look.writing.delimiter);
     if width < 2 {
         let below_title = doubt.or(&["--skip", &(line - 1).to_string()]);
         doubt = unparted(below_title, opened.sample());

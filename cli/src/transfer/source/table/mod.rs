@@ -172,7 +172,7 @@ impl Table {
         let least = self.rest.map_or(width, |from| from + 1);
         let mut more = row.fields.iter().skip(width);
         if found < least || (self.rest.is_none() && more.any(|field| !field.is_blank())) {
-            return Err(uneven((found, width), self.writing.delimiter));
+            return Err(uneven(found, width, self.writing.delimiter));
         }
         let first = row.fields.first().filter(|field| !field.is_quoted);
         if first.is_some_and(|first| first.text.starts_with(&[END_OF_EXPORT])) {

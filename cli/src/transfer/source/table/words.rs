@@ -26,7 +26,7 @@ pub(super) fn quoted(text: &str) -> String {
 }
 
 /// What to do about a row that has more or fewer fields than there are columns.
-pub(super) fn uneven((found, width): (usize, usize), delimited_by: u8) -> Doubt {
+pub(super) fn uneven(found: usize, width: usize, delimited_by: u8) -> Doubt {
     let what = format!("expected {width} fields as in the first line, but found {found}");
     let by = delimiter(delimited_by);
     if found > width && width >= 2 {

@@ -22,7 +22,8 @@ use meridian_causal::ZoneId;
 pub(super) fn promote(
     catalog: &mut Catalog,
     old: &Keyspace,
-    (zone, force): (ZoneId, bool),
+    zone: ZoneId,
+    force: bool,
     nonce: u64,
 ) -> Result<Response, Error> {
     if let Some(done) = asked_again(old, zone) {

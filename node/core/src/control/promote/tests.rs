@@ -30,7 +30,7 @@ fn catalog(mode: Mode) -> Catalog {
         mode,
         ..Policy::default()
     };
-    placement::found(&seed, (2, policy), 7, [0; 32], 9).unwrap()
+    placement::found(&seed, 2, policy, 7, [0; 32], 9).unwrap()
 }
 
 fn ask(catalog: &mut Catalog, ask: AlterAsk) -> Result<Response, Error> {

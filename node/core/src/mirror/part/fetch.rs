@@ -24,25 +24,26 @@ const WAIT_MS: u64 = 50;
 const RETRY_MS: u64 = 200;
 
 impl Mirrors {
-    pub(in crate::mirror) fn tick_parts(&mut self, around: (&Node, &Groups)) -> Vec<Question> {
+    pub(in crate::mirror) fn tick_parts(&mut self, node: &Node, groups: &Groups) -> Vec<Question> {
         let parts: Vec<(KeyspaceId, ShardId)> = self.parts.keys().copied().collect();
         let pages = parts.into_iter();
         pages
-            .filter_map(|place| self.next_page(around, place))
+            .filter_map(|place| self.next_page(node, groups, place))
             .collect()
     }
 
     /// Asks for the next page of a shard, if one is wanted.
     pub(super) fn next_page(
         &mut self,
-        (node, groups): (&Node, &Groups),
+        node: &Node,
+        groups: &Groups,
         place: (KeyspaceId, ShardId),
     ) -> Option<Question> {
         let now = node.now;
         let asking = self.parts.values().filter(|part| part.asking).count();
         let is_fresh = |part: &Part| part.newest().is_none() && part.open_order().is_some();
         let is_fresh = self.parts.get(&place).is_some_and(is_fresh);
-        let base = is_fresh.then(|| self.base_of((node, groups), place));
+        let base = is_fresh.then(|| self.base_of(node, groups, place));
         let base = base.flatten();
         let part = self.parts.get_mut(&place)?;
         if asking >= MIRROR_FETCHES_MAX
@@ -87,7 +88,8 @@ impl Mirrors {
     pub(in crate::mirror) fn page_arrived(
         &mut self,
         node: &Node,
-        (place, view): ((KeyspaceId, ShardId), u64),
+        place: (KeyspaceId, ShardId),
+        view: u64,
         result: Result<Response, Error>,
     ) {
         let now = node.now;

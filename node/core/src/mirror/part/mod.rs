@@ -21,7 +21,7 @@ use crate::api::mirror::{MirrorPage, Order, PartReport};
 use crate::api::output::Stage;
 use crate::api::transaction::TransactionId;
 use crate::catalog::mirrors::{has_mirror, mirror_node, zones_to_mirror};
-use crate::desk::{Lent, Question};
+use crate::desk::{Desk, Question};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, ShardId};
 use crate::node::Node;
@@ -191,11 +191,17 @@ impl Mirrors {
     pub(crate) fn receive(
         &mut self,
         node: &Node,
-        (keyspace, shard): (KeyspaceId, ShardId),
-        (order, pointed): (Option<Order>, u64),
+        keyspace: KeyspaceId,
+        shard: ShardId,
+        order: Option<Order>,
+        pointed: u64,
     ) -> Result<InnerResponse, Error> {
-        let own = (node.zone(), node.config.node);
-        let is_own = has_mirror(&node.catalog, (keyspace, shard), own);
+        let is_own = has_mirror(
+            &node.catalog,
+            (keyspace, shard),
+            node.zone(),
+            node.config.node,
+        );
         if !is_own || !node.mirrors(keyspace) || !self.loaded {
             return Err(Error::NotAdmitted);
         }
@@ -227,9 +233,9 @@ impl Mirrors {
     /// Parts that other nodes have taken over go, once nobody reads them any more: their records.
     pub(super) fn drop_left(&mut self, node: &Node) -> Vec<Range> {
         let now = node.now;
-        let own = (node.zone(), node.config.node);
+        let (own_zone, own_node) = (node.zone(), node.config.node);
         let is_gone = |place: &(KeyspaceId, ShardId), part: &mut Part| {
-            if has_mirror(&node.catalog, *place, own) {
+            if has_mirror(&node.catalog, *place, own_zone, own_node) {
                 part.left_at = None;
                 return false;
             }
@@ -274,7 +280,8 @@ impl Mirrors {
     /// What was to be written is: the next pages are asked for.
     pub(super) fn settle_parts(
         &mut self,
-        (node, desk): Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         groups: &Groups,
     ) -> Vec<Question> {
         let mut written = Vec::new();
@@ -289,7 +296,7 @@ impl Mirrors {
         }
         let pages = written.into_iter();
         pages
-            .filter_map(|place| self.next_page((node, groups), place))
+            .filter_map(|place| self.next_page(node, groups, place))
             .collect()
     }
 }

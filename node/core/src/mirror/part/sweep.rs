@@ -49,7 +49,7 @@ impl Part {
         let first = u64::from(self.keeps_deletes);
         let changes = changes_in(work, place, (first, floor))?;
         for (stored, _, key) in &changes {
-            let deleted = sweep_key(place, (key, floor), work)?;
+            let deleted = sweep_key(place, key, floor, work)?;
             work.delete(stored.clone());
             if let Some(newest) = deleted {
                 if self.keeps_deletes {
@@ -94,7 +94,8 @@ fn changes_in(
 /// Of the versions of a key up to `floor`, the newest stays. If it shows nothing, it need not: then it is the answer.
 fn sweep_key(
     place: Place,
-    (key, floor): (&[u8], u64),
+    key: &[u8],
+    floor: u64,
     work: &mut Workspace<'_>,
 ) -> Result<Option<Vec<u8>>, Error> {
     let (from, to) = MirrorVersionKey::versions(place, key, floor);
@@ -102,7 +103,7 @@ fn sweep_key(
     let mut newest: Option<Result<Option<Vec<u8>>, Error>> = None;
     work.scan_partial(&from, &to, &mut |stored, record, _| {
         if newest.is_none() {
-            let matters = matters(key, (stored, record));
+            let matters = matters(key, stored, record);
             newest = Some(matters.map(|matters| (!matters).then(|| stored.to_vec())));
         } else {
             older.push(stored.to_vec());
@@ -116,7 +117,7 @@ fn sweep_key(
 }
 
 /// Whether readers find something else by a record than without it. An end that has passed hides the fields of its map.
-fn matters(name: &[u8], (stored, record): (&[u8], &[u8])) -> Result<bool, Error> {
+fn matters(name: &[u8], stored: &[u8], record: &[u8]) -> Result<bool, Error> {
     let (_, set) = VersionKey::decode_visited(stored, record)?;
     let hides = key_of(name) != name && set.over_before_ms() > 0;
     Ok(hides || is_counted(stored, record, &set)?)

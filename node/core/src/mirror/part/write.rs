@@ -63,14 +63,14 @@ impl Part {
             return Ok(None);
         };
         if page.full {
-            self.lay_absent(place, (&page, &records, generation), work)?;
+            self.lay_absent(place, &page, &records, generation, work)?;
         }
         for (key, record) in same {
-            put_version(place, (generation, &key), record, work);
+            put_version(place, generation, &key, record, work);
         }
         partial.bytes += u64::try_from(page.shipped_bytes()).unwrap_or(u64::MAX);
         for (key, record) in records {
-            put_version(place, (generation, &key), record, work);
+            put_version(place, generation, &key, record, work);
             partial.keys += 1;
         }
         if let Some(next) = page.next {
@@ -113,7 +113,9 @@ impl Part {
     fn lay_absent(
         &self,
         place: Place,
-        (page, records, generation): (&MirrorPage, &Records, u64),
+        page: &MirrorPage,
+        records: &Records,
+        generation: u64,
         work: &mut Workspace<'_>,
     ) -> Result<(), Error> {
         let Some(base) = self.newest() else {
@@ -137,18 +139,13 @@ impl Part {
         };
         let absent = VersionKey::encode_record(header, &SiblingSet::new());
         for key in gone {
-            put_version(place, (generation, &key), absent.clone(), work);
+            put_version(place, generation, &key, absent.clone(), work);
         }
         Ok(())
     }
 }
 
-fn put_version(
-    place: Place,
-    (generation, key): (u64, &[u8]),
-    record: Bytes,
-    work: &mut Workspace<'_>,
-) {
+fn put_version(place: Place, generation: u64, key: &[u8], record: Bytes, work: &mut Workspace<'_>) {
     work.put(MirrorVersionKey::encode(place, key, generation), record);
     work.put(
         MirrorChangeKey::encode(place, generation, key),

@@ -32,7 +32,7 @@ pub(super) const ASK_MS: u64 = 10;
 impl Core {
     /// A replica asks every origin that is not being asked, and was not for so long.
     pub(super) fn measure(&mut self, id: GroupId, after_ms: u64) {
-        let questions = self.in_group(id, |replica, (node, _)| {
+        let questions = self.in_group(id, |replica, node, _| {
             replica.ages.measure(&replica.group, node, after_ms)
         });
         self.ask_all(questions);

@@ -17,7 +17,7 @@ impl Core {
     /// Where a whole replica is here.
     pub(super) fn read_bounded(&mut self, routed: &Routed, read: Read) {
         let group = routed.group;
-        let ready = self.in_group(group, |replica, (node, desk)| {
+        let ready = self.in_group(group, |replica, node, desk| {
             replica.ages.is_wanted = true;
             if is_ready(replica, node, &read) {
                 return Some(read);

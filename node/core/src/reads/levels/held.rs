@@ -13,7 +13,7 @@ use meridian_causal::{SiblingSet, VersionVector};
 
 use crate::api::inner::InnerResponse;
 use crate::api::levels::Held;
-use crate::api::origin::Origin;
+use crate::api::origin::Requester;
 use crate::api::request::{Answer, Query, Read, ReadLevel, Response};
 use crate::consensus::Group;
 use crate::consensus::gate::Asked;
@@ -30,16 +30,29 @@ impl Core {
     /// Another zone asks what this node holds of a key.
     pub(crate) fn held_asked(
         &mut self,
-        (origin, deadline_ns): (Origin, u64),
-        (keyspace, shard, key): (KeyspaceId, ShardId, Bytes),
+        Requester {
+            origin,
+            deadline_ns,
+        }: Requester,
+        keyspace: KeyspaceId,
+        shard: ShardId,
+        key: Bytes,
     ) {
         if self.node.mirrors(keyspace) && key.is_empty() {
-            let lent = (&self.node, &mut self.desk);
-            self.mirrors.say_shown(lent, origin, keyspace);
+            self.mirrors
+                .say_shown(&self.node, &mut self.desk, origin, keyspace);
             return;
         }
         if self.node.mirrors(keyspace) {
-            self.held_by_mirror((origin, deadline_ns), (keyspace, shard, key));
+            self.held_by_mirror(
+                Requester {
+                    origin,
+                    deadline_ns,
+                },
+                keyspace,
+                shard,
+                key,
+            );
             return;
         }
         let group = match self.node.group_at(keyspace, shard) {
@@ -57,7 +70,7 @@ impl Core {
             bounded: false,
             group,
         };
-        self.in_group(group, |replica, (node, desk)| {
+        self.in_group(group, |replica, node, desk| {
             let wait = LevelWait::Held(routed.group, key, replica.group.log().last());
             match held(&replica.group, node, &wait) {
                 Some(answer) => desk.answer(origin, answer),
@@ -71,8 +84,13 @@ impl Core {
     /// A mirror answers with the generation it shows.
     fn held_by_mirror(
         &mut self,
-        (origin, deadline_ns): (Origin, u64),
-        (keyspace, shard, key): (KeyspaceId, ShardId, Bytes),
+        Requester {
+            origin,
+            deadline_ns,
+        }: Requester,
+        keyspace: KeyspaceId,
+        shard: ShardId,
+        key: Bytes,
     ) {
         let read = Read {
             keyspace,
@@ -86,8 +104,10 @@ impl Core {
             bounded: false,
             group: self.node.home_group(keyspace, shard),
         };
-        let lent = (&self.node, &mut self.desk);
-        if let Err(error) = self.mirrors.read(lent, (&routed, shard), read) {
+        if let Err(error) = self
+            .mirrors
+            .read(&self.node, &mut self.desk, &routed, shard, read)
+        {
             self.desk.answer(origin, Err(error));
         }
     }

@@ -62,12 +62,11 @@ impl Core {
                 // The leader judges in the same way; what it answers is passed on.
                 let what = What::Level(Box::new(LevelWait::Forwarded(routed.group)));
                 let read = Request::Read(read);
-                self.desk
-                    .forward_to_leader(&self.node, (&routed, what), read);
+                self.desk.forward_to_leader(&self.node, &routed, what, read);
             }
             ReadLevel::Session => self.read_here(&routed, read),
             ReadLevel::Bounded { .. } => self.read_bounded(&routed, read),
-            ReadLevel::Zones { count } => self.read_zones(&routed, (read, count)),
+            ReadLevel::Zones { count } => self.read_zones(&routed, read, count),
             ReadLevel::Linearizable
             | ReadLevel::Eventual
             | ReadLevel::View { .. }
@@ -84,13 +83,13 @@ impl Core {
 
     /// A group's replica may be further than it was, or know more of its age: reads that waited for that are served.
     pub(crate) fn level_reads(&mut self, id: GroupId) {
-        let waiting = self.in_group(id, |replica, (node, _)| {
+        let waiting = self.in_group(id, |replica, node, _| {
             replica.ages.settle_ages(&replica.group, node);
             replica.readers.tickets()
         });
         for ticket in waiting {
             if let Some((waiter, read)) = self.let_go(id, ticket) {
-                self.serve_ready((waiter, id), read);
+                self.serve_ready(waiter, id, read);
             }
         }
     }
@@ -121,7 +120,7 @@ impl Core {
     }
 
     /// A read's replica is far enough: it is served, or asks for the newest as if it came now.
-    fn serve_ready(&mut self, (waiter, group): (Waiter, GroupId), read: Read) {
+    fn serve_ready(&mut self, waiter: Waiter, group: GroupId, read: Read) {
         if read.level != ReadLevel::Linearizable {
             self.serve((waiter.origin, read, (None, 0)));
             return;
@@ -141,7 +140,7 @@ impl Core {
             replica.readers.remove_answered(&self.desk);
         }
         self.measure_due(awake);
-        self.zone_reads.expire((&self.node, &mut self.desk));
+        self.zone_reads.expire(&self.node, &mut self.desk);
         for group in self.awaited() {
             self.level_reads(group);
         }
@@ -202,8 +201,8 @@ impl Core {
     }
 
     /// Starts a read that is sent to several zones.
-    fn read_zones(&mut self, routed: &Routed, (read, count): (Read, u16)) {
-        match self.zone_reads.begin(&self.node, routed, (read, count)) {
+    fn read_zones(&mut self, routed: &Routed, read: Read, count: u16) {
+        match self.zone_reads.begin(&self.node, routed, read, count) {
             Ok(questions) => self.ask_all(questions),
             Err(error) => self.desk.answer(routed.origin, Err(error)),
         }

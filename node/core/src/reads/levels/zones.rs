@@ -22,7 +22,7 @@ use crate::catalog::mirrors::{mirror_node, mirror_zones};
 use crate::catalog::policy::Mode;
 use crate::catalog::{Policy, ends};
 use crate::desk::pending::{Asked, Own, ZoneAnswer};
-use crate::desk::{Lent, Question, Routed, To};
+use crate::desk::{Desk, Question, Routed, To};
 use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::ZONE_READS_MAX;
@@ -121,7 +121,8 @@ impl ZoneReads {
         &mut self,
         node: &Node,
         routed: &Routed,
-        (read, count): (Read, u16),
+        read: Read,
+        count: u16,
     ) -> Result<Vec<Question>, Error> {
         let Zones {
             asked,
@@ -160,7 +161,8 @@ impl ZoneReads {
     /// A zone has answered, or will not: whom to ask instead.
     pub(crate) fn answered(
         &mut self,
-        lent: Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         answer: ZoneAnswer,
         result: Result<Response, Error>,
     ) -> Option<Question> {
@@ -168,7 +170,7 @@ impl ZoneReads {
         let asks_leader = matches!(answer.asked, Asked::Leader(_));
         let asked_again = is_named && asks_leader && answer.attempts < ATTEMPTS_MAX;
         let one = self.open.get_mut(&answer.id)?;
-        if asked_again && lent.0.now.mono_ns < one.deadline_ns {
+        if asked_again && node.now.mono_ns < one.deadline_ns {
             return Some(one.question(ZoneAnswer {
                 attempts: answer.attempts.saturating_add(1),
                 ..answer
@@ -179,12 +181,12 @@ impl ZoneReads {
             one.found.insert(answer.zone, held);
         }
         if one.is_enough() || one.open == 0 {
-            self.finish(lent, answer.id);
+            self.finish(node, desk, answer.id);
         }
         None
     }
 
-    fn finish(&mut self, (node, desk): Lent<'_>, id: u64) {
+    fn finish(&mut self, node: &Node, desk: &mut Desk, id: u64) {
         let Some(one) = self.open.remove(&id) else {
             return;
         };
@@ -206,12 +208,12 @@ impl ZoneReads {
     }
 
     /// Those whose time is over are answered with what there is.
-    pub(super) fn expire(&mut self, (node, desk): Lent<'_>) {
+    pub(super) fn expire(&mut self, node: &Node, desk: &mut Desk) {
         let late = self.open.iter();
         let late = late.filter(|(_, one)| one.deadline_ns <= node.now.mono_ns);
         let late: Vec<u64> = late.map(|(id, _)| *id).collect();
         for id in late {
-            self.finish((node, &mut *desk), id);
+            self.finish(node, &mut *desk, id);
         }
     }
 }

@@ -23,8 +23,10 @@ impl Step<'_, '_, '_> {
     /// What a write replaces of a key and its parts, if it may be done now.
     pub(in crate::shard) fn planned_with_parts(
         &self,
-        (key, held): (&Bytes, &Held),
-        (intent, content): (&WriteIntent, &Content),
+        key: &Bytes,
+        held: &Held,
+        intent: &WriteIntent,
+        content: &Content,
     ) -> Result<Planned, Error> {
         let is_blind = *intent == WriteIntent::Blind;
         let is_of_map = content.fields().is_some() || *content == Content::Same;
@@ -40,12 +42,12 @@ impl Step<'_, '_, '_> {
             } else {
                 self.whole().tolerant(gather)?
             };
-            self.planned_by_whole((&held.set, &whole), (intent, content))
+            self.planned_by_whole(&held.set, &whole, intent, content)
         };
         match (planned, content.fields()) {
             (Ok(replaced), Some(change)) => {
                 let parts = held.parts.unwrap_or_default();
-                let refusal = self.refusal_of((key, parts), change, (&replaced, is_blind))?;
+                let refusal = self.refusal_of(key, parts, change, &replaced, is_blind)?;
                 Ok(refusal.map_or(Ok(replaced), Err))
             }
             (planned, _) => Ok(planned),
@@ -54,11 +56,13 @@ impl Step<'_, '_, '_> {
 
     fn planned_by_whole(
         &self,
-        (own, whole): (&SiblingSet, &SiblingSet),
-        (intent, content): (&WriteIntent, &Content),
+        own: &SiblingSet,
+        whole: &SiblingSet,
+        intent: &WriteIntent,
+        content: &Content,
     ) -> Planned {
         if whole.map().is_none() && content.fields().is_none() {
-            return self.planned(own, (intent, content));
+            return self.planned(own, intent, content);
         }
         let compared = self.meta.shows.compared(whole, self.meta.level);
         if !condition_holds(intent, &compared, self.meta) {
@@ -76,15 +80,17 @@ impl Step<'_, '_, '_> {
             (Content::Same, (true, true)) => Err(Refusal::NotCounted(NotCounted::Conflict)),
             (Content::Same, (true, false)) => Ok(CausalContext::new()),
             (Content::Fields(_), _) if *intent == WriteIntent::Blind => Ok(dots_of(own)),
-            _ => self.replacing((own, whole), (intent, content)),
+            _ => self.replacing(own, whole, intent, content),
         }
     }
 
     /// All of a map, never one part; by a context, what that has seen.
     fn replacing(
         &self,
-        (own, whole): (&SiblingSet, &SiblingSet),
-        (intent, content): (&WriteIntent, &Content),
+        own: &SiblingSet,
+        whole: &SiblingSet,
+        intent: &WriteIntent,
+        content: &Content,
     ) -> Planned {
         let shown = self.meta.shows.shown(whole);
         let replaced = match intent {
@@ -114,9 +120,11 @@ impl Step<'_, '_, '_> {
     /// Why fields cannot be changed so, once what is replaced has gone.
     fn refusal_of(
         &self,
-        (key, parts): (&Bytes, Parts),
+        key: &Bytes,
+        parts: Parts,
         change: &MapChange,
-        (replaced, is_blind): (&CausalContext, bool),
+        replaced: &CausalContext,
+        is_blind: bool,
     ) -> Result<Option<Refusal>, Error> {
         let stays = |set: &SiblingSet| is_blind || !set.is_covered_by(replaced);
         let size = |parts: Parts| {

@@ -56,7 +56,8 @@ impl Step<'_, '_, '_> {
     pub(in crate::shard) fn write_with_parts(
         &mut self,
         write: &IntentWrite,
-        (op_id, transaction): (Option<OpId>, Option<TransactionTag>),
+        op_id: Option<OpId>,
+        transaction: Option<TransactionTag>,
     ) -> Result<Done, Error> {
         let (key, by) = (&write.key, By { op_id, transaction });
         self.sweep(key)?;
@@ -153,9 +154,7 @@ impl Step<'_, '_, '_> {
             let deletes = *change == FieldChange::Delete;
             came += u64::from(!deletes && !set.has_live());
             went += u64::from(deletes && set.has_live());
-            edits.extend(
-                (!deletes || set.has_live()).then(|| field_edit(key, (name, change), &set)),
-            );
+            edits.extend((!deletes || set.has_live()).then(|| field_edit(key, name, change, &set)));
         }
         let has = (had + came).saturating_sub(went);
         let has_end = self.part(key, Label::End)?.has_live();
@@ -213,15 +212,16 @@ impl Step<'_, '_, '_> {
             self.require_values(&held)?;
         }
         let replaced = edit.replaced.unwrap_or_else(|| held.set.read_context());
-        let asked = (
-            &edit.content,
-            self.with_dropped(replaced, &held.set),
-            edit.expires_at_ms,
-        );
         let mut effect = Effect {
             op_id: by.op_id,
             transaction: by.transaction,
-            ..self.effect(&edit.name, &held.set, asked)
+            ..self.effect(
+                &edit.name,
+                &held.set,
+                &edit.content,
+                self.with_dropped(replaced, &held.set),
+                edit.expires_at_ms,
+            )
         };
         if let Some(part) = Part::named(&edit.name) {
             effect.written_at = self.written_at(part, &held.set)?;
@@ -278,7 +278,7 @@ fn end_edit(key: &[u8], expires_at_ms: Option<u64>, stays: bool) -> Edit {
     }
 }
 
-fn field_edit(key: &[u8], (name, change): (&Bytes, &FieldChange), found: &SiblingSet) -> Edit {
+fn field_edit(key: &[u8], name: &Bytes, change: &FieldChange, found: &SiblingSet) -> Edit {
     let edit = |content| Edit::of(key, Label::Field(name), content);
     match change {
         FieldChange::Put(value) | FieldChange::PutIfAbsent(value) => {

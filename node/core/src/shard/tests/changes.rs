@@ -71,7 +71,7 @@ impl Zone {
             hlc: Hlc(5),
         };
         self.turn(|shard, work| {
-            let mut step = Step::new(shard, (header, None), work);
+            let mut step = Step::new(shard, header, None, work);
             let key = bytes(key);
             step.note_change(&LocalChange { key, dot });
             step.finish();

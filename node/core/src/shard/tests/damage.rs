@@ -50,7 +50,7 @@ pub(super) fn check_indexes(zone: &Zone) {
         let key = VersionKey::user_key(stored).unwrap();
         let (is_key, is_map) = (
             Part::named(key).is_none(),
-            check_parts(zone, (stored, record)),
+            check_parts(zone, stored, record),
         );
         live += u64::from(is_key && (set.has_live() || is_map));
         let alive = set.siblings().iter().filter(|sibling| sibling.is_live());
@@ -319,7 +319,7 @@ fn an_effect_missing_from_the_outbox_is_corruption() {
 }
 
 /// What a record says of its key's parts is what they say. Whether they make a map.
-fn check_parts(zone: &Zone, (stored, record): (&[u8], &[u8])) -> bool {
+fn check_parts(zone: &Zone, stored: &[u8], record: &[u8]) -> bool {
     let (key, mut records) = (VersionKey::user_key(stored).unwrap(), 0);
     let (whole, mut gathered) = (Whole::logged(&zone.engine, PLACE), Gathering::default());
     let visited = whole.parts(key, &mut |label, set| {

@@ -145,7 +145,7 @@ fn transact(number: u64, compare: Compare, action: Action) -> Op {
 }
 
 /// The next write of another zone, which has seen `replaced`.
-fn merge(intact: &Replica, zone: u16, (fill, op_id): (u8, OpId), replaced: CausalContext) -> Op {
+fn merge(intact: &Replica, zone: u16, fill: u8, op_id: OpId, replaced: CausalContext) -> Op {
     let first = intact.shard.meta().received.get(incarnation(zone)) + 1;
     let effect = Effect {
         key: bytes("k"),
@@ -186,9 +186,9 @@ fn operation(intact: &Replica, number: u64, (kind, fill): (u8, u8)) -> Op {
             expires_at_ms: Some(1_020 + 10 * number),
             ..write(number, value, WriteIntent::Blind)
         }),
-        10 => merge(intact, 2, (fill, op_id(number)), seen),
-        11 => merge(intact, 2, (fill, op_id(number)), nothing),
-        12 => merge(intact, 3, (fill, op_id(number - 1)), nothing),
+        10 => merge(intact, 2, fill, op_id(number), seen),
+        11 => merge(intact, 2, fill, op_id(number), nothing),
+        12 => merge(intact, 3, fill, op_id(number - 1), nothing),
         13 => Op::Trim {
             through: intact.shard.meta().received.clone(),
         },
@@ -251,7 +251,7 @@ fn with_damaged_value() -> Replica {
 #[test]
 fn a_put_repairs_the_key_and_a_concurrent_write_does_not_hide_the_damage() {
     let mut replica = with_damaged_value();
-    let concurrent = merge(&replica, 2, (1, op_id(2)), CausalContext::new());
+    let concurrent = merge(&replica, 2, 1, op_id(2), CausalContext::new());
     replica.apply(concurrent).unwrap();
     assert!(matches!(replica.get("k"), Err(Error::Corruption { .. })));
     replica.apply(put(3, 2)).unwrap();
@@ -268,7 +268,7 @@ fn a_put_repairs_the_key_and_a_concurrent_write_does_not_hide_the_damage() {
 fn anti_entropy_takes_a_damaged_value_from_the_other_zone() {
     let (mut source, mut replica) = (Replica::new(), with_damaged_value());
     source.apply(put(1, 0)).unwrap();
-    let concurrent = merge(&source, 2, (1, op_id(2)), CausalContext::new());
+    let concurrent = merge(&source, 2, 1, op_id(2), CausalContext::new());
     source.apply(concurrent).unwrap();
     let snapshot = source.shard.meta().received.clone();
     let (states, _) = anti_entropy::states(&source.engine, PLACE, &[], &[], usize::MAX).unwrap();

@@ -82,7 +82,7 @@ fn expire(zone: &mut Zone, now_ms: u64) {
 }
 
 fn query(zone: &Zone, query: &Query, now_ms: Option<u64>) -> Answer {
-    serve_at(&zone.engine, (PLACE.keyspace, 1), query, now_ms).unwrap()
+    serve_at(&zone.engine, PLACE.keyspace, 1, query, now_ms).unwrap()
 }
 
 /// Returns the stored set of the key as a get, a transaction's read and the Redis commands receive it.

@@ -14,7 +14,7 @@ use crate::api::request::{Query, Response};
 use crate::api::transaction::{TransactionId, Verdict};
 use crate::consensus::gate::Asked;
 use crate::desk::pending::What;
-use crate::desk::{Desk, Lent, Routed};
+use crate::desk::{Desk, Routed};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use crate::limits::{HOLD_ACROSS_MS_MAX, HOLD_MS_MAX, READ_VIEWS_MAX, VIEW_MS_MAX};
@@ -106,9 +106,11 @@ impl Views {
     /// Takes this core's part of a view: all groups of the keyspace that it leads, at once.
     pub(crate) fn pin(
         &mut self,
-        (node, desk): Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         groups: &mut Groups,
-        (routed, id): (&Routed, u64),
+        routed: &Routed,
+        id: u64,
     ) {
         let of = routed.group;
         let here = groups.group(of).ok_or(Error::NotLeader { leader: None });
@@ -117,7 +119,7 @@ impl Views {
             if self.held.contains_key(&id) {
                 return Ok(());
             }
-            self.take((node, &mut *desk), groups, (of.keyspace, id))
+            self.take(node, &mut *desk, groups, of.keyspace, id)
         });
         if let Err(error) = taken {
             desk.answer(routed.origin, Err(error));
@@ -129,7 +131,7 @@ impl Views {
             self.drop_view(groups, id);
             desk.answer(routed.origin, Err(Error::ViewLost));
         } else if ahead.is_empty() {
-            let result = self.pinned_at((node, &*desk), of, id);
+            let result = self.pinned_at(node, &*desk, of, id);
             desk.answer(routed.origin, result);
         } else if let Some(ticket) = desk.ticket(routed, What::Pin(of, id))
             && let Some(replica) = groups.get_mut(&of)
@@ -141,7 +143,8 @@ impl Views {
     /// What is said of a group's part of a view.
     pub(crate) fn pinned_at(
         &self,
-        (node, desk): (&Node, &Desk),
+        node: &Node,
+        desk: &Desk,
         group: GroupId,
         view: u64,
     ) -> Result<Response, Error> {
@@ -156,9 +159,11 @@ impl Views {
 
     fn take(
         &mut self,
-        (node, desk): Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         groups: &mut Groups,
-        (keyspace, id): (KeyspaceId, u64),
+        keyspace: KeyspaceId,
+        id: u64,
     ) -> Result<(), Error> {
         let now = node.now;
         if self.held.len() >= READ_VIEWS_MAX {
@@ -215,10 +220,12 @@ impl Views {
     /// All parts are taken: the group may speak again, and shows that it was led from here all the while.
     pub(crate) fn confirm(
         &mut self,
-        (_, desk): Lent<'_>,
+        _: &Node,
+        desk: &mut Desk,
         groups: &mut Groups,
         routed: &Routed,
-        (id, pins): (u64, Vec<(NodeId, u64)>),
+        id: u64,
+        pins: Vec<(NodeId, u64)>,
     ) {
         let of = routed.group;
         let Some(replica) = groups.all.get_mut(&of) else {

@@ -7,15 +7,16 @@ use rand::rngs::StdRng;
 
 use super::Views;
 use crate::api::inner::{InnerRequest, InnerResponse};
-use crate::api::origin::Origin;
+use crate::api::origin::{Origin, Requester};
 use crate::api::output::Stage;
 use crate::api::request::Response;
 use crate::api::transaction::{OpenView, TransactionId};
-use crate::desk::pending::Own;
-use crate::desk::{Lent, Question, To};
+use crate::desk::pending::{Own, PinTarget};
+use crate::desk::{Desk, Question, To};
 use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 use crate::limits::READ_VIEWS_MAX;
+use crate::node::Node;
 use crate::time::Now;
 
 /// How often the opening of a view is begun anew before its client is told.
@@ -50,9 +51,14 @@ impl Views {
     /// Opens a view: what is to be asked.
     pub(crate) fn open(
         &mut self,
-        (node, desk): Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         rng: &mut StdRng,
-        ((origin, deadline_ns), keyspace): ((Origin, u64), KeyspaceId),
+        Requester {
+            origin,
+            deadline_ns,
+        }: Requester,
+        keyspace: KeyspaceId,
     ) -> Vec<Question> {
         let found = node.catalog.keyspaces.get(&keyspace);
         let Some(shards) = found.map(|found| found.shards) else {
@@ -73,12 +79,13 @@ impl Views {
             confirmed: BTreeSet::new(),
             shards,
         };
-        self.pin_all((node, desk), rng, opening)
+        self.pin_all(node, desk, rng, opening)
     }
 
     fn pin_all(
         &mut self,
-        (node, desk): Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         rng: &mut StdRng,
         mut opening: Opening,
     ) -> Vec<Question> {
@@ -106,11 +113,11 @@ impl Views {
                 shard,
                 id: view,
             };
-            let own = Own::Pin {
+            let own = Own::Pin(PinTarget {
                 view,
                 shard,
                 node: leader,
-            };
+            });
             questions.push(Question::new(To::Node(leader), request, (own, deadline_ns)));
         }
         self.openings.insert(view, opening);
@@ -120,16 +127,22 @@ impl Views {
     /// A shard's part is taken, or not.
     pub(crate) fn pinned(
         &mut self,
-        (node, desk): Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         rng: &mut StdRng,
-        (view, shard, by): (u64, ShardId, NodeId),
+        target: PinTarget,
         result: Result<Response, Error>,
     ) -> Vec<Question> {
+        let PinTarget {
+            view,
+            shard,
+            node: by,
+        } = target;
         let Some(opening) = self.openings.get_mut(&view) else {
             return Vec::new();
         };
         if let Some(group) = node.own_group(opening.keyspace, shard) {
-            desk.learn_leader(node, (group, by), &result);
+            desk.learn_leader(node, group, by, &result);
         }
         let error = match result {
             Ok(Response::Inner(inner)) => {
@@ -146,29 +159,31 @@ impl Views {
             Ok(_) => Error::NoQuorum,
             Err(error) => error,
         };
-        self.reopen((node, desk), rng, (view, error))
+        self.reopen(node, desk, rng, view, error)
     }
 
     /// A shard's part is good, or not.
     pub(crate) fn confirmed(
         &mut self,
-        lent: Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         rng: &mut StdRng,
-        (view, shard): (u64, ShardId),
+        view: u64,
+        shard: ShardId,
         result: Result<Response, Error>,
     ) -> Vec<Question> {
         let Some(opening) = self.openings.get_mut(&view) else {
             return Vec::new();
         };
         if let Err(error) = result {
-            return self.reopen(lent, rng, (view, error));
+            return self.reopen(node, desk, rng, view, error);
         }
         opening.confirmed.insert(shard);
         if opening.confirmed.len() == usize::from(opening.shards)
             && let Some(opening) = self.openings.remove(&view)
         {
             let open = Response::ViewOpened(opening.opened(view));
-            lent.1.answer(opening.origin, Ok(open));
+            desk.answer(opening.origin, Ok(open));
         }
         Vec::new()
     }
@@ -176,23 +191,25 @@ impl Views {
     /// A view could not be opened: what there is of it goes, and it is begun anew.
     fn reopen(
         &mut self,
-        (node, desk): Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         rng: &mut StdRng,
-        (view, error): (u64, Error),
+        view: u64,
+        error: Error,
     ) -> Vec<Question> {
         let Some(opening) = self.openings.remove(&view) else {
             return Vec::new();
         };
         let taken = opening.pins.iter();
         let taken = taken.map(|(shard, (by, _))| (*shard, *by));
-        let mut questions: Vec<Question> = closing((opening.keyspace, view), taken).collect();
+        let mut questions: Vec<Question> = closing(opening.keyspace, view, taken).collect();
         let may_help = matches!(
             error,
             Error::NotLeader { leader: Some(_) } | Error::ViewLost
         );
         let in_time = node.now.mono_ns < opening.deadline_ns;
         if may_help && opening.attempts < OPEN_ATTEMPTS_MAX && in_time {
-            questions.extend(self.pin_all((node, desk), rng, opening));
+            questions.extend(self.pin_all(node, desk, rng, opening));
             return questions;
         }
         let nobody = matches!(
@@ -241,12 +258,13 @@ impl OpenView {
     /// What is to be said when it is no longer needed.
     pub(crate) fn closing(&self) -> impl Iterator<Item = Question> {
         let parts = (0..).map(ShardId).zip(self.pins.iter().copied());
-        closing((self.keyspace, self.id), parts)
+        closing(self.keyspace, self.id, parts)
     }
 }
 
 fn closing(
-    (keyspace, id): (KeyspaceId, u64),
+    keyspace: KeyspaceId,
+    id: u64,
     parts: impl Iterator<Item = (ShardId, NodeId)>,
 ) -> impl Iterator<Item = Question> {
     parts.map(move |(shard, by)| {

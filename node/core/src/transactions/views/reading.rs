@@ -15,9 +15,10 @@ use crate::consensus::Group;
 use crate::consensus::gate::Asked;
 use crate::desk::pending::What;
 use crate::desk::waiting::Waiter;
-use crate::desk::{Desk, Lent, Ready, Routed};
+use crate::desk::{Desk, Ready, Routed};
 use crate::error::Error;
 use crate::ids::{GroupId, RequestId};
+use crate::node::Node;
 use crate::shard::{Locks, Resolved, versions};
 
 /// A read that waits for prepared transactions to be resolved.
@@ -115,7 +116,8 @@ impl Views {
         &mut self,
         desk: &mut Desk,
         routed: &Routed,
-        (read, id): (Read, u64),
+        read: Read,
+        id: u64,
     ) -> Option<Ready> {
         let held = self.held.get(&id);
         let Some(held) =
@@ -142,9 +144,11 @@ impl Views {
     /// A linearizable read may be served, once the prepared transactions that it meets are resolved.
     pub(crate) fn release(
         &mut self,
-        (node, desk): Lent<'_>,
+        node: &Node,
+        desk: &mut Desk,
         group: &Group,
-        (ticket, waiter): (RequestId, Waiter),
+        ticket: RequestId,
+        waiter: Waiter,
     ) -> Option<Ready> {
         let What::Read(_, read) = &waiter.what else {
             return None;
@@ -191,8 +195,10 @@ impl Views {
     /// Prepared transactions were resolved: views take note, and reads that waited may be served.
     pub(crate) fn resolved(
         &mut self,
-        (node, desk): Lent<'_>,
-        (group, resolved): (GroupId, &[Resolved]),
+        node: &Node,
+        desk: &mut Desk,
+        group: GroupId,
+        resolved: &[Resolved],
     ) -> Vec<Ready> {
         for one in resolved {
             for held in self.held.values_mut() {

@@ -27,9 +27,12 @@ pub(crate) const fn now(ms: u64) -> Now {
 
 /// Of a node among so many zones of so many nodes, with a keyspace `default`; `start` tells its starts apart.
 pub(crate) fn config(
-    (node, start): (usize, u8),
-    (zones, per_zone): (u16, usize),
-    (shards, policy): (u16, &Policy),
+    node: usize,
+    start: u8,
+    zones: u16,
+    per_zone: usize,
+    shards: u16,
+    policy: &Policy,
 ) -> CoreConfig {
     CoreConfig {
         node: node_id(node),

@@ -60,7 +60,7 @@ impl World {
             .collect();
         let open = |(index, engine): (usize, &Arc<MemoryEngine>)| {
             let start = u8::try_from(index).unwrap() + 1;
-            let config = cores::config((index, start), (3, per_zone), (shards, &policy));
+            let config = cores::config(index, start, 3, per_zone, shards, &policy);
             let engine: Arc<dyn Engine> = engine.clone();
             Core::open(config, engine, now).unwrap()
         };

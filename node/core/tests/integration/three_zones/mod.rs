@@ -165,9 +165,12 @@ impl World {
             planted: self.planted,
             joins: self.joins,
             ..cores::config(
-                (node, self.starts),
-                (3, self.per_zone),
-                (self.shards, &self.policy),
+                node,
+                self.starts,
+                3,
+                self.per_zone,
+                self.shards,
+                &self.policy,
             )
         };
         let engine: Arc<dyn Engine> = self.nodes[node].engine.clone();
@@ -282,7 +285,7 @@ impl World {
         self.put(node, key, Content::Tombstone)
     }
 
-    pub(crate) fn write_for(&mut self, node: usize, (key, text): (&str, &str), ttl_ms: u64) {
+    pub(crate) fn write_for(&mut self, node: usize, key: &str, text: &str, ttl_ms: u64) {
         let content = Content::Value(Bytes::copy_from_slice(text.as_bytes()));
         let write = Write {
             expires_at_ms: Some(self.now().wall_ms + ttl_ms),

@@ -189,9 +189,12 @@ impl World {
             observe: true,
             joins: node >= self.founders,
             ..cores::config(
-                (node, self.starts),
-                (1, self.founders.max(node + 1)),
-                (SHARDS, &Policy::default()),
+                node,
+                self.starts,
+                1,
+                self.founders.max(node + 1),
+                SHARDS,
+                &Policy::default(),
             )
         };
         let engine: Arc<dyn Engine> = self.engines[node].clone();
