@@ -30,9 +30,13 @@ SETUP = deploy/prerequisites.sh; \
 # The prefix of the commands that compile tests. A RUSTC_WRAPPER from the environment takes precedence.
 TEST_SETUP = $(SETUP) export RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/.cargo/unoptimized-tests.sh};
 
-# Builds the binaries that are named after it. PREBUILT=1 skips the build.
-BUILD = $(if $(PREBUILT),true,$(SETUP) KV_COMMIT=$$(git rev-parse --short=12 HEAD 2>/dev/null || true) \
-	cargo build --workspace --profile $(PROFILE) $(FEATURES) $(AS_TESTS))
+# The prefix of every build of binaries. PREBUILT=1 skips the build.
+CARGO_BUILD = $(if $(PREBUILT),true,$(SETUP) KV_COMMIT=$$(git rev-parse --short=12 HEAD 2>/dev/null || true) \
+	cargo build --profile $(PROFILE) $(FEATURES) $(AS_TESTS))
+# Builds the binaries that are named after it, with the features of the whole workspace. These include kv-chaos's `injected-bugs`.
+BUILD = $(CARGO_BUILD) --workspace
+# Builds kv and kv-node. Every profile but dev selects only their packages, so that they contain no injected bugs.
+BUILD_SHIPPED = $(CARGO_BUILD) $(if $(filter dev,$(PROFILE)),--workspace,-p meridian-cli -p meridian-node) --bin kv --bin kv-node
 
 .PHONY: help setup build build-tests binaries all-binaries bench-binaries test demo tour image package release containers-check grpc-check redis-check \
 	console-check python python-check analytics-check members-check sites-check up down swarm swarm-long experiments clippy lint audit fmt fmt-check
@@ -47,14 +51,16 @@ build: ## Build the whole workspace for development
 	@$(SETUP) cargo build --workspace --all-targets $(FEATURES)
 
 binaries: ## Build kv and kv-node (PROFILE=release for optimized builds)
-	@$(BUILD) --bin kv --bin kv-node
+	@$(BUILD_SHIPPED)
 
 all-binaries: ## Build kv, kv-node and kv-chaos
-	@$(BUILD) --bin kv --bin kv-node --bin kv-chaos
+	@$(BUILD) --bin kv-chaos
+	@$(BUILD_SHIPPED)
 
 bench-binaries: PROFILE = release
 bench-binaries: ## Build kv, kv-node, kv-bench and kv-chaos for benchmarks, in target/release
-	@$(BUILD) --bins
+	@$(BUILD_SHIPPED)
+	@$(BUILD) --bin kv-bench --bin kv-chaos
 
 build-tests: ## Compile the tests without running them
 	@$(TEST_SETUP) cargo test --workspace $(FEATURES) --no-run

@@ -4,7 +4,8 @@ FROM rust:1-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN deploy/prerequisites.sh && \
-    ROCKSDB_LIB_DIR=$(deploy/rocksdb.sh) ROCKSDB_STATIC=1 cargo build --release --locked --bin kv --bin kv-node && \
+    ROCKSDB_LIB_DIR=$(deploy/rocksdb.sh) ROCKSDB_STATIC=1 cargo build --release --locked \
+        -p meridian-cli -p meridian-node --bin kv --bin kv-node && \
     deploy/image.sh root /image target/release
 
 FROM scratch

@@ -47,7 +47,7 @@ use bytes::Bytes;
 use evidence::{Evidence, describe_key};
 use meridian_causal::{OpId, ZoneId};
 use meridian_core::api::output::Observation;
-use meridian_core::api::request::{Answer, Write};
+use meridian_core::api::request::Write;
 use meridian_core::catalog::conflicts::Conflicts;
 use meridian_core::catalog::{Catalog, Policy};
 use meridian_core::ids::{GroupId, KeyspaceId};

@@ -1,7 +1,7 @@
 //! Bugs that are planted on purpose, to see that a checker finds them.
 
 use clap::ValueEnum;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 
 /// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -155,7 +155,7 @@ impl Plant {
             Self::DeletesUnseen => &mut bugs.deletes_unseen,
             Self::CompareInSilence => &mut bugs.compare_in_silence,
         };
-        *bug = true;
+        *bug = BugSwitch::ON;
         bugs
     }
 

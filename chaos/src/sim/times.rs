@@ -96,7 +96,7 @@ impl Times {
 
     /// The stamp of an op id that is drawn now.
     pub fn stamp_ms(&self, virtual_ns: u64) -> u64 {
-        if self.planted.stamps_by_wall_clock {
+        if self.planted.stamps_by_wall_clock.is_on() {
             self.machine.now(virtual_ns).wall_ms
         } else {
             self.stamps.issue_ms(self.now(virtual_ns))
@@ -117,7 +117,7 @@ impl Times {
     /// What this node tells others.
     pub fn say(&mut self, virtual_ns: u64) -> Said {
         let mut clocks = self.clocks.tell(self.machine.now(virtual_ns));
-        if self.planted.old_readings_count {
+        if self.planted.old_readings_count.is_on() {
             // As if the clock had run evenly for ever.
             (clocks.since_ms, clocks.was_set) = (1, false);
         }

@@ -8,7 +8,7 @@ use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Alters, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 
 fn report(seed: u64, mode: Mode, topology: Topology, planted: PlantedBugs) -> Report {
     let options = Options {
@@ -168,7 +168,7 @@ fn a_zone_whose_disks_are_lost_before_the_name_moves_serves_nothing_until_it_has
 #[test]
 fn a_name_that_moves_without_the_last_writes_is_found() {
     let planted = PlantedBugs {
-        move_before_final: true,
+        move_before_final: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     let line = finding(planted);
@@ -178,7 +178,7 @@ fn a_name_that_moves_without_the_last_writes_is_found() {
 #[test]
 fn an_old_group_that_writes_after_its_last_write_is_found() {
     let planted = PlantedBugs {
-        unseal_in_round: true,
+        unseal_in_round: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     let line = finding(planted);

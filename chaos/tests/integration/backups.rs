@@ -7,7 +7,7 @@ use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Alters, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 
 /// Seeds tried for a planted bug.
 const SEEDS_MAX: u64 = 40;
@@ -72,7 +72,7 @@ fn first_found(planted: PlantedBugs) -> Option<Report> {
 #[test]
 fn an_increment_that_forgets_deletions_is_found() {
     let found = first_found(PlantedBugs {
-        forget_gone_keys: true,
+        forget_gone_keys: BugSwitch::ON,
         ..PlantedBugs::default()
     });
     let line = found.as_ref().and_then(Report::line).unwrap_or_default();
@@ -82,7 +82,7 @@ fn an_increment_that_forgets_deletions_is_found() {
 #[test]
 fn a_node_that_forgets_whose_rights_were_taken_away_is_found() {
     let found = first_found(PlantedBugs {
-        forget_users: true,
+        forget_users: BugSwitch::ON,
         ..PlantedBugs::default()
     });
     let message = found

@@ -6,7 +6,7 @@ use meridian_chaos::sim::run::{Report, play};
 use meridian_chaos::sim::scenario::{Alters, Options, Scenario, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 
 /// How long the world may take to settle while a node stays cut off.
 const SETTLES_NS: u64 = 30 * SEC;
@@ -45,7 +45,7 @@ fn a_world_settles_though_a_node_stays_cut_off_from_other_zones() {
 #[test]
 fn a_node_that_nobody_passes_messages_on_for_is_found() {
     let planted = PlantedBugs {
-        no_detours: true,
+        no_detours: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     for mode in [Mode::Async, Mode::Snapshot] {

@@ -6,7 +6,7 @@ use meridian_chaos::sim::run::play;
 use meridian_chaos::sim::scenario::{Alters, Options, Scenario, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 
 fn options(seed: u64, mode: Mode, planted: PlantedBugs) -> Options {
     Options {
@@ -53,7 +53,7 @@ fn disks_that_are_replaced_one_after_the_other_take_nothing_with_them() {
 #[test]
 fn copies_that_are_only_planned_and_said_to_be_there_are_found() {
     let planted = PlantedBugs {
-        copies_by_plan: true,
+        copies_by_plan: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     let mut found = scenarios(10, Mode::Async, planted).map(|(options, mut scenario)| {

@@ -7,7 +7,7 @@ use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Alters, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 
 /// Seeds tried for a planted bug.
 const SEEDS_MAX: usize = 60;
@@ -157,7 +157,7 @@ fn a_holder_with_a_new_disk_uses_no_number_again() {
 #[test]
 fn a_replica_that_is_erased_too_early_is_found() {
     let planted = PlantedBugs {
-        erase_before_left: true,
+        erase_before_left: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     expect_found(planted, 1);
@@ -166,7 +166,7 @@ fn a_replica_that_is_erased_too_early_is_found() {
 #[test]
 fn a_replica_id_that_is_used_twice_is_found() {
     let planted = PlantedBugs {
-        reuse_replica_ids: true,
+        reuse_replica_ids: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     expect_found(planted, 100);
@@ -175,7 +175,7 @@ fn a_replica_id_that_is_used_twice_is_found() {
 #[test]
 fn a_group_that_is_founded_anew_while_others_have_everything_is_found() {
     let planted = PlantedBugs {
-        found_anew_early: true,
+        found_anew_early: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     let mut seeds = (1..).take(SEEDS_MAX);
@@ -186,7 +186,7 @@ fn a_group_that_is_founded_anew_while_others_have_everything_is_found() {
 #[test]
 fn a_mirror_that_moves_to_nodes_without_it_is_found() {
     let planted = PlantedBugs {
-        mirror_moves_empty: true,
+        mirror_moves_empty: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     let mut seeds = (3..).take(SEEDS_MAX);
@@ -198,7 +198,7 @@ fn a_mirror_that_moves_to_nodes_without_it_is_found() {
 #[test]
 fn learners_that_count_in_a_majority_are_found() {
     let planted = PlantedBugs {
-        count_learners: true,
+        count_learners: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     expect_found(planted, 315);

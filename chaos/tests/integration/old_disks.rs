@@ -8,7 +8,7 @@ use meridian_chaos::sim::script::Stroke;
 use meridian_chaos::sim::trace::Trace;
 use meridian_chaos::sim::world::{Finished, World};
 use meridian_core::catalog::Mode;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 
 /// A run in which the first node's disk is taken out and put back, and nothing else happens.
 fn run(seed: u64, topology: Topology, mode: Mode, planted: PlantedBugs) -> Finished {
@@ -55,7 +55,7 @@ fn nothing_is_read_from_an_old_disk_nor_lost_with_it() {
 #[test]
 fn a_node_that_serves_from_an_old_disk_is_found() {
     let planted = PlantedBugs {
-        old_disk_serves: true,
+        old_disk_serves: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     for topology in [Topology::THREE_BY_ONE, Topology::ONE_BY_THREE] {

@@ -7,56 +7,56 @@ use std::ops::Range;
 use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Alters, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 
 const NO_BUGS: PlantedBugs = PlantedBugs {
-    lose_sibling_in_merge: false,
-    reply_before_durable: false,
-    forget_op_ids_at_restart: false,
-    skip_range_validation: false,
-    decide_before_durable: false,
-    forget_locks_at_restart: false,
-    read_through_prepared: false,
-    session_ignores_a_shard: false,
-    age_ignores_a_zone: false,
-    commit_in_one_zone: false,
-    mirror_swap_early: false,
-    deposed_home_serves: false,
-    move_before_final: false,
-    unseal_in_round: false,
-    ready_before_handover: false,
-    adopt_stale_round: false,
-    rise_without_all: false,
-    alike_by_length: false,
-    stamps_by_wall_clock: false,
-    old_readings_count: false,
-    erase_before_left: false,
-    reuse_replica_ids: false,
-    count_learners: false,
-    mirror_moves_empty: false,
-    found_anew_early: false,
-    join_drops_parts: false,
-    deletes_unseen: false,
-    compare_in_silence: false,
-    heed_retired: false,
-    retire_without_comparing: false,
-    copies_by_plan: false,
-    no_detours: false,
-    old_disk_serves: false,
-    forget_gone_keys: false,
-    forget_users: false,
-    forget_expired_early: false,
-    counts_by_maximum: false,
-    recount_retries: false,
-    resets_forget: false,
-    ended_lives_on: false,
-    losers_by_age: false,
-    lend_forgotten: false,
-    redo_forgotten: false,
-    ends_stay_here: false,
-    record_before_value: false,
-    collect_what_is_named: false,
-    store_stand_ins: false,
+    lose_sibling_in_merge: BugSwitch::OFF,
+    reply_before_durable: BugSwitch::OFF,
+    forget_op_ids_at_restart: BugSwitch::OFF,
+    skip_range_validation: BugSwitch::OFF,
+    decide_before_durable: BugSwitch::OFF,
+    forget_locks_at_restart: BugSwitch::OFF,
+    read_through_prepared: BugSwitch::OFF,
+    session_ignores_a_shard: BugSwitch::OFF,
+    age_ignores_a_zone: BugSwitch::OFF,
+    commit_in_one_zone: BugSwitch::OFF,
+    mirror_swap_early: BugSwitch::OFF,
+    deposed_home_serves: BugSwitch::OFF,
+    move_before_final: BugSwitch::OFF,
+    unseal_in_round: BugSwitch::OFF,
+    ready_before_handover: BugSwitch::OFF,
+    adopt_stale_round: BugSwitch::OFF,
+    rise_without_all: BugSwitch::OFF,
+    alike_by_length: BugSwitch::OFF,
+    stamps_by_wall_clock: BugSwitch::OFF,
+    old_readings_count: BugSwitch::OFF,
+    erase_before_left: BugSwitch::OFF,
+    reuse_replica_ids: BugSwitch::OFF,
+    count_learners: BugSwitch::OFF,
+    mirror_moves_empty: BugSwitch::OFF,
+    found_anew_early: BugSwitch::OFF,
+    join_drops_parts: BugSwitch::OFF,
+    deletes_unseen: BugSwitch::OFF,
+    compare_in_silence: BugSwitch::OFF,
+    heed_retired: BugSwitch::OFF,
+    retire_without_comparing: BugSwitch::OFF,
+    copies_by_plan: BugSwitch::OFF,
+    no_detours: BugSwitch::OFF,
+    old_disk_serves: BugSwitch::OFF,
+    forget_gone_keys: BugSwitch::OFF,
+    forget_users: BugSwitch::OFF,
+    forget_expired_early: BugSwitch::OFF,
+    counts_by_maximum: BugSwitch::OFF,
+    recount_retries: BugSwitch::OFF,
+    resets_forget: BugSwitch::OFF,
+    ended_lives_on: BugSwitch::OFF,
+    losers_by_age: BugSwitch::OFF,
+    lend_forgotten: BugSwitch::OFF,
+    redo_forgotten: BugSwitch::OFF,
+    ends_stay_here: BugSwitch::OFF,
+    record_before_value: BugSwitch::OFF,
+    collect_what_is_named: BugSwitch::OFF,
+    store_stand_ins: BugSwitch::OFF,
 };
 
 /// Seconds of load in which a bug of transactions is looked for: most need a node to die at the right stage.
@@ -173,7 +173,7 @@ fn a_sibling_lost_in_a_merge_is_found() {
     expect_found(
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            lose_sibling_in_merge: true,
+            lose_sibling_in_merge: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -184,7 +184,7 @@ fn a_join_that_drops_a_part_is_found() {
     expect_found(
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            join_drops_parts: true,
+            join_drops_parts: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -195,7 +195,7 @@ fn a_delete_of_a_field_that_takes_what_it_had_not_seen_is_found() {
     expect_found(
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            deletes_unseen: true,
+            deletes_unseen: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -206,7 +206,7 @@ fn a_sum_that_is_a_maximum_is_found() {
     expect_found(
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            counts_by_maximum: true,
+            counts_by_maximum: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -217,7 +217,7 @@ fn an_add_that_counts_twice_when_it_is_sent_again_is_found() {
     expect_found(
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            recount_retries: true,
+            recount_retries: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -228,7 +228,7 @@ fn a_lock_given_to_two_after_a_disk_was_lost_is_found() {
     expect_found(
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            lend_forgotten: true,
+            lend_forgotten: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -239,7 +239,7 @@ fn an_operation_done_again_after_a_disk_was_lost_is_found() {
     expect_found(
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            redo_forgotten: true,
+            redo_forgotten: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -250,7 +250,7 @@ fn a_reset_that_does_not_remember_what_it_saw_is_found() {
     expect_found(
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            resets_forget: true,
+            resets_forget: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -261,7 +261,7 @@ fn a_write_that_finds_what_is_over_is_found() {
     expect_found(
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            ended_lives_on: true,
+            ended_lives_on: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -272,7 +272,7 @@ fn different_siblings_taken_for_alike_are_found() {
     expect_found(
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            alike_by_length: true,
+            alike_by_length: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -283,7 +283,7 @@ fn an_acknowledgement_before_durability_is_found() {
     expect_found(
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            reply_before_durable: true,
+            reply_before_durable: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -294,7 +294,7 @@ fn op_ids_forgotten_at_a_restart_are_found() {
     expect_found(
         Topology::ONE_BY_THREE,
         PlantedBugs {
-            forget_op_ids_at_restart: true,
+            forget_op_ids_at_restart: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -305,7 +305,7 @@ fn stamps_by_a_wall_clock_are_found() {
     expect_found(
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            stamps_by_wall_clock: true,
+            stamps_by_wall_clock: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -318,7 +318,7 @@ fn readings_of_clocks_that_count_after_they_were_set_are_found() {
         TRANSACTION_SECONDS,
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            old_readings_count: true,
+            old_readings_count: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -330,7 +330,7 @@ fn a_range_that_is_not_compared_is_found() {
         TRANSACTION_SECONDS,
         Topology::ONE_BY_THREE,
         PlantedBugs {
-            skip_range_validation: true,
+            skip_range_validation: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -342,7 +342,7 @@ fn a_decision_that_is_told_before_it_is_durable_is_found() {
         TRANSACTION_SECONDS,
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            decide_before_durable: true,
+            decide_before_durable: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -354,7 +354,7 @@ fn locks_forgotten_at_a_restart_are_found() {
         TRANSACTION_SECONDS,
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            forget_locks_at_restart: true,
+            forget_locks_at_restart: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -366,7 +366,7 @@ fn a_reader_that_takes_no_notice_of_a_prepared_key_is_found() {
         TRANSACTION_SECONDS,
         Topology::ONE_BY_THREE,
         PlantedBugs {
-            read_through_prepared: true,
+            read_through_prepared: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -377,7 +377,7 @@ fn a_session_that_does_not_heed_its_token_in_one_shard_is_found() {
     expect_found(
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            session_ignores_a_shard: true,
+            session_ignores_a_shard: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -389,7 +389,7 @@ fn an_age_that_does_not_count_a_zone_is_found() {
         TRANSACTION_SECONDS,
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            age_ignores_a_zone: true,
+            age_ignores_a_zone: BugSwitch::ON,
             ..NO_BUGS
         },
     );
@@ -400,7 +400,7 @@ fn a_cluster_that_rises_to_a_level_which_not_every_node_knows_is_found() {
     expect_found(
         Topology::THREE_BY_ONE,
         PlantedBugs {
-            rise_without_all: true,
+            rise_without_all: BugSwitch::ON,
             ..NO_BUGS
         },
     );

@@ -8,7 +8,7 @@ use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Alters, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 
 /// Seeds tried for a planted bug.
 const SEEDS_MAX: u64 = 40;
@@ -122,7 +122,7 @@ fn a_key_that_a_deposed_home_had_deleted_goes_from_mirrors() {
 #[test]
 fn a_deposed_home_that_serves_on_is_found() {
     let planted = PlantedBugs {
-        deposed_home_serves: true,
+        deposed_home_serves: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     let found = (1..=SEEDS_MAX)

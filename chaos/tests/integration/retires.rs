@@ -6,7 +6,7 @@ use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Alters, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 
 /// Seeds tried for a planted bug.
 const SEEDS_MAX: usize = 60;
@@ -52,7 +52,7 @@ fn the_others_go_on_and_end_up_with_the_same() {
 #[test]
 fn late_writes_that_are_taken_are_found() {
     let planted = PlantedBugs {
-        heed_retired: true,
+        heed_retired: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     expect_found(planted, 4);
@@ -61,7 +61,7 @@ fn late_writes_that_are_taken_are_found() {
 #[test]
 fn zones_that_do_not_compare_are_found() {
     let planted = PlantedBugs {
-        retire_without_comparing: true,
+        retire_without_comparing: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     expect_found(planted, 4);

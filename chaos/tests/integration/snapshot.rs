@@ -6,7 +6,7 @@ use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Alters, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 
 fn report(seed: u64, topology: Topology, planted: PlantedBugs) -> Report {
     let options = Options {
@@ -74,7 +74,7 @@ fn a_number_that_a_part_has_used_for_another_cut_holds_no_mirror_up() {
 #[test]
 fn a_pointer_that_flips_before_the_last_shard_is_found() {
     let planted = PlantedBugs {
-        mirror_swap_early: true,
+        mirror_swap_early: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     let found = (1..=40)

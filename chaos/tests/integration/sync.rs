@@ -8,7 +8,7 @@ use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Alters, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 
 /// Simulated seconds of load, where nothing else is said.
 const SECONDS: u64 = 20;
@@ -96,7 +96,7 @@ fn a_replica_without_its_first_raft_snapshot_is_not_asked_what_it_holds() {
 #[test]
 fn a_commit_counted_in_one_zone_is_found() {
     let planted = PlantedBugs {
-        commit_in_one_zone: true,
+        commit_in_one_zone: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     let found = report(1, Topology::THREE_BY_ONE, planted);

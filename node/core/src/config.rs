@@ -1,6 +1,7 @@
 //! What a core is told when it is opened.
 
 use meridian_causal::ZoneId;
+pub use meridian_storage::BugSwitch;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::level::Announcement;
@@ -124,106 +125,104 @@ impl Default for Bounds {
 
 /// Bugs that experiments plant on purpose, to see their checker catch them. Empty in every shipped configuration; the
 /// shell has no way to set it.
+///
+/// A switch can only be turned on in builds with the Cargo feature `injected-bugs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "each bug is there or not, whatever the others"
-)]
 pub struct PlantedBugs {
     /// A merge keeps only the newest sibling.
-    pub lose_sibling_in_merge: bool,
+    pub lose_sibling_in_merge: BugSwitch,
     /// Replies leave before the batch they depend on is durable.
-    pub reply_before_durable: bool,
+    pub reply_before_durable: BugSwitch,
     /// Op ids are forgotten at a restart.
-    pub forget_op_ids_at_restart: bool,
+    pub forget_op_ids_at_restart: BugSwitch,
     /// A transaction's ranges are not compared when it commits.
-    pub skip_range_validation: bool,
+    pub skip_range_validation: BugSwitch,
     /// Participants are told of a decision before it is durable.
-    pub decide_before_durable: bool,
+    pub decide_before_durable: BugSwitch,
     /// Locks of prepared transactions are forgotten at a restart.
-    pub forget_locks_at_restart: bool,
+    pub forget_locks_at_restart: BugSwitch,
     /// A reader takes no notice of a prepared key.
-    pub read_through_prepared: bool,
+    pub read_through_prepared: BugSwitch,
     /// Reads of a session do not heed its token in shard 0.
-    pub session_ignores_a_shard: bool,
+    pub session_ignores_a_shard: BugSwitch,
     /// A replica's age does not count the last of the other zones.
-    pub age_ignores_a_zone: bool,
+    pub age_ignores_a_zone: BugSwitch,
     /// The leader of a group that spans zones commits what is durable in its own.
-    pub commit_in_one_zone: bool,
+    pub commit_in_one_zone: BugSwitch,
     /// A mirror's pointer flips before the last shard is there.
-    pub mirror_swap_early: bool,
+    pub mirror_swap_early: BugSwitch,
     /// A deposed home zone that is back goes on as home: its nodes serve its groups, which are not sealed.
-    pub deposed_home_serves: bool,
+    pub deposed_home_serves: BugSwitch,
     /// A group that takes over in an alter says that it has everything without looking at the last writes of the old groups.
-    pub move_before_final: bool,
+    pub move_before_final: BugSwitch,
     /// An old group serves on as soon as it has told its last write, though the round of sealing goes on.
-    pub unseal_in_round: bool,
+    pub unseal_in_round: BugSwitch,
     /// A successor group reports `Ready` without fetching the last op ids and the leases.
-    pub ready_before_handover: bool,
+    pub ready_before_handover: BugSwitch,
     /// A successor group keeps the leases of an abandoned sealing round instead of those of the current one.
-    pub adopt_stale_round: bool,
+    pub adopt_stale_round: BugSwitch,
     /// The cluster rises to a new feature level though a node is old, or not there.
-    pub rise_without_all: bool,
+    pub rise_without_all: BugSwitch,
     /// A write without a context takes siblings of one length for siblings that say the same.
-    pub alike_by_length: bool,
+    pub alike_by_length: BugSwitch,
     /// New op ids are stamped by the wall clock of the node that a client asks. Of the simulator's nodes: a core stamps nothing.
-    pub stamps_by_wall_clock: bool,
+    pub stamps_by_wall_clock: BugSwitch,
     /// What a node's wall clock read before it was set counts on at others. Of the simulator's nodes.
-    pub old_readings_count: bool,
+    pub old_readings_count: BugSwitch,
     /// A node erases a replica as soon as that is not wanted any more, whoever needs it still.
-    pub erase_before_left: bool,
+    pub erase_before_left: BugSwitch,
     /// A replica that comes back to its group bears the id it had before.
-    pub reuse_replica_ids: bool,
+    pub reuse_replica_ids: BugSwitch,
     /// Leaders count learners in a majority.
-    pub count_learners: bool,
+    pub count_learners: BugSwitch,
     /// The holder of a mirror lets other nodes take over that do not have what is shown.
-    pub mirror_moves_empty: bool,
+    pub mirror_moves_empty: BugSwitch,
     /// A group counts as lost once one of its replicas is empty, whoever has what it had.
-    pub found_anew_early: bool,
+    pub found_anew_early: BugSwitch,
     /// A zone that is retired is heard all the same, and its writes are taken.
-    pub heed_retired: bool,
+    pub heed_retired: BugSwitch,
     /// Groups do not compare when a zone is retired.
-    pub retire_without_comparing: bool,
+    pub retire_without_comparing: BugSwitch,
     /// Comparing with another zone brings no part of a key.
-    pub join_drops_parts: bool,
+    pub join_drops_parts: BugSwitch,
     /// The delete of a field takes with it what it had not seen.
-    pub deletes_unseen: bool,
+    pub deletes_unseen: BugSwitch,
     /// Caches are not told that keys have changed by comparing with another zone.
-    pub compare_in_silence: bool,
+    pub compare_in_silence: BugSwitch,
     /// Copies of shards are said to be there as soon as the catalog places them.
-    pub copies_by_plan: bool,
+    pub copies_by_plan: BugSwitch,
     /// What is for a node that is not heard goes to that node alone.
-    pub no_detours: bool,
+    pub no_detours: BugSwitch,
     /// A node serves from whatever store it finds, though another one is on record.
-    pub old_disk_serves: bool,
+    pub old_disk_serves: BugSwitch,
     /// A shard does not remember which keys have gone since a backup, and says that it does.
-    pub forget_gone_keys: bool,
+    pub forget_gone_keys: BugSwitch,
     /// Users and roles are kept in memory alone.
-    pub forget_users: bool,
+    pub forget_users: BugSwitch,
     /// A key whose version has expired here goes though another zone has it live.
-    pub forget_expired_early: bool,
+    pub forget_expired_early: BugSwitch,
     /// A count takes the greatest of what zones have added for their sum.
-    pub counts_by_maximum: bool,
+    pub counts_by_maximum: BugSwitch,
     /// An add that is sent again counts again.
-    pub recount_retries: bool,
+    pub recount_retries: BugSwitch,
     /// Writes that replace counts do not remember what they have seen of them.
-    pub resets_forget: bool,
+    pub resets_forget: BugSwitch,
     /// Writers find what has had its time until a round of expiries has come by.
-    pub ended_lives_on: bool,
+    pub ended_lives_on: BugSwitch,
     /// What has lost is kept for its time from when it was written.
-    pub losers_by_age: bool,
+    pub losers_by_age: BugSwitch,
     /// A group that has lost its disks gives locks that somebody may hold.
-    pub lend_forgotten: bool,
+    pub lend_forgotten: BugSwitch,
     /// A group that has lost its disks does again what was done before.
-    pub redo_forgotten: bool,
+    pub redo_forgotten: BugSwitch,
     /// An end that a zone gives to a count does not hold for what others add.
-    pub ends_stay_here: bool,
+    pub ends_stay_here: BugSwitch,
     /// Records are on the disk before the large values that they name. Of the simulator's disks.
-    pub record_before_value: bool,
+    pub record_before_value: BugSwitch,
     /// Files of large values are collected though records name them. Of the simulator's disks.
-    pub collect_what_is_named: bool,
+    pub collect_what_is_named: BugSwitch,
     /// The stand-in for a damaged value is stored as if it were the value.
-    pub store_stand_ins: bool,
+    pub store_stand_ins: BugSwitch,
 }
 
 /// What one core is told when it is opened.

@@ -102,7 +102,7 @@ impl Node {
             .keyspaces
             .get(&keyspace)
             .ok_or(Error::KeyspaceNotFound)?;
-        let unfenced = self.config.planted.deposed_home_serves && found.is_deposed();
+        let unfenced = self.config.planted.deposed_home_serves.is_on() && found.is_deposed();
         if found.moved && !unfenced {
             return Err(Error::KeyspaceMoving);
         }

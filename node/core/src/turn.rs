@@ -112,7 +112,7 @@ impl Core {
             return Ok(None);
         }
         let batch: Batch = work.into_batch();
-        let sync = sync && !self.node.config.planted.reply_before_durable;
+        let sync = sync && !self.node.config.planted.reply_before_durable.is_on();
         let durability = if sync {
             Durability::Synced
         } else {

@@ -1,7 +1,5 @@
 //! How many keys a keyspace has in this zone, by what its shards have counted.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use meridian_core::api::count::{Count, Counted};
 use meridian_core::api::request::{Answer, Query, Read, ReadLevel, Request, Response};
@@ -12,7 +10,7 @@ use meridian_core::ids::ShardId;
 
 use super::CallContext;
 use super::KvService;
-use crate::access::{Rights, What};
+use crate::access::What;
 use crate::calls::Ask;
 use crate::convert::Failure;
 use crate::convert::scope::Scope;

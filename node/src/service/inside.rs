@@ -13,7 +13,6 @@ use super::scan::Caller;
 use super::serving::Form;
 use super::transact::validation;
 use super::{KvService, Single};
-use crate::access::Rights;
 use crate::convert::Failure;
 use crate::convert::scope::Scope;
 use crate::limits::ANSWER_BYTES_UNSAID;

@@ -11,7 +11,7 @@ use meridian_proto::kv::v1 as kv;
 use super::CallContext;
 use super::KvService;
 use super::serving::{Single, Worded};
-use crate::access::{Rights, Verdict, What};
+use crate::access::{Verdict, What};
 use crate::calls::Ask;
 use crate::convert::Failure;
 use crate::convert::scope::Scope;

@@ -1,7 +1,6 @@
 //! kv.v1: unary calls, and the door to the stream.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use meridian_core::error::EffectOf;
 use meridian_proto::kv::v1 as kv;
@@ -14,7 +13,7 @@ use super::scan::Caller;
 use super::serving::{Form, Single, Slot, Worded};
 use super::watch::WatchStream;
 use super::{KvService, deadline, rights, size};
-use crate::access::{Bearer, Rights};
+use crate::access::Bearer;
 use crate::convert::Failure;
 use crate::convert::scope::Scope;
 use crate::cores::{Done, Replies};

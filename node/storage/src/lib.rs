@@ -21,6 +21,7 @@
 
 mod apart;
 mod batch;
+mod bug_switch;
 mod engine;
 mod error;
 mod folder;
@@ -35,6 +36,7 @@ pub use apart::{
     PlantedValueBugs, ValueOptions, checksum,
 };
 pub use batch::{Batch, Op};
+pub use bug_switch::BugSwitch;
 pub use engine::{Durability, Engine, PartialVisitor, Read, View, Visitor};
 pub use error::StorageError;
 pub use folder::create_folder;

@@ -133,12 +133,13 @@ async fn read(
     sizes: (usize, usize),
     stopped: watch::Receiver<bool>,
 ) {
+    let (keys, shards) = sizes;
     while !*stopped.borrow() {
         let shown = shown(&client).await;
         {
             let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
             match shown {
-                Ok(Some((generation, contents))) => seen.note(generation, contents, sizes),
+                Ok(Some((generation, contents))) => seen.note(generation, contents, keys, shards),
                 Ok(None) => {}
                 Err(Unread::Refused(reason)) => *seen.refused.entry(reason).or_default() += 1,
                 Err(Unread::Strange(what)) => seen.strange(what),

@@ -130,7 +130,7 @@ impl World {
 
     /// Whether a node refuses the links of another one: its catalog has removed it.
     pub(super) fn refuses(&self, from: usize, to: usize) -> bool {
-        self.scenario.retires.is_some() && !self.scenario.planted.heed_retired && {
+        self.scenario.retires.is_some() && !self.scenario.planted.heed_retired.is_on() && {
             let catalog = self.catalog_of(to);
             catalog.is_some_and(|catalog| catalog.has_removed(self.id_of(from)))
         }

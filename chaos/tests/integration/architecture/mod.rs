@@ -4,6 +4,7 @@ mod calls;
 mod circles;
 mod crates;
 mod impl_blocks;
+mod injected_bugs;
 mod names;
 mod pure;
 mod rooms;

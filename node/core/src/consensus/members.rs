@@ -314,7 +314,7 @@ impl Group {
 
     /// The planted bug: what as many members hold as a majority of the voters has counts as committed, whoever they are.
     pub(super) fn commit_by_learners(&mut self) {
-        if !self.counts_learners || !self.established() {
+        if !self.counts_learners.is_on() || !self.established() {
             return;
         }
         let members = self.raft.raft.prs().iter();

@@ -77,7 +77,7 @@ use crate::api::fitness::Unfit;
 use crate::api::message::PeerMessage;
 use crate::api::output::{Notice, Observation};
 use crate::api::request::{GroupStatus, Refused, ShardCounts};
-use crate::config::CoreConfig;
+use crate::config::{BugSwitch, CoreConfig};
 use crate::control::{Control, ControlCommand};
 use crate::desk::Desk;
 use crate::error::Error;
@@ -173,7 +173,7 @@ pub(crate) struct Group {
     /// Who should not lead.
     pub(crate) unfit: Arc<Unfit>,
     /// The planted bug: learners count in a majority.
-    counts_learners: bool,
+    counts_learners: BugSwitch,
     handover: Handover,
     pub(crate) damage: Damage,
     telling: Telling,

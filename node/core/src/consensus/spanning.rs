@@ -23,6 +23,7 @@ use super::Group;
 use super::demand::Demand;
 use crate::api::output::{Observation, Outputs};
 use crate::catalog::{Ack, Catalog, OnZoneLoss};
+use crate::config::BugSwitch;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 
 /// See the module.
@@ -41,7 +42,7 @@ pub(crate) struct Spanning {
     /// For observers: entries in the batch being written, by index and term.
     entered: Vec<(u64, u64)>,
     /// The planted bug: commits do not wait for other zones.
-    commit_in_one_zone: bool,
+    commit_in_one_zone: BugSwitch,
 }
 
 impl GroupId {
@@ -55,7 +56,7 @@ impl GroupId {
 impl Group {
     /// Takes over from the catalog what the group must know of zones. Called when it is opened and whenever the catalog
     /// changes.
-    pub(crate) fn span(&mut self, catalog: &Catalog, commit_in_one_zone: bool) {
+    pub(crate) fn span(&mut self, catalog: &Catalog, commit_in_one_zone: BugSwitch) {
         let Some(keyspace) = catalog.keyspaces.get(&self.id.keyspace) else {
             return;
         };
@@ -161,7 +162,7 @@ impl Group {
         let planted = self
             .spanning
             .as_ref()
-            .is_some_and(|spanning| spanning.commit_in_one_zone);
+            .is_some_and(|spanning| spanning.commit_in_one_zone.is_on());
         if planted && self.established() {
             let persisted = self.raft.raft.raft_log.persisted;
             self.raft.raft.raft_log.commit_to(persisted);

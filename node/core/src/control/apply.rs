@@ -71,8 +71,11 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
         }
         ControlOp::Restore(op) => restore::restore(catalog, op),
         ControlOp::Conflicts { ask, nonce } => change_conflicts(catalog, *ask, nonce),
-        ControlOp::Retired { lost, by } => {
-            retire::report(catalog, lost, by);
+        ControlOp::Retired {
+            lost: (zone, since),
+            by,
+        } => {
+            retire::report(catalog, zone, since, by);
             Ok(NOTED)
         }
         // Of another record: it does not come here.

@@ -238,7 +238,7 @@ impl Control {
             nodes::tidy(&mut catalog);
         }
         catalog.tidy_leases();
-        if self.planted.reuse_replica_ids {
+        if self.planted.reuse_replica_ids.is_on() {
             catalog.members.placed.clear();
         }
         if catalog != *self.catalog {
@@ -282,7 +282,7 @@ impl Control {
             CatalogKey::encode(),
             CatalogKey::encode_record(header, &self.catalog),
         );
-        if self.users.revision != self.users_saved && !self.planted.forget_users {
+        if self.users.revision != self.users_saved && !self.planted.forget_users.is_on() {
             let record = UsersKey::encode_record(header, &self.users);
             work.put(UsersKey::encode(), record);
             self.users_saved = self.users.revision;

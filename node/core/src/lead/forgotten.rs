@@ -108,7 +108,7 @@ impl Forgotten {
 
     /// Why the group grants no lease now, if it grants none.
     pub(crate) fn withheld(&mut self, group: &Group, node: &Node) -> Option<Withheld> {
-        if node.catalog.forgot_leases(group.id) && !node.config.planted.lend_forgotten {
+        if node.catalog.forgot_leases(group.id) && !node.config.planted.lend_forgotten.is_on() {
             let for_ms = self.held_for_ms(node.now);
             return (for_ms > 0).then_some(Withheld::Forgotten(for_ms));
         }

@@ -94,7 +94,7 @@ impl HandoverPolls {
             return Ok(Vec::new());
         };
         let round = old.alter.as_ref().map_or(0, |alter| alter.sealing);
-        if round > 0 && node.config.planted.ready_before_handover {
+        if round > 0 && node.config.planted.ready_before_handover.is_on() {
             return Ok(Vec::new());
         }
         let progress = HandoverKey::load(&*node.engine, group.id.into())?;
@@ -166,7 +166,7 @@ impl HandoverPolls {
 /// Whether this group has adopted everything that the old groups held when they were sealed in `round`. True if there is no handover.
 pub(crate) fn is_handover_complete(group: &Group, node: &Node, round: u64) -> Result<bool, Error> {
     let old = node.catalog.handover_source(group.id.keyspace);
-    let Some(old) = old.filter(|_| !node.config.planted.ready_before_handover) else {
+    let Some(old) = old.filter(|_| !node.config.planted.ready_before_handover.is_on()) else {
         return Ok(true);
     };
     let progress = HandoverKey::load(&*node.engine, group.id.into())?;

@@ -92,7 +92,7 @@ pub(super) fn is_replaced(identity: &NodeIdentity, catalog: &Catalog) -> bool {
 impl Members {
     /// At the start: a store that was there before is asked about, unless there is nobody to ask.
     pub(crate) fn begin_clearance(&mut self, node: &Node) -> Result<(), Error> {
-        if node.config.planted.old_disk_serves {
+        if node.config.planted.old_disk_serves.is_on() {
             return Ok(());
         }
         let stored = DenialKey::encode();
@@ -206,7 +206,7 @@ impl Members {
         clearance: Clearance,
     ) -> bool {
         let known = self.clearance;
-        if node.config.planted.old_disk_serves
+        if node.config.planted.old_disk_serves.is_on()
             || known == clearance
             || matches!(known, Clearance::Denied(_))
         {

@@ -40,7 +40,7 @@ impl Core {
 /// Whether a group that is led here would not survive the loss of one more disk.
 fn needs_every_disk(group: &Group, node: &Node) -> bool {
     let founders = wanted_members(&node.catalog, group.id).founders;
-    group.is_fragile(&founders) && !node.config.planted.copies_by_plan
+    group.is_fragile(&founders) && !node.config.planted.copies_by_plan.is_on()
 }
 
 /// The nodes that should have all of a group and are not known to; `None` where this replica does not lead.
@@ -48,7 +48,7 @@ fn missing(group: &Group, node: &Node) -> Option<Vec<NodeId>> {
     if !group.is_current() {
         return None;
     }
-    if node.config.planted.copies_by_plan {
+    if node.config.planted.copies_by_plan.is_on() {
         return Some(Vec::new());
     }
     let wanted = wanted_members(&node.catalog, group.id);

@@ -88,7 +88,7 @@ impl Members {
         let found = find(&node.catalog, node.config.node, &self.hearing, &self.unfit);
         let nodes = &node.catalog.nodes;
         self.strangers.retain(|other, _| !nodes.contains_key(other));
-        if *self.detours != found && !node.config.planted.no_detours {
+        if *self.detours != found && !node.config.planted.no_detours.is_on() {
             self.detours = Arc::new(found);
             desk.out.detours = Some(Arc::clone(&self.detours));
         }

@@ -110,7 +110,7 @@ fn compare_with_all(
     let mut left = left.map(|other| Side::from(other.id));
     let next = left.find(|side| !replication.has_compared(*side, since));
     match next {
-        Some(side) if !context.config.planted.retire_without_comparing => {
+        Some(side) if !context.config.planted.retire_without_comparing.is_on() => {
             replication.compare_start(proposer.group(), side, context);
         }
         Some(_) | None => fence(proposer, incarnation, Fence::Last),

@@ -166,7 +166,7 @@ impl Core {
             .keyspaces
             .values()
             .flat_map(|keyspace| &keyspace.groups);
-        let erases = self.node.config.planted.erase_before_left;
+        let erases = self.node.config.planted.erase_before_left.is_on();
         let is_wanted = |record: &GroupRecord, own| !erases || record.voters.contains(&own);
         let member = |record| {
             let own = catalog.member_on(record, replica.node(), replica.generation());

@@ -74,7 +74,7 @@ impl Core {
         };
         let catalog = &self.node.catalog;
         let counts = revision == catalog.revision && catalog.level >= Level::LOST_GROUPS;
-        let early = self.node.config.planted.found_anew_early;
+        let early = self.node.config.planted.found_anew_early.is_on();
         if counts && (self.members.empty.hear(catalog, group, replica) || early) {
             let nonce = self.rng.random();
             let op = ControlOp::FoundAnew {

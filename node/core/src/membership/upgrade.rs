@@ -106,7 +106,7 @@ impl Members {
         }
         self.upgrade.hear(node.config.node, Some(own));
         self.upgrade.tick(now, catalog, own.level);
-        let heedless = node.config.planted.rise_without_all;
+        let heedless = node.config.planted.rise_without_all.is_on();
         let all = heedless || self.upgrade.missing(catalog, own.level).is_empty();
         let founder = self.replica(node).is_some_and(|own| own.generation() == 0);
         let wait_ms = node.config.timing.upgrade_wait_ms;

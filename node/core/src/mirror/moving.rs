@@ -16,6 +16,7 @@ use crate::api::mirror::{Order, PartReport};
 use crate::api::request::{Answer, Response};
 use crate::catalog::mirrors::{Mirror, MirrorMove};
 use crate::catalog::{AlterReport, Keyspace, MirrorStep};
+use crate::config::BugSwitch;
 use crate::desk::pending::{MirrorAsk, Own};
 use crate::desk::{Question, To};
 use crate::error::Error;
@@ -94,7 +95,7 @@ impl Zone {
         now: Now,
         mirror: &Mirror,
         next: &MirrorMove,
-        planted: bool,
+        planted: BugSwitch,
     ) -> Option<MirrorStep> {
         if !next.is_sealed {
             self.moving.sealed_since = None;
@@ -102,7 +103,7 @@ impl Zone {
         if self.is_writing() {
             return None;
         }
-        let has_all = planted || self.moving.has_all(mirror, self.shown());
+        let has_all = planted.is_on() || self.moving.has_all(mirror, self.shown());
         if !next.is_sealed {
             return has_all.then_some(MirrorStep::Filled);
         }

@@ -275,7 +275,7 @@ impl Mirrors {
         let held = part.and_then(|part| part.held(generation));
         let Some(held) = held.or_else(|| {
             // The planted bug shows whatever there is under the number.
-            let early = node.config.planted.mirror_swap_early;
+            let early = node.config.planted.mirror_swap_early.is_on();
             part.filter(|_| early).and_then(super::part::Part::newest)
         }) else {
             // The pointer is ahead of this node's memory or long past it: never another generation instead.
@@ -351,7 +351,7 @@ impl Node {
         let before = self.catalog.keyspaces.get(&keyspace)?.before?;
         let old = self.catalog.keyspaces.get(&before)?;
         let was_home = old.is_deposed() && old.policy.home == Some(self.zone());
-        (self.config.planted.deposed_home_serves && was_home).then_some(before)
+        (self.config.planted.deposed_home_serves.is_on() && was_home).then_some(before)
     }
 }
 

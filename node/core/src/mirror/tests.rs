@@ -19,6 +19,7 @@ use crate::api::mirror::Cut;
 use crate::api::mirror::MirrorPage;
 use crate::api::mirror::Order;
 use crate::api::mirror::PartReport;
+use crate::config::BugSwitch;
 use crate::ids::NodeId;
 use crate::shard::versions;
 use crate::store::keys::{Place, VersionKey};
@@ -331,15 +332,16 @@ fn ordered(parts: [PartReport; 2]) -> Zone {
 #[test]
 fn a_pointer_flips_when_the_last_shard_is_durable_and_not_before() {
     let mut zone = ordered([durable(0, 0), durable(0, 0)]);
-    assert!(zone.complete(2, false).is_none());
+    assert!(zone.complete(2, BugSwitch::OFF).is_none());
     zone.hear(ShardId(0), durable(1, 7));
-    assert!(zone.complete(2, false).is_none());
-    assert!(zone.complete(2, true).is_some(), "the planted bug");
+    assert!(zone.complete(2, BugSwitch::OFF).is_none());
+    assert!(zone.complete(2, BugSwitch::ON).is_some(), "the planted bug");
     zone.hear(ShardId(1), durable(1, 6));
-    assert!(zone.complete(2, false).is_none(), "of another cut");
+    assert!(zone.complete(2, BugSwitch::OFF).is_none(), "of another cut");
     zone.hear(ShardId(1), durable(1, 7));
     assert_eq!(
-        zone.complete(2, false).map(|shown| shown.generation),
+        zone.complete(2, BugSwitch::OFF)
+            .map(|shown| shown.generation),
         Some(1)
     );
 }

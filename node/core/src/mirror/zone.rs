@@ -20,6 +20,7 @@ use crate::api::output::Stage;
 use crate::api::request::Response;
 use crate::api::transaction::TransactionId;
 use crate::catalog::mirrors::mirror_node;
+use crate::config::BugSwitch;
 use crate::desk::pending::{MirrorAsk, Own};
 use crate::desk::{Desk, Question, To};
 use crate::error::Error;
@@ -207,7 +208,7 @@ impl Zone {
     }
 
     /// What is to be shown next, when every part of it is durable. `early`: a planted bug.
-    pub(super) fn complete(&self, shards: u16, early: bool) -> Option<MirrorPointer> {
+    pub(super) fn complete(&self, shards: u16, early: BugSwitch) -> Option<MirrorPointer> {
         let shown = self.shown().0;
         let order = self.order.as_ref();
         let order = order.filter(|order| order.generation != shown)?;
@@ -215,7 +216,7 @@ impl Zone {
             return None;
         }
         let wanted = (order.generation, order.cut.view);
-        let shards = if early {
+        let shards = if early.is_on() {
             shards.saturating_sub(1)
         } else {
             shards

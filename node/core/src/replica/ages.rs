@@ -134,7 +134,7 @@ impl Ages {
         };
         let mut fresh_ns = own?;
         let mut others: Vec<_> = ends::others(&node.catalog, group.id).collect();
-        if node.config.planted.age_ignores_a_zone {
+        if node.config.planted.age_ignores_a_zone.is_on() {
             others.pop();
         }
         for other in others {

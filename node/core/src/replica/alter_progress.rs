@@ -52,7 +52,7 @@ impl AlterProgress {
             return self.taken_over(proposer, replication, polls, node, before?, is_shown_in);
         };
         let last = if alter.finals.contains_key(&proposer.id()) {
-            if node.config.planted.unseal_in_round {
+            if node.config.planted.unseal_in_round.is_on() {
                 let revision = alter.sealing.saturating_add(1);
                 proposer.enqueue(Op::Unseal { revision });
             }
@@ -161,7 +161,7 @@ fn last_write(
         // Its writes are about to get other names.
         return None;
     }
-    if node.config.planted.deposed_home_serves && keyspace.is_deposed() {
+    if node.config.planted.deposed_home_serves.is_on() && keyspace.is_deposed() {
         let received = shard.meta().received.clone();
         return Some(AlterReport::Final { round, received });
     }
@@ -198,7 +198,7 @@ fn found_promoted(proposer: &mut Proposer<'_>, node: &Node, base: VersionVector)
 
 /// Whether a group holds the last writes of all old groups of its shard.
 fn has_all(group: &Group, node: &Node, before: &Keyspace, alter: &Alter) -> Option<bool> {
-    if node.config.planted.move_before_final {
+    if node.config.planted.move_before_final.is_on() {
         return Some(true);
     }
     let received = &group.shard()?.meta().received;

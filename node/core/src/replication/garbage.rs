@@ -219,7 +219,7 @@ impl GarbageCollector {
 
         let said = |peer| self.endings.get(&peer).cloned().unwrap_or_default();
         let stable = self.endings_stable.observe(&received, peers, said);
-        if context.config.planted.forget_expired_early {
+        if context.config.planted.forget_expired_early.is_on() {
             return Said {
                 nothing_ends_by_ms: u64::MAX,
                 received,

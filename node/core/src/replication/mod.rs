@@ -57,7 +57,7 @@ pub(crate) use context::{Arrived, ReplicationContext};
 fn has_to_do(context: &ReplicationContext<'_>, id: GroupId, from: Side) -> bool {
     let catalog = context.catalog;
     let is_mirror = seed_of(catalog, id).is_some_and(|(side, _)| side == from);
-    let is_lost = catalog.is_retiring(from.zone) && !context.config.planted.heed_retired;
+    let is_lost = catalog.is_retiring(from.zone) && !context.config.planted.heed_retired.is_on();
     (is_mirror || peer(catalog, id, from).is_some()) && !is_lost
 }
 

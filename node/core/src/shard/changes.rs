@@ -40,7 +40,7 @@ impl Step<'_, '_, '_> {
 
     /// Keys have changed in a way that is not shown change by change. Whoever watches has to read them anew.
     pub(super) fn lose_changes(&mut self) -> Result<(), Error> {
-        if self.planted.compare_in_silence {
+        if self.planted.compare_in_silence.is_on() {
             return Ok(());
         }
         let lost = self.next_change();

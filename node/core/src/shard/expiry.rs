@@ -153,7 +153,7 @@ impl Step<'_, '_, '_> {
         };
         for _ in 0..ROUNDS {
             let over = over(&held.set, agreed_ms);
-            if over.is_empty() || self.planted.ended_lives_on {
+            if over.is_empty() || self.planted.ended_lives_on.is_on() {
                 break;
             }
             self.expire_held(key, held, agreed_ms, &over)?;

@@ -24,7 +24,7 @@ impl Step<'_, '_, '_> {
     /// The record of a key goes.
     pub(super) fn note_gone(&mut self, key: &[u8]) {
         let is_part = Part::named(key).is_some();
-        if is_part || self.meta.level < Level::BACKUPS || self.planted.forget_gone_keys {
+        if is_part || self.meta.level < Level::BACKUPS || self.planted.forget_gone_keys.is_on() {
             return;
         }
         let bytes = u64::try_from(key.len()).unwrap_or(u64::MAX);

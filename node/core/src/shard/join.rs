@@ -135,7 +135,9 @@ impl Step<'_, '_, '_> {
         } else {
             held.set.leave_tombstone(&before);
         }
-        if held.set == before || (self.planted.join_drops_parts && Part::named(key).is_some()) {
+        if held.set == before
+            || (self.planted.join_drops_parts.is_on() && Part::named(key).is_some())
+        {
             return Ok(false);
         }
         let arrived: Vec<_> = held

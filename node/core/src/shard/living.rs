@@ -18,7 +18,7 @@ impl Step<'_, '_, '_> {
         left: (Content, Option<u64>),
         given_ms: Option<u64>,
     ) -> (Content, Option<u64>) {
-        if self.meta.level < Level::AGREED_TIME || self.planted.ends_stay_here {
+        if self.meta.level < Level::AGREED_TIME || self.planted.ends_stay_here.is_on() {
             return left;
         }
         let write = Moment {

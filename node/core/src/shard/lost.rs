@@ -18,6 +18,7 @@ use super::versions;
 use crate::api::write::{Crowding, Effect};
 use crate::catalog::conflicts::Conflicts;
 use crate::catalog::level::Level;
+use crate::config::BugSwitch;
 use crate::error::Error;
 use crate::limits::LOST_LOOKED_AT_MAX;
 use crate::store::keys::{ConflictKey, Losers, Place, successor};
@@ -35,7 +36,7 @@ pub struct Asked<'a> {
     /// What every zone has.
     pub stable: &'a VersionVector,
     /// The planted bug: time is counted from when a version was written.
-    pub by_age: bool,
+    pub by_age: BugSwitch,
 }
 
 /// Versions by their keys.
@@ -103,7 +104,7 @@ fn judge(
     asked: Asked<'_>,
 ) -> (Vec<Dot>, Vec<Dot>) {
     let lost = set.lost_or_over(Sameness::Value);
-    if asked.by_age {
+    if asked.by_age.is_on() {
         let old = |sibling: &&Sibling| {
             sibling.written_at.wall_ms().saturating_add(asked.keep_ms) <= asked.now_ms
         };

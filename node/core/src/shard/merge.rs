@@ -21,7 +21,7 @@ impl Step<'_, '_, '_> {
             // Our own effects are here, in whatever number they return; and no effect has counter 0.
             return Ok(());
         }
-        if self.meta.has_fenced(incarnation.zone()) && !self.planted.heed_retired {
+        if self.meta.has_fenced(incarnation.zone()) && !self.planted.heed_retired.is_on() {
             return Ok(());
         }
         let received = self.meta.received.get(incarnation);
@@ -48,7 +48,7 @@ impl Step<'_, '_, '_> {
         };
         let dot = Dot::new(incarnation, counter);
         let held = self.hold(&effect.key)?;
-        if self.planted.deletes_unseen
+        if self.planted.deletes_unseen.is_on()
             && !effect.content.is_live()
             && Part::named(&effect.key).is_some()
         {

@@ -133,12 +133,12 @@ impl Shard {
         let Some(meta) = load_meta(read, group)? else {
             return Ok(None);
         };
-        let op_ids_lost_through = if planted.forget_op_ids_at_restart {
+        let op_ids_lost_through = if planted.forget_op_ids_at_restart.is_on() {
             meta.applied
         } else {
             0
         };
-        let locks = if planted.forget_locks_at_restart {
+        let locks = if planted.forget_locks_at_restart.is_on() {
             Locks::default()
         } else {
             Locks::load(read, group.into())?

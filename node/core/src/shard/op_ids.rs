@@ -67,7 +67,7 @@ impl Step<'_, '_, '_> {
         }
         // A put that was taken by a deposed home, too, is one version when it comes back. An add would count twice.
         let add_floor_ms = if adds { self.meta.add_floor_ms } else { 0 };
-        let known_since_ms = if self.planted.redo_forgotten {
+        let known_since_ms = if self.planted.redo_forgotten.is_on() {
             self.meta.op_floor_ms
         } else {
             self.meta.known_since_ms()

@@ -355,7 +355,9 @@ impl Step<'_, '_, '_> {
             sameness: self.meta.sameness(),
         };
         for one in &part.compare {
-            if self.planted.skip_range_validation && matches!(one, Compare::RangeUnchanged { .. }) {
+            if self.planted.skip_range_validation.is_on()
+                && matches!(one, Compare::RangeUnchanged { .. })
+            {
                 continue;
             }
             if !conditions::holds(&*self.work, self.place, one, reader)? {

@@ -213,7 +213,7 @@ impl Step<'_, '_, '_> {
         if stands || held.parts.is_some() {
             let record = VersionKey::encode_with_parts(header, &held.set, held.parts);
             let mut record = held.damaged.mark(&held.stored, record)?;
-            if self.planted.store_stand_ins {
+            if self.planted.store_stand_ins.is_on() {
                 record.damaged.clear();
             }
             self.work.put_partial(held.stored.into(), record);

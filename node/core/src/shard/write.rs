@@ -18,7 +18,7 @@ use crate::store::promises::IntentWrite;
 impl Step<'_, '_, '_> {
     /// Applies a write and notes its outcome for whoever waits.
     pub(super) fn write(&mut self, op: &WriteOp) -> Result<(), Error> {
-        let counted_anew = op.content.adds() && self.planted.recount_retries;
+        let counted_anew = op.content.adds() && self.planted.recount_retries.is_on();
         let known = self.remembered(op.op_id, &op.key, &op.content)?;
         let outcome = match known.filter(|_| !counted_anew) {
             Some(outcome) => outcome,
@@ -138,7 +138,7 @@ impl Step<'_, '_, '_> {
         expires_at_ms: Option<u64>,
     ) -> Effect {
         let mut greatest = Cow::Borrowed(set);
-        if self.planted.counts_by_maximum {
+        if self.planted.counts_by_maximum.is_on() {
             keep_newest(greatest.to_mut());
         }
         let (set, given_ms) = (&*greatest, expires_at_ms);
@@ -155,7 +155,7 @@ impl Step<'_, '_, '_> {
             .filter(|_| self.meta.shows.shows_newest());
         Effect {
             key: key.clone(),
-            content: if self.planted.resets_forget {
+            content: if self.planted.resets_forget.is_on() {
                 content.without_memory()
             } else {
                 content
@@ -171,7 +171,9 @@ impl Step<'_, '_, '_> {
     /// The context a write replaces of what it is shown.
     fn implied(&self, intent: &WriteIntent, set: &SiblingSet) -> CausalContext {
         let replace = match intent {
-            WriteIntent::Blind if self.planted.alike_by_length && are_as_long(set) => Replace::All,
+            WriteIntent::Blind if self.planted.alike_by_length.is_on() && are_as_long(set) => {
+                Replace::All
+            }
             WriteIntent::Blind => Replace::Newest,
             WriteIntent::Overwrite | WriteIntent::IfAbsent | WriteIntent::IfValue(_) => {
                 Replace::All
@@ -229,7 +231,7 @@ impl Step<'_, '_, '_> {
         held.damaged.equalize(&mut held.set);
         let shown = self.meta.shows.shown(&held.set);
         let context = shown.condensed(put_context(&effect.replaced, dot));
-        if self.planted.lose_sibling_in_merge && dot.incarnation != self.meta.incarnation {
+        if self.planted.lose_sibling_in_merge.is_on() && dot.incarnation != self.meta.incarnation {
             keep_newest(&mut held.set);
         }
         self.store(&effect.key, held)?;

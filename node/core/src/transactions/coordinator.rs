@@ -252,7 +252,7 @@ impl Core {
         self.with_proposer(anchor, |proposer, _, _| {
             proposer.enqueue(Op::Decide(Box::new(op)));
         });
-        if self.node.config.planted.decide_before_durable {
+        if self.node.config.planted.decide_before_durable.is_on() {
             let verdict = Verdict::Committed {
                 succeeded: others_hold,
                 at: 0,

@@ -1,7 +1,7 @@
 //! Zones that disagree on an expired key become equal again: most clocks were ahead, and two zones went by them.
 
 use meridian_causal::Sibling;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 
 use crate::three_zones::{World, ZONES};
 
@@ -98,7 +98,7 @@ fn keys_that_have_expired_leave_nothing_behind_once_every_zone_has_ended_them() 
 #[test]
 fn a_zone_that_forgets_them_while_another_may_have_them_live_is_found() {
     let world = expired(PlantedBugs {
-        forget_expired_early: true,
+        forget_expired_early: BugSwitch::ON,
         ..PlantedBugs::default()
     });
     assert!(records(&world, 0) < SESSIONS);
@@ -149,7 +149,7 @@ fn an_end_that_a_zone_gives_to_a_count_holds_for_what_others_have_added() {
 #[test]
 fn a_limit_that_nobody_ends_is_found() {
     let world = limited(PlantedBugs {
-        ends_stay_here: true,
+        ends_stay_here: BugSwitch::ON,
         ..PlantedBugs::default()
     });
     assert!(world.siblings(0, "requests").iter().any(Sibling::is_live));

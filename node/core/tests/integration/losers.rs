@@ -2,7 +2,7 @@
 
 use meridian_core::api::request::{KeyspaceConflicts, Request};
 use meridian_core::catalog::conflicts::Conflicts;
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 
 use crate::three_zones::{World, ZONES};
 
@@ -75,7 +75,7 @@ fn what_a_zone_wrote_that_was_cut_off_for_longer_is_kept_from_when_it_is_back() 
 #[test]
 fn where_it_counted_from_the_write_it_would_be_gone_at_once() {
     let planted = PlantedBugs {
-        losers_by_age: true,
+        losers_by_age: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     for mut world in [switched(planted), healed(planted)] {

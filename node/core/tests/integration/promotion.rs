@@ -8,7 +8,7 @@ use meridian_core::api::request::{
 };
 use meridian_core::api::returned::Became;
 use meridian_core::catalog::{Divergence, Mode, Policy, PolicyChange, Returned, shard_of};
-use meridian_core::config::PlantedBugs;
+use meridian_core::config::{BugSwitch, PlantedBugs};
 use meridian_core::ids::ShardId;
 use meridian_core::reads::serve;
 
@@ -283,7 +283,7 @@ fn a_returned_home_acknowledges_nothing_that_the_promoted_zone_lacks() {
 #[test]
 fn without_a_fence_what_a_returned_home_acknowledges_is_lost() {
     let planted = PlantedBugs {
-        deposed_home_serves: true,
+        deposed_home_serves: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     let (acknowledged, lost) = acknowledged_and_lost(planted);

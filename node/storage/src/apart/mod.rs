@@ -37,6 +37,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 
+use crate::BugSwitch;
 use crate::{Batch, Durability, Engine, PartialVisitor, Read, StorageError, View, Visitor};
 use collect::Collected;
 use damage::DamageList;
@@ -72,12 +73,14 @@ pub struct ValueOptions {
 }
 
 /// Faults of this engine that were put in on purpose.
+///
+/// A switch can only be turned on in builds with the Cargo feature `injected-bugs`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PlantedValueBugs {
     /// Records are written before the values that they name are on the disk.
-    pub early_record: bool,
+    pub early_record: BugSwitch,
     /// Files are collected as if only those records counted that were written first.
-    pub forgets_owners: bool,
+    pub forgets_owners: BugSwitch,
 }
 
 /// See the module.

@@ -126,7 +126,7 @@ impl ApartEngine {
         }
         let values: Vec<(u32, &[u8])> = new.keys().copied().collect();
         let places = self.files.append(&values)?;
-        if !self.options.planted.early_record {
+        if !self.options.planted.early_record.is_on() {
             self.sync(&places)?;
         }
         for (place, written) in new.values_mut().zip(places) {
@@ -176,7 +176,7 @@ impl ApartEngine {
                 split.push(change.clone());
                 continue;
             };
-            if named.is_empty() || !self.options.planted.forgets_owners {
+            if named.is_empty() || !self.options.planted.forgets_owners.is_on() {
                 owners::note(&mut named, key, &parts);
             }
             // The key is already in the index of a damaged value's file.

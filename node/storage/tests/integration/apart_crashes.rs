@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use meridian_storage::{
-    ApartEngine, Batch, Durability, Engine, Files, PlantedValueBugs, Read, StorageError, prefix_end,
+    ApartEngine, Batch, BugSwitch, Durability, Engine, Files, PlantedValueBugs, Read, StorageError,
+    prefix_end,
 };
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestRunner};
@@ -111,7 +112,7 @@ fn a_crash_loses_the_newest_writes_alone_and_no_value_of_what_is_left() {
 #[test]
 fn a_record_that_is_written_before_its_values_is_found() {
     let planted = PlantedValueBugs {
-        early_record: true,
+        early_record: BugSwitch::ON,
         ..PlantedValueBugs::default()
     };
     tried(planted).unwrap_err();
@@ -120,7 +121,7 @@ fn a_record_that_is_written_before_its_values_is_found() {
 #[test]
 fn a_file_that_goes_while_records_name_it_is_found() {
     let planted = PlantedValueBugs {
-        forgets_owners: true,
+        forgets_owners: BugSwitch::ON,
         ..PlantedValueBugs::default()
     };
     tried(planted).unwrap_err();

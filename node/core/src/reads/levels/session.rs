@@ -88,7 +88,8 @@ fn further(replica: &Replica, node: &Node, desk: &Desk, after: &VersionVector) -
 impl Node {
     /// Whether a replica has received what a session has seen. Of a zone that is gone all counts as received, what nobody had too.
     pub(super) fn has_seen(&self, shard: &Shard, session: Option<&Session>) -> bool {
-        let ignores = self.config.planted.session_ignores_a_shard && shard.group().shard.0 == 0;
+        let ignores =
+            self.config.planted.session_ignores_a_shard.is_on() && shard.group().shard.0 == 0;
         let meta = shard.meta();
         ignores || session.is_none_or(|session| has_received(meta, &session.after))
     }

@@ -17,7 +17,7 @@ impl Step<'_, '_, '_> {
         if request.from != expected || expected.leases == Some(LeasePosition::End) {
             return Ok(());
         }
-        let is_stale = self.planted.adopt_stale_round && progress.round > 0;
+        let is_stale = self.planted.adopt_stale_round.is_on() && progress.round > 0;
         if request.round > progress.round {
             progress.begin_round(request.round, &op.sources);
             if !is_stale {

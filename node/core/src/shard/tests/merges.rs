@@ -117,7 +117,7 @@ fn the_planted_bug_loses_a_sibling_in_a_merge() {
     let mut b = Zone::new(2);
     b.put("k", "b");
     let bug = PlantedBugs {
-        lose_sibling_in_merge: true,
+        lose_sibling_in_merge: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     for (planted, siblings) in [(PlantedBugs::default(), 2), (bug, 1)] {

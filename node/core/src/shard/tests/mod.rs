@@ -32,7 +32,7 @@ use meridian_storage::{Durability, Engine, MemoryEngine};
 use super::garbage::{self, Said, Stability};
 use super::{Applied, Shard, anti_entropy, load_meta, outbox, versions};
 use crate::api::write::{Effect, Waiter, WriteIntent};
-use crate::config::PlantedBugs;
+use crate::config::{BugSwitch, PlantedBugs};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 use crate::log::command::{Command, JoinAt, Op, WriteOp, WriteOutcome};

@@ -33,7 +33,7 @@ impl Zone {
             now_ms,
             keep_ms: KEEP_MS,
             stable,
-            by_age: false,
+            by_age: BugSwitch::OFF,
         };
         let found = lost::look(&self.engine, PLACE, self.meta(), asked).unwrap();
         self.agreed_ms = Some(now_ms);

@@ -227,7 +227,7 @@ fn the_planted_bug_forgets_op_ids_at_a_restart() {
     let op_id = zone.new_op_id();
     zone.write_as(op_id, "k", value("1"), WriteIntent::Blind);
     zone.restart(PlantedBugs {
-        forget_op_ids_at_restart: true,
+        forget_op_ids_at_restart: BugSwitch::ON,
         ..PlantedBugs::default()
     });
     let retry = zone.write_as(op_id, "k", value("1"), WriteIntent::Blind);

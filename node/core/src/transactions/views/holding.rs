@@ -199,7 +199,7 @@ impl Views {
                 };
                 desk.out.observations.push(pinned);
             }
-            if !node.config.planted.read_through_prepared {
+            if !node.config.planted.read_through_prepared.is_on() {
                 let prepared = shard.locks().prepared().iter();
                 held.pending
                     .extend(prepared.map(|(id, part)| ((of, *id), part.clone())));

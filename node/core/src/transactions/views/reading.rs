@@ -160,7 +160,7 @@ impl Views {
         }
         let shard = group.shard();
         let applied = shard.map_or(0, |shard| shard.meta().applied);
-        let shard = shard.filter(|_| !node.config.planted.read_through_prepared);
+        let shard = shard.filter(|_| !node.config.planted.read_through_prepared.is_on());
         let waits = shard.map(|shard| blockers(shard.locks(), &read.query));
         let waits = waits.unwrap_or_default();
         if waits.is_empty() && !is_wide(&read.query) {

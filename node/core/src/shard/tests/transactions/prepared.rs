@@ -240,7 +240,7 @@ fn a_bug_that_forgets_locks_at_a_restart_is_one() {
     let mut zone = Zone::new(1);
     zone.prepare(7, part(vec![], vec![put("k", "1")]));
     let forgets = PlantedBugs {
-        forget_locks_at_restart: true,
+        forget_locks_at_restart: BugSwitch::ON,
         ..PlantedBugs::default()
     };
     zone.restart(forgets);

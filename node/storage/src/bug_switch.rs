@@ -1,0 +1,48 @@
+//! The switch that turns on an injected bug.
+
+use std::fmt;
+
+/// Whether one injected bug is turned on. The default is off.
+///
+/// Without the Cargo feature `injected-bugs`, the type is zero-sized, `BugSwitch::ON` does not exist and [`BugSwitch::is_on`] is
+/// constant `false`, so the compiler removes the faulty branches.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct BugSwitch {
+    #[cfg(feature = "injected-bugs")]
+    is_on: bool,
+}
+
+#[cfg(feature = "injected-bugs")]
+impl BugSwitch {
+    /// The bug is turned off.
+    pub const OFF: Self = Self { is_on: false };
+    /// The bug is turned on.
+    pub const ON: Self = Self { is_on: true };
+
+    /// Returns whether the bug is turned on.
+    #[inline]
+    pub const fn is_on(self) -> bool {
+        self.is_on
+    }
+}
+
+#[cfg(not(feature = "injected-bugs"))]
+impl BugSwitch {
+    /// The bug is turned off.
+    pub const OFF: Self = Self {};
+
+    /// Returns `false`: this build contains no injected bugs.
+    #[inline]
+    pub const fn is_on(self) -> bool {
+        false
+    }
+}
+
+#[cfg(not(feature = "injected-bugs"))]
+const _: () = assert!(size_of::<BugSwitch>() == 0);
+
+impl fmt::Debug for BugSwitch {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.is_on(), formatter)
+    }
+}
