@@ -1,4 +1,5 @@
-//! Compiles every `.proto` file under `proto/`, without a protoc binary, and writes the descriptor set for reflection.
+//! Compiles every `.proto` file under `proto/`, without a protoc binary, and writes the descriptor
+//! set for reflection.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};

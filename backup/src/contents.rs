@@ -1,13 +1,17 @@
-//! What lies in a place of backups, and what of it may be deleted.
+//! The inventory of a backup destination, and the rules that decide which backups and objects a
+//! prune may delete.
+//!
+//! A prune can run concurrently with an incremental backup that builds on an outdated backup B:
 //!
 //! ```text
-//! a backup                              a prune
-//!   writes running.json: I build on B     deletes the manifests of outdated backups, B among them
-//!   looks whether B is still there        reads running.json of all: puts B's manifest back where it is named
-//!   ...                                   deletes objects that no manifest names
+//! backup                                 prune
+//!   writes running.json, listing B         deletes the outdated manifests, including B's
+//!   checks that B still exists             reads every running.json; restores B's manifest if listed
+//!   ...                                    deletes the objects that no manifest lists
 //! ```
 //!
-//! Either the backup finds B gone, or the prune finds that it is needed.
+//! In every interleaving, either the backup detects that B was deleted, or the prune detects that B
+//! is still needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,35 +19,38 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Id, Manifest};
 
-/// A backup that has begun so long ago and is not whole has been given up.
+/// An incomplete backup is considered abandoned after this long without activity.
 pub const ABANDONED_AFTER_MS: u64 = 7 * 86_400_000;
 
-/// What a backup says of itself while it runs.
+/// The content of `running.json`, which marks a backup as in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Running {
-    /// Backups whose objects it will name.
+    /// The base backups, whose objects this backup's manifest will list.
     pub builds_on: BTreeSet<Id>,
-    /// Drawn, so that whoever writes this knows it from what others write.
+    /// A random nonce that lets the writer distinguish its own marker from one written by another
+    /// process.
     #[serde(default)]
     pub drawn: String,
 }
 
-/// All that lies in a place.
+/// All manifests, running markers and objects in a backup destination.
 #[derive(Clone, Debug, Default)]
 pub struct Contents {
-    /// Of the backups that are whole.
+    /// The manifests of the complete backups.
     pub manifests: BTreeMap<Id, Manifest>,
-    /// Of those that are not, or have not said so yet.
+    /// The markers of backups that are incomplete, or that have not yet removed their marker.
     pub running: BTreeMap<Id, Running>,
-    /// The paths of all objects, by the backup that has made them.
+    /// The paths of all objects, grouped by the backup that wrote them.
     pub objects: BTreeMap<Id, Vec<String>>,
-    /// When the last part of each backup was written, by the clock of the place.
+    /// The time of each backup's most recent write, according to the destination's clock.
     pub written_ms: BTreeMap<Id, u64>,
 }
 
 impl Contents {
-    /// Backups that may go when the newest `keep` of each keyspace stay, and the newest that have everything. How new one is goes by the
-    /// time of the cluster.
+    /// Returns the backups that may be deleted.
+    ///
+    /// The newest `keep` backups of each keyspace are retained, as are the newest `keep` that
+    /// contain all keyspaces and the bases of running backups. Backups are ordered by cluster time.
     pub fn outdated(&self, keep: usize, now_ms: u64) -> BTreeSet<Id> {
         let mut stay = self.built_on(now_ms);
         let keyspaces = self.manifests.values().flat_map(|one| &one.keyspaces);
@@ -52,13 +59,14 @@ impl Contents {
             let cut_ms = |one: &Manifest| one.keyspace(name).map(|found| found.cut_time_ms);
             stay.extend(self.newest(keep, cut_ms));
         }
-        // Those that lack a keyspace must not push out the last one from which a whole cluster comes back.
+        // Partial backups must not displace the last backup that can restore the entire cluster.
         stay.extend(self.newest(keep, |one| one.all.then(|| one.taken_ms())));
         let all = self.manifests.keys().copied();
         all.filter(|id| !stay.contains(id)).collect()
     }
 
-    /// So many of those that have a time, the latest.
+    /// Returns the `count` newest backups according to `time_ms`, ignoring those for which it
+    /// returns `None`.
     fn newest(&self, count: usize, time_ms: impl Fn(&Manifest) -> Option<u64>) -> Vec<Id> {
         let timed = self.manifests.iter();
         let timed = timed.filter_map(|(id, manifest)| Some((time_ms(manifest)?, *id)));
@@ -67,8 +75,11 @@ impl Contents {
         timed.into_iter().take(count).map(|(_, id)| id).collect()
     }
 
-    /// Objects that nobody needs once the manifests of `gone` are deleted. None where a backup that runs builds on one that is not here:
-    /// what that had named is not known.
+    /// Returns the paths of the objects that are no longer needed once the manifests in `deleted`
+    /// are removed.
+    ///
+    /// Returns no paths if a running backup builds on a backup that has no remaining manifest,
+    /// because the objects which that manifest listed are unknown.
     pub fn unneeded(&self, gone: &BTreeSet<Id>, now_ms: u64) -> Vec<&str> {
         let staying = self.manifests.iter().filter(|(id, _)| !gone.contains(id));
         let staying: BTreeMap<_, _> = staying.collect();
@@ -86,7 +97,7 @@ impl Contents {
         paths.filter(|path| !named.contains(path)).collect()
     }
 
-    /// Backups that are not whole, and have been given up.
+    /// Returns the incomplete backups that have been abandoned.
     pub fn abandoned(&self, now_ms: u64) -> BTreeSet<Id> {
         let begun = self.objects.keys().chain(self.running.keys()).copied();
         let not_whole = begun.filter(|id| !self.manifests.contains_key(id));
@@ -95,7 +106,7 @@ impl Contents {
             .collect()
     }
 
-    /// Backups that others build on which run.
+    /// Returns the backups that running backups build on.
     pub fn built_on(&self, now_ms: u64) -> BTreeSet<Id> {
         let running = self.running.iter();
         let alive = running
@@ -105,7 +116,10 @@ impl Contents {
             .collect()
     }
 
-    /// One that says that it runs is alive for as long as it goes on writing: by a slow link the first may take weeks.
+    /// Returns whether backup `id` has been inactive for longer than `ABANDONED_AFTER_MS`.
+    ///
+    /// A backup with a running marker stays active as long as it keeps writing, because the first
+    /// backup over a slow link may take weeks.
     fn is_abandoned(&self, id: Id, now_ms: u64) -> bool {
         let written_ms = self.written_ms.get(&id).copied();
         let written_ms = written_ms.filter(|_| self.running.contains_key(&id));
@@ -129,7 +143,7 @@ mod tests {
         paths::layer(day(made_on), keyspace, 0, 0) + "0"
     }
 
-    /// A backup of one day, with an object of each of these days.
+    /// Builds the manifest of a backup taken on day `at` that lists one object from each of `days`.
     fn manifest(at: u64, keyspace: &str, days: &[u64]) -> (Id, Manifest) {
         let objects = days.iter().map(|made_on| Object {
             path: object(*made_on, keyspace),
@@ -155,7 +169,8 @@ mod tests {
         (day(at), manifest)
     }
 
-    /// A full copy on day 1, increments on it on days 2 and 3, another full copy on day 4; and one of another keyspace on day 1.
+    /// Builds an inventory with a full backup on day 1, incremental backups on days 2 and 3, and
+    /// another full backup on day 4.
     fn contents() -> Contents {
         let manifests = [
             manifest(1, "orders", &[1]),
@@ -194,7 +209,8 @@ mod tests {
         assert_eq!(contents.outdated(1, 5 * DAY_MS), [day(2), day(3)].into());
     }
 
-    /// On day 4 a machine whose clock is three days ahead makes a backup; the next is made on day 5.
+    /// The backup of day 4 is made on a machine whose clock is three days ahead. The next backup is
+    /// made on day 5.
     #[test]
     fn the_newest_are_those_that_the_cluster_made_last_whatever_they_are_called() {
         let mut contents = contents();
@@ -250,7 +266,7 @@ mod tests {
         contents.running.insert(day(5), running);
         let now_ms = 5 * DAY_MS;
         assert_eq!(contents.outdated(1, now_ms), [day(1), day(3)].into());
-        // Its manifest went before it was seen that it is needed.
+        // The base's manifest was deleted before the prune detected that it is still needed.
         assert!(contents.unneeded(&[day(2)].into(), now_ms).is_empty());
         let later_ms = 13 * DAY_MS;
         assert!(contents.outdated(1, later_ms).contains(&day(2)));

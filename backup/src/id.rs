@@ -1,4 +1,4 @@
-//! The name of a backup: when it was begun, in UTC.
+//! Backup ids. An id is the backup's start time in UTC.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,17 +7,17 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use time::{Date, Month, OffsetDateTime, Time};
 
-/// The last second that has a name, in the year 9999.
+/// The last second of the year 9999, which is the latest time that an id can represent.
 const SECONDS_MAX: u64 = 253_402_300_799;
 
-/// When a backup was begun, as `20261222T013000Z`. Ids sort by time.
+/// The id of a backup: its start time, formatted as `20261222T013000Z`. Ids sort chronologically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Id {
     seconds: u64,
 }
 
-/// A text that names no backup.
+/// The error returned for a string that is not a valid backup id.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "{0:?} is not a valid backup id; ids have the form 20261222T013000Z (see `kv backup list DEST`)"
@@ -25,20 +25,20 @@ pub struct Id {
 pub struct NotAnId(String);
 
 impl Id {
-    /// The id of a backup that is begun at this time, in milliseconds since 1970.
+    /// Returns the id of a backup that starts at `ms`, in Unix milliseconds.
     pub fn at(ms: u64) -> Self {
         Self {
             seconds: (ms / 1_000).min(SECONDS_MAX),
         }
     }
 
-    /// The next one, for whoever finds this one taken.
+    /// Returns the id one second later, for use when this id is already taken.
     #[must_use]
     pub fn next(self) -> Self {
         Self::at((self.seconds + 1) * 1_000)
     }
 
-    /// When it was begun, in milliseconds since 1970.
+    /// Returns the backup's start time in Unix milliseconds.
     pub const fn begun_ms(self) -> u64 {
         self.seconds * 1_000
     }

@@ -1,20 +1,28 @@
-//! What a backup of Meridian is: entries as bytes, the manifest that names them, layers put together, and what a prune may delete.
+//! Meridian's backup format: the encoding of entries, the manifest, the merging of layers, and the
+//! rules for pruning.
+//!
+//! A backup destination has this layout:
 //!
 //! ```text
-//! meridian-backup                       the format number; a place without it is no place of backups
-//! backups/ID/running.json               written first: what this backup builds on; removed at the end
+//! meridian-backup                       format version; required in every backup destination
+//! backups/ID/running.json               written first, removed at the end; lists the base backups
 //! backups/ID/KEYSPACE/SHARD-LAYER-PART  objects: entries sorted by key
-//! backups/ID/manifest.json              written last: it makes the backup valid
+//! backups/ID/manifest.json              written last; makes the backup valid
 //! ```
 //!
-//! **What this is not.** It asks no cluster, opens no file and knows no clock: `kv` does that, and simulations do.
+//! This crate does not contact a cluster, open files or read a clock. Its callers, `kv` and the
+//! simulations, do that.
 //!
-//! **Invariants.**
-//! * A manifest names every object that its backup needs, those of earlier backups too, each with its length and checksum.
-//! * Of several layers the newest that names a key says what it holds; one without versions says that the key holds nothing.
-//! * What a manifest that stays names is not deleted, nor what a backup that runs builds on.
+//! Invariants:
+//! * A manifest lists every object that its backup needs, with length and checksum. This includes
+//!   objects written by earlier backups.
+//! * If several layers contain a key, the newest of them determines the key's state. An entry
+//!   without versions means that the key does not exist.
+//! * A prune never deletes an object that a retained manifest lists, or a backup that a running
+//!   backup builds on.
 //!
-//! **What to read.** `manifest`, then `object` (bytes), `merge` (layers), `contents` (what may be deleted).
+//! Start with `manifest`, then read `object` (encoding), `merge` (layers) and `inventory`
+//! (pruning).
 
 mod contents;
 mod id;
@@ -37,20 +45,20 @@ pub use settings::Settings;
 pub use shown::newest;
 pub use tally::{Counts, Digest, Tally};
 
-/// What is read of a backup is not what was written.
+/// The reason why a backup file cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// Written by a later release.
+    /// The backup was written by a later release, in this format version.
     #[error(
         "the backup has format version {0}, but this release supports versions up to {FORMAT_WITH_MAPS}; use a newer kv"
     )]
     Format(u32),
-    /// Bytes were lost, added or changed.
+    /// The file's length or checksum differs from the manifest: bytes were lost, added or changed.
     #[error(
         "the file is damaged: its bytes do not match the size and checksum in the backup's manifest"
     )]
     Checksum,
-    /// The bytes are as written and make no sense.
+    /// The file's content is invalid, although no checksum mismatch was found.
     #[error("the file is damaged: {0}")]
     Senseless(String),
 }

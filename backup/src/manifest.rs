@@ -1,104 +1,108 @@
-//! The manifest: what a backup holds, and where.
+//! The backup manifest, which describes a backup's contents and lists the objects that store them.
 //!
-//! Invariant: later releases read it. What changes the meaning of a field, or cannot be left out, takes the next format number.
+//! Invariant: later releases can read every manifest. Changing the meaning of a field, or adding a
+//! field that cannot be omitted, requires a new format version.
 
 use meridian_proto::admin::v1::LogPlace;
 use serde::{Deserialize, Serialize};
 
 use crate::{Counts, Damage, Digest, Id, Settings};
 
-/// The format that is written: that of manifests, objects and of the place of backups as a whole.
+/// The format version written for manifests, objects and the backup destination itself.
 pub const FORMAT: u32 = 1;
 
-/// That of a manifest whose backup has maps. Earlier releases refuse it: they would restore their texts.
+/// The format version of a manifest whose backup contains maps. Earlier releases reject it;
+/// otherwise they would restore each map as its JSON text.
 pub const FORMAT_WITH_MAPS: u32 = 2;
 
-/// Layers of one shard: as many objects are open at a time while it is read. Past it the shard is copied in full again.
+/// Maximum number of layers per shard. Beyond it, the shard is copied in full again, because
+/// reading a shard keeps one object per layer open.
 pub const LAYERS_MAX: usize = 32;
 
-/// One backup.
+/// The description of one complete backup, stored as `manifest.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     format: u32,
-    /// Its name.
+    /// The backup's id.
     pub id: Id,
-    /// The cluster that it is of.
+    /// The cluster that was backed up.
     pub cluster: String,
-    /// The release of `kv` that has made it.
+    /// The release of `kv` that made the backup.
     pub release: String,
-    /// It has every keyspace that the cluster had. Never where one is missing: earlier releases go by this alone.
+    /// Whether the backup contains every keyspace that the cluster had. Always `false` if `missing`
+    /// is not empty, because earlier releases check only this field.
     pub all: bool,
-    /// By name.
+    /// The keyspaces in the backup, sorted by name.
     pub keyspaces: Vec<Keyspace>,
-    /// Keyspaces that were to be in it.
+    /// The keyspaces that were requested but could not be backed up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<Missing>,
 }
 
-/// A keyspace that a backup was to have, and does not.
+/// A keyspace that was requested but could not be backed up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missing {
-    /// Its name.
+    /// The keyspace's name.
     pub name: String,
-    /// What was in the way, in words.
+    /// A human-readable description of the failure.
     pub why: String,
 }
 
-/// A keyspace at one point in time.
+/// The backup of one keyspace at one point in time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Keyspace {
-    /// Its name.
+    /// The keyspace's name.
     pub name: String,
-    /// How it was replicated.
+    /// The keyspace's replication settings.
     pub settings: Settings,
-    /// When the cut was taken, in milliseconds since 1970.
+    /// The time of the cut, in Unix milliseconds.
     pub cut_time_ms: u64,
-    /// Where it was read.
+    /// The zone from which the keyspace was read.
     pub zone: String,
-    /// Zones whose latest writes may be lacking.
+    /// Zones whose latest writes may be missing from the backup.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub zones_not_heard: Vec<String>,
-    /// By their numbers.
+    /// The shards, indexed by shard number.
     pub shards: Vec<Shard>,
 }
 
-/// A shard, as layers that lie one on the other.
+/// The backup of one shard: a stack of layers, in which later layers override earlier ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shard {
-    /// Where it stood in its log.
+    /// The shard's log position at the time of the cut.
     pub place: Place,
-    /// Of all that it held, where somebody has read all of it.
+    /// The digest of the shard's entire contents. Present only if the entire shard was read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<Digest>,
-    /// The oldest first.
+    /// The layers, oldest first.
     pub layers: Vec<Layer>,
 }
 
-/// A place in the log of a shard.
+/// A position in a shard's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
-    /// Which log, in hexadecimal: programs read JSON's numbers as floats.
+    /// The log's id, as a hexadecimal string because many programs parse JSON numbers as floats.
     log: String,
     index: u64,
 }
 
-/// Entries of one shard, sorted by key.
+/// A full or incremental copy of one shard: a run of entries sorted by key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layer {
-    /// What it holds.
+    /// Counts of the keys and versions in the layer.
     pub counts: Counts,
-    /// In the order of their keys.
+    /// The objects that store the entries, in key order.
     pub objects: Vec<Object>,
 }
 
-/// A file.
+/// A reference to one data file of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Object {
-    /// From the place of backups.
+    /// The path, relative to the backup destination.
     pub path: String,
-    /// Its length.
+    /// The file's length in bytes.
     pub bytes: u64,
-    /// Blake3 of its bytes, in hexadecimal.
+    /// The BLAKE3 checksum of the file, in hexadecimal.
     pub blake3: String,
 }
 
@@ -112,7 +116,8 @@ impl From<&LogPlace> for Place {
 }
 
 impl Place {
-    /// As nodes take it; `None` where it is none.
+    /// Converts the position to its protobuf form. Returns `None` if the log id is not valid
+    /// hexadecimal.
     pub fn to_wire(&self) -> Option<LogPlace> {
         Some(LogPlace {
             log: u64::from_str_radix(&self.log, 16).ok()?,
@@ -122,27 +127,27 @@ impl Place {
 }
 
 impl Shard {
-    /// What all of its layers hold.
+    /// Returns the sum of the counts of all layers.
     pub fn counts(&self) -> Counts {
         let layers = self.layers.iter().map(|layer| layer.counts);
         layers.fold(Counts::default(), Counts::and)
     }
 
-    /// The files that it needs.
+    /// Returns the objects of all layers.
     pub fn objects(&self) -> impl Iterator<Item = &Object> {
         self.layers.iter().flat_map(|layer| &layer.objects)
     }
 }
 
 impl Keyspace {
-    /// The files that it needs.
+    /// Returns the objects of all shards.
     pub fn objects(&self) -> impl Iterator<Item = &Object> {
         self.shards.iter().flat_map(Shard::objects)
     }
 }
 
 impl Manifest {
-    /// The manifest of a backup that this release has made.
+    /// Creates the manifest of a backup made by this release.
     pub fn new(id: Id, cluster: String, all: bool, keyspaces: Vec<Keyspace>) -> Self {
         let shards = keyspaces.iter().flat_map(|keyspace| &keyspace.shards);
         let has_maps = shards
@@ -159,7 +164,7 @@ impl Manifest {
         }
     }
 
-    /// The same, without these keyspaces.
+    /// Returns the manifest with `missing` recorded as the keyspaces that could not be backed up.
     #[must_use]
     pub fn lacking(self, missing: Vec<Missing>) -> Self {
         Self {
@@ -169,25 +174,26 @@ impl Manifest {
         }
     }
 
-    /// When it was taken, by the clock that the cluster agrees on: that of the machine which named it may be wrong. In milliseconds since
-    /// 1970.
+    /// Returns the time at which the backup was taken, in Unix milliseconds.
+    ///
+    /// This uses cluster time, because the clock of the machine that chose the id may be wrong.
     pub fn taken_ms(&self) -> u64 {
         let cuts = self.keyspaces.iter().map(|keyspace| keyspace.cut_time_ms);
         cuts.max().unwrap_or_else(|| self.id.begun_ms())
     }
 
-    /// Names of the keyspaces that it was to have, and does not.
+    /// Returns the names of the keyspaces that were requested but could not be backed up.
     pub fn missing_names(&self) -> Vec<&str> {
         self.missing.iter().map(|one| one.name.as_str()).collect()
     }
 
-    /// As it is stored.
+    /// Serializes the manifest to its stored form, JSON.
     pub fn to_bytes(&self) -> Vec<u8> {
-        // Names, numbers and lists of them: nothing that JSON could refuse.
+        // A manifest contains only strings, numbers and lists, so serialization cannot fail.
         serde_json::to_vec(self).unwrap_or_else(|error| unreachable!("{error}"))
     }
 
-    /// Reads it. The format is looked at before all else.
+    /// Parses a stored manifest. The format version is checked before any other field.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Damage> {
         #[derive(Deserialize)]
         struct Head {
@@ -201,12 +207,12 @@ impl Manifest {
         serde_json::from_slice(bytes).map_err(senseless)
     }
 
-    /// The keyspace of that name.
+    /// Returns the keyspace called `name`, if the backup contains it.
     pub fn keyspace(&self, name: &str) -> Option<&Keyspace> {
         self.keyspaces.iter().find(|keyspace| keyspace.name == name)
     }
 
-    /// The files that it needs.
+    /// Returns all objects that the backup needs.
     pub fn objects(&self) -> impl Iterator<Item = &Object> {
         self.keyspaces.iter().flat_map(Keyspace::objects)
     }

@@ -1,6 +1,7 @@
-//! Several layers of one shard, read as one.
+//! Merges the layers of one shard into a single sorted stream of entries.
 //!
-//! Whoever reads them brings the entries: [`Merge::step`] says of which layer it needs more.
+//! The merger does no I/O. [`LayerMerger::step`] returns the layer from which it needs more
+//! entries, and the caller supplies them.
 
 use std::collections::VecDeque;
 
@@ -9,18 +10,19 @@ use meridian_proto::admin::v1::BackupEntry;
 
 use crate::Damage;
 
-/// What a merge has come to.
+/// The result of one step of a merge.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// What the next key holds.
+    /// The merged entry of the next key.
     Entry(BackupEntry),
-    /// Entries of this layer are needed.
+    /// The caller must supply more entries from the layer with this index.
     Wants(usize),
-    /// There is no other key.
+    /// All keys have been returned.
     Done,
 }
 
-/// Puts layers together, the oldest first: what the newest one says of a key counts.
+/// Merges layers that are indexed from oldest to newest. For each key, the entry in the newest
+/// layer wins.
 #[derive(Debug)]
 pub struct Merge {
     layers: Vec<Reading>,
@@ -34,7 +36,7 @@ struct Reading {
 }
 
 impl Merge {
-    /// Of so many layers.
+    /// Creates a merger for the given number of layers.
     pub fn new(layers: usize) -> Self {
         let layers = (0..layers).map(|_| Reading::default());
         Self {
@@ -42,7 +44,7 @@ impl Merge {
         }
     }
 
-    /// The next entries of a layer. None: it has no more.
+    /// Supplies the next entries of `layer`. `None` means that the layer is exhausted.
     pub fn feed(&mut self, layer: usize, entries: Option<Vec<BackupEntry>>) -> Result<(), Damage> {
         let Some(reading) = self.layers.get_mut(layer) else {
             return Err(Damage::Senseless(format!(
@@ -63,7 +65,7 @@ impl Merge {
         Ok(())
     }
 
-    /// Goes on. Keys that hold nothing are passed over.
+    /// Advances the merge, skipping deleted keys.
     pub fn step(&mut self) -> Step {
         loop {
             let needs_more = |layer: &Reading| layer.entries.is_empty() && !layer.is_at_end;
@@ -79,7 +81,8 @@ impl Merge {
         }
     }
 
-    /// What the newest layer says of the smallest key. The others' word on it goes.
+    /// Removes the smallest key from all layers, and returns its entry from the newest layer that
+    /// has one.
     fn take_next(&mut self) -> Option<BackupEntry> {
         let fronts = self.layers.iter().filter_map(|layer| layer.entries.front());
         let key = fronts.map(|entry| &entry.key).min()?.clone();
@@ -103,7 +106,7 @@ mod tests {
 
     use super::*;
 
-    /// What a layer says: of each key its value, or that it holds nothing.
+    /// A model of a layer: the value of each key, or `None` for a deletion.
     type Layer = BTreeMap<u8, Option<u8>>;
 
     fn entries(layer: &Layer) -> Vec<BackupEntry> {
@@ -122,7 +125,7 @@ mod tests {
         }
     }
 
-    /// Reads layers together, so many entries of one at a time.
+    /// Merges `layers`, supplying up to `batch_size` entries at a time.
     fn merged(layers: &[Layer], at_a_time: usize) -> BTreeMap<u8, u8> {
         let mut merge = Merge::new(layers.len());
         let mut rest: Vec<_> = layers

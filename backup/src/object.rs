@@ -1,9 +1,10 @@
-//! Objects: entries as bytes.
+//! Encoding and decoding of objects, the data files of a backup.
 //!
-//! An object is a row of zstd frames, as `zstd -d` reads it too. In a frame stand entries, each a message of `admin.v1` with its length in
-//! front. Keys ascend through all objects of a layer.
+//! An object is a sequence of zstd frames, which `zstd -d` can also read. A frame contains entries,
+//! each a length-prefixed `admin.v1` message. Keys ascend across all objects of a layer.
 //!
-//! Invariant: nothing of an object is used before its length and checksum are those that the manifest names.
+//! Invariant: no part of an object is used until its length and checksum have been verified against
+//! the manifest.
 
 use std::io::Read as _;
 
@@ -13,28 +14,31 @@ use prost::Message as _;
 
 use crate::{Damage, Object};
 
-/// An object is closed once it has so many bytes: whoever reads a shard holds one of each of its layers in memory.
+/// An object is closed once it reaches this size. The limit exists because a shard's reader keeps
+/// one object per layer in memory.
 const OBJECT_BYTES: usize = 8 << 20;
 
-/// A frame is closed once its entries have so many bytes.
+/// A frame is closed once its uncompressed entries reach this size.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// Largest frame that is read: one entry may hold 32 versions of 1 MiB each, and what came from other zones even more.
+/// Limit on the uncompressed size of a frame when reading. One entry may contain 32 versions of 1
+/// MiB each, and even more if versions were replicated from other zones.
 const FRAME_BYTES_MAX: u64 = 256 << 20;
 
-/// Twice as quick as what an S3 bucket takes in, for three quarters of what more effort would save.
+/// The zstd level. It compresses twice as fast as an S3 bucket accepts data, and saves three
+/// quarters of the space that a higher level would.
 const LEVEL: i32 = 3;
 
-/// An object that is to be stored.
+/// A finished object that is ready to be stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Packed {
-    /// Its content.
+    /// The object's compressed content.
     pub bytes: Bytes,
     blake3: String,
 }
 
 impl Packed {
-    /// As a manifest names it, once it lies at this path.
+    /// Returns the manifest's reference to this object, given the path at which it is stored.
     pub fn stored_at(&self, path: String) -> Object {
         Object {
             path,
@@ -44,7 +48,7 @@ impl Packed {
     }
 }
 
-/// Makes objects of entries.
+/// Encodes and compresses a sorted stream of entries into objects.
 #[derive(Debug, Default)]
 pub struct Packer {
     frame: Vec<u8>,
@@ -52,7 +56,8 @@ pub struct Packer {
 }
 
 impl Packer {
-    /// Takes an entry, whose key comes after those before. Gives an object once one is full.
+    /// Appends an entry, whose key must be greater than all previous keys. Returns the current
+    /// object if it is now full.
     pub fn add(&mut self, entry: &BackupEntry) -> std::io::Result<Option<Packed>> {
         self.frame.extend(entry.encode_length_delimited_to_vec());
         if self.frame.len() < FRAME_BYTES {
@@ -62,7 +67,7 @@ impl Packer {
         Ok((self.object.len() >= OBJECT_BYTES).then(|| self.close_object()))
     }
 
-    /// The last object, if anything is left for one.
+    /// Returns the final object, or `None` if no entries remain.
     pub fn finish(mut self) -> std::io::Result<Option<Packed>> {
         self.close_frame()?;
         Ok((!self.object.is_empty()).then(|| self.close_object()))
@@ -86,14 +91,14 @@ impl Packer {
     }
 }
 
-/// The entries of an object, frame by frame.
+/// Decodes the entries of an object, one frame at a time.
 #[derive(Debug)]
 pub struct Frames {
     rest: Bytes,
 }
 
 impl Frames {
-    /// Opens what was read for an object.
+    /// Verifies `bytes` against the length and checksum in `object`, and returns a reader for them.
     pub fn open(object: &Object, bytes: Bytes) -> Result<Self, Damage> {
         if length(&bytes) != object.bytes || checksum(&bytes) != object.blake3 {
             return Err(Damage::Checksum);
@@ -101,7 +106,7 @@ impl Frames {
         Ok(Self { rest: bytes })
     }
 
-    /// The entries of the next frame; `None` after the last one.
+    /// Returns the entries of the next frame, or `None` after the last frame.
     pub fn next_frame(&mut self) -> Result<Option<Vec<BackupEntry>>, Damage> {
         if self.rest.is_empty() {
             return Ok(None);
@@ -116,7 +121,8 @@ impl Frames {
     }
 }
 
-/// The content of the first frame, and how many bytes lie behind it.
+/// Decompresses the first frame of `bytes`. Returns its content and the number of bytes that follow
+/// the frame.
 fn unpacked(bytes: &[u8]) -> std::io::Result<(Bytes, usize)> {
     let mut decoder = zstd::stream::read::Decoder::with_buffer(bytes)?.single_frame();
     let mut frame = Vec::with_capacity(2 * FRAME_BYTES);
@@ -160,7 +166,7 @@ mod tests {
         }
     }
 
-    /// Bytes that nothing packs.
+    /// Returns pseudo-random, incompressible bytes.
     fn noise(seed: u32, bytes: usize) -> Vec<u8> {
         let mut noise = vec![0; bytes];
         let mut hasher = blake3::Hasher::new();

@@ -1,40 +1,45 @@
-//! Where the parts of a backup lie, from the place of all backups.
+//! Paths of backup files, relative to the backup destination.
 
 use crate::Id;
 
-/// Marks a place of backups, and holds the number of its format.
+/// The file that marks a backup destination and contains its format version.
 pub const MARK: &str = "meridian-backup";
 
-/// The folder of all backups.
+/// The directory that contains all backups.
 pub const BACKUPS: &str = "backups";
 
 const MANIFEST: &str = "manifest.json";
-/// With a dot, which no keyspace has in its name.
+/// The name contains a dot, so it cannot collide with a keyspace's directory.
 const RUNNING: &str = "running.json";
 
-/// The folder of one backup.
+/// Returns the directory of backup `id`.
 pub fn folder(id: Id) -> String {
     format!("{BACKUPS}/{id}")
 }
 
-/// What makes a backup valid.
+/// Returns the path of the manifest, whose presence makes a backup valid.
 pub fn manifest(id: Id) -> String {
     format!("{BACKUPS}/{id}/{MANIFEST}")
 }
 
-/// What a backup begins with.
+/// Returns the path of the running marker, which a backup writes first.
 pub fn running(id: Id) -> String {
     format!("{BACKUPS}/{id}/{RUNNING}")
 }
 
-/// Where the objects of a layer lie that backup `id` has made: each has a number behind this.
+/// Returns the path prefix of the objects of a layer written by backup `id`. Each object's path is
+/// this prefix followed by a number.
 pub fn layer(id: Id, keyspace: &str, shard: u32, layer: u32) -> String {
     let keyspace = folder_of(keyspace);
     format!("{BACKUPS}/{id}/{keyspace}/{shard:03}-{layer}-")
 }
 
-/// Where file systems do not tell `Orders` from `orders`, as FAT and many shares, each has a folder of its own: `!orders` and `orders`. No
-/// keyspace has a `!` in its name, and stores list it as it is: a `~` comes back as `%7E`.
+/// Returns the directory name of a keyspace, with each upper-case letter escaped as `!` and its
+/// lower-case form.
+///
+/// This gives `Orders` and `orders` separate directories (`!orders` and `orders`) on
+/// case-insensitive file systems, such as FAT and many network shares. Keyspace names never contain
+/// `!`, and object stores list it unchanged, whereas they return `~` as `%7E`.
 fn folder_of(keyspace: &str) -> String {
     let mut folder = String::new();
     for letter in keyspace.chars() {
@@ -46,18 +51,18 @@ fn folder_of(keyspace: &str) -> String {
     folder
 }
 
-/// What lies at a path.
+/// The kind of file at a path, with the backup that it belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// The manifest of a backup.
+    /// The backup's manifest.
     Manifest(Id),
-    /// The note that a backup runs.
+    /// The marker that the backup is in progress.
     Running(Id),
-    /// An object that this backup has made.
+    /// An object that the backup wrote.
     Object(Id),
 }
 
-/// What lies at a path; `None` where it is nothing of ours.
+/// Returns the kind of file at `path`, or `None` if the path does not belong to a backup.
 pub fn part(path: &str) -> Option<Part> {
     let (folder, rest) = path.split_once('/')?;
     let (id, name) = rest.split_once('/')?;

@@ -1,9 +1,10 @@
-//! How a keyspace was replicated, as a manifest keeps it.
+//! A keyspace's replication settings, in the form stored in a manifest.
 
 use meridian_proto::admin::v1::Policy;
 use serde::{Deserialize, Serialize};
 
-/// The policy of a keyspace. What its mode does not know is empty or 0, and left out of a manifest.
+/// The replication policy of a keyspace. Settings that do not apply to its mode are empty or 0, and
+/// are omitted from the manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Settings {

@@ -1,6 +1,7 @@
-//! What readers find of a key: all of its versions, or the newest where that one counts.
+//! Applies last-writer-wins to the versions of a backed-up key.
 //!
-//! A reader is shown what the sibling set shows that these versions make, so no rule of it is repeated here.
+//! This module builds a sibling set from the versions and lets the set pick the winner, so that
+//! none of the set's rules are duplicated here.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,10 @@ use meridian_causal::{
 };
 use meridian_proto::admin::v1::BackupVersion;
 
-/// What of a key's versions, the oldest write of a moment first, is shown where the newest one counts. None where the key is deleted.
+/// Returns the versions that a read returns under last-writer-wins, or none if the newest is a
+/// delete.
+///
+/// Versions with equal timestamps must be ordered oldest first.
 pub fn newest(versions: Vec<BackupVersion>) -> Vec<BackupVersion> {
     let set = set_of(&versions);
     let shown = set.newest_only(Sameness::Value);
@@ -28,7 +32,7 @@ pub fn newest(versions: Vec<BackupVersion>) -> Vec<BackupVersion> {
     kept.map(|(_, version)| version).collect()
 }
 
-/// Writes without knowledge of one another, numbered from 1.
+/// Builds a set in which `versions` are concurrent writes with sequence numbers starting at 1.
 fn set_of(versions: &[BackupVersion]) -> SiblingSet {
     let (replaced, received) = (CausalContext::new(), VersionVector::new());
     let mut set = SiblingSet::new();
@@ -61,7 +65,8 @@ fn content(version: &BackupVersion) -> Content {
 mod tests {
     use super::*;
 
-    /// Values with the time of their writing; an empty one is a deletion.
+    /// Returns the winning values among `(value, written_at_ms, written_at_order)` tuples. An empty
+    /// value represents a delete.
     fn shown(versions: &[(&'static str, u64, u32)]) -> Vec<Bytes> {
         let versions = versions
             .iter()

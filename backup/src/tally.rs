@@ -1,4 +1,4 @@
-//! What is counted of entries, and the digest by which a cut, a backup of it and what was restored are compared.
+//! Entry counts, and the digest that is used to compare a cut, its backup and the restored data.
 
 use std::fmt;
 
@@ -6,24 +6,25 @@ use meridian_causal::content_digest;
 use meridian_proto::admin::v1::{BackupEntry, BackupVersion};
 use serde::{Deserialize, Serialize};
 
-/// The sum over keys of a hash of what each holds, whoever wrote it. It does not depend on their order.
+/// The sum of the content hashes of a set of keys. It depends neither on the order of the keys nor
+/// on who wrote them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Digest(u128);
 
 impl Digest {
-    /// As it travels; `None` unless it has 16 bytes.
+    /// Parses the wire form of a digest. Returns `None` unless `bytes` is 16 bytes long.
     pub fn from_wire(bytes: &[u8]) -> Option<Self> {
         Some(Self(u128::from_be_bytes(bytes.try_into().ok()?)))
     }
 
-    /// The digest of two ranges of keys.
+    /// Returns the combined digest of two key ranges.
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
         Self(self.0.wrapping_add(other.0))
     }
 
-    /// The digest of one key.
+    /// Computes the digest of one key.
     pub fn of(key: &[u8], versions: &[BackupVersion]) -> Self {
         let contents = versions.iter().map(|version| {
             if version.deleted {
@@ -56,27 +57,27 @@ impl TryFrom<String> for Digest {
     }
 }
 
-/// What a layer, or all layers together, hold.
+/// Counts of the keys and versions in one or more layers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
-    /// Keys that hold something.
+    /// Keys with at least one version.
     pub keys: u64,
-    /// Keys that hold nothing any more: they are named where an earlier layer has them.
+    /// Deleted keys. A layer records these to override their entries in earlier layers.
     #[serde(default)]
     pub gone: u64,
     /// Keys with several versions.
     pub conflicts: u64,
-    /// Versions that expire.
+    /// Versions with an expiry time.
     pub expiring: u64,
-    /// Versions that vanish with a lease, and are left out.
+    /// Versions that are attached to a lease. They are omitted from the backup.
     pub leased: u64,
-    /// Versions that are maps.
+    /// Keys with a version that is a map.
     #[serde(default)]
     pub maps: u64,
 }
 
 impl Counts {
-    /// Both together.
+    /// Returns the field-wise sum of both counts.
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
         Self {
@@ -90,17 +91,17 @@ impl Counts {
     }
 }
 
-/// Counts entries, and sums up their digest.
+/// Accumulates the counts and the digest of a stream of entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// What there was.
+    /// The counts of the entries added so far.
     pub counts: Counts,
-    /// Of all of it.
+    /// The digest of the entries added so far.
     pub digest: Digest,
 }
 
 impl Tally {
-    /// Both together.
+    /// Returns the combined counts and digest of both streams.
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
         Self {
@@ -109,7 +110,7 @@ impl Tally {
         }
     }
 
-    /// Takes one more entry into account.
+    /// Adds `entry` to the counts and the digest.
     pub fn add(&mut self, entry: &BackupEntry) {
         let versions = &entry.versions;
         self.counts.leased += u64::from(entry.leased);

@@ -1,4 +1,5 @@
-//! Backups of earlier releases are read. `format-1` was made by `kv backup create`, twice: what stands there never changes.
+//! Checks that backups made by earlier releases remain readable. The `format-1` fixture was made by
+//! two runs of `kv backup create`, and must never change.
 #![expect(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -20,7 +21,8 @@ fn sample(id: &str) -> Keyspace {
     manifest.keyspace("sample").unwrap().clone()
 }
 
-/// What a shard holds: each key with its versions, deleted ones as a dash.
+/// Merges the layers of `shard` and formats each key with its versions. A deleted version appears
+/// as a dash.
 fn held(shard: &Shard) -> Vec<String> {
     let mut layers: Vec<Vec<Frames>> = Vec::new();
     for layer in &shard.layers {

@@ -1,4 +1,4 @@
-//! What causality costs a put and a read, without a disk.
+//! Measures the CPU cost of causality tracking for a put and a read, without disk I/O.
 
 use std::hint::black_box;
 
@@ -34,7 +34,8 @@ fn sibling(dot: Dot) -> Sibling {
     }
 }
 
-/// One sibling of each of so many zones, each of which has received so much.
+/// Returns a set with one concurrent sibling from each of `zones` zones, and the version vector
+/// that covers those siblings.
 fn conflict(zones: u16) -> (SiblingSet, VersionVector) {
     let mut received = VersionVector::new();
     let mut set = SiblingSet::new();
@@ -49,7 +50,8 @@ fn conflict(zones: u16) -> (SiblingSet, VersionVector) {
     (set, received)
 }
 
-/// What apply does with a put of a key: read its set, find what is replaced, apply, make the record and the context.
+/// Performs the steps of applying a put: decodes the key's sibling set, finds the replaced siblings
+/// and adds the new one. Returns the encoded record and the causal context of the write.
 fn put(record: &Bytes, received: &mut VersionVector, counter: u64) -> (Vec<u8>, CausalContext) {
     let mut set = SiblingSet::decode_shared(record).expect("written by encode");
     let dot = Dot::new(incarnation(1), counter);

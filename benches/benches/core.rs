@@ -1,6 +1,7 @@
-//! What a turn of the core costs: 64 puts on a cluster of one node, on both engines.
+//! Measures one turn of the core with 64 puts on a single-node cluster, on both storage engines.
 //!
-//! The loop is that of `meridian_core`'s header. On RocksDB the batch is synced, as it is in a node.
+//! The benchmark runs the driver loop that the crate documentation of `meridian_core` describes. On
+//! RocksDB each batch is fsynced, as in a real node.
 
 use std::sync::Arc;
 
@@ -21,10 +22,11 @@ const PUTS: u64 = 64;
 const KEYS: u64 = 100_000;
 const VALUE_BYTES: usize = 100;
 const WALL_MS: u64 = 1_700_000_000_000;
-/// Elections take a few ticks; a cluster of one that does not serve by then never will.
+/// Maximum number of ticks to wait for the node to accept puts. Elections take only a few ticks, so
+/// a single-node cluster that is not ready by then never will be.
 const START_TICKS_MAX: u32 = 1_000;
 
-/// One core, its disk and its clock.
+/// One core with its storage engine and a simulated clock.
 struct Node {
     core: Core,
     engine: Arc<dyn Engine>,
@@ -67,7 +69,7 @@ fn config() -> CoreConfig {
 }
 
 impl Node {
-    /// A node that serves puts.
+    /// Starts a node and ticks it until it accepts puts.
     fn start(engine: Arc<dyn Engine>) -> Self {
         let now = Now {
             mono_ns: 0,
@@ -108,12 +110,12 @@ impl Node {
         }
     }
 
-    /// What is measured.
+    /// Runs one batch of `PUTS` puts to completion. This is the measured operation.
     fn turn(&mut self) {
         assert_eq!(self.put_all(PUTS), PUTS);
     }
 
-    /// So many puts in one go; gives how many were acknowledged.
+    /// Submits `puts` puts as one batch, and returns the number that were acknowledged.
     fn put_all(&mut self, puts: u64) -> u64 {
         for _ in 0..puts {
             self.asked += 1;

@@ -1,11 +1,11 @@
-//! Processor time of processes and of their threads, from `/proc`.
+//! Reads the CPU time of processes and their threads from `/proc`.
 
 use std::collections::BTreeMap;
 use std::fs;
 
 use serde::Serialize;
 
-/// Processor time so far, in seconds.
+/// The cumulative CPU time of the nodes and of this process at one instant, in seconds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cpu {
     nodes: f64,
@@ -13,21 +13,23 @@ pub(crate) struct Cpu {
     threads: BTreeMap<String, f64>,
 }
 
-/// Processor time of a phase.
+/// The CPU usage during one benchmark phase.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct CpuUse {
-    /// Of all nodes together, per operation.
+    /// CPU time per operation, summed over all nodes.
     pub(crate) nodes_us_per_op: f64,
-    /// Of this program, per operation.
+    /// CPU time per operation of this process.
     pub(crate) client_us_per_op: f64,
-    /// Of the nodes' threads by name, per operation; numbers at the end of names are left out.
+    /// CPU time per operation of the nodes' threads, grouped by thread name without its trailing
+    /// number.
     pub(crate) node_threads_us_per_op: BTreeMap<String, f64>,
-    /// Of everything above, in processors.
+    /// Average number of CPUs that the nodes and this process together kept busy.
     pub(crate) processors: f64,
 }
 
 impl Cpu {
-    /// Processes that are gone count nothing.
+    /// Samples the CPU time of this process and of the processes `nodes`. A process that has exited
+    /// counts as zero.
     pub(crate) fn now(nodes: &[u32]) -> Self {
         let mut threads = BTreeMap::new();
         for pid in nodes {
@@ -51,7 +53,8 @@ impl Cpu {
         }
     }
 
-    /// What was used since `earlier`, for so many operations.
+    /// Returns the CPU usage since the sample `earlier`, given that `operations` operations ran in
+    /// `seconds` seconds.
     pub(crate) fn since(&self, earlier: &Self, operations: u64, seconds: f64) -> CpuUse {
         let per_op = |used: f64| used * 1e6 / operations.max(1) as f64;
         let nodes = self.nodes - earlier.nodes;
@@ -78,9 +81,10 @@ fn threads_of(pid: u32) -> Vec<(String, f64)> {
     stats.filter_map(|stat| parse(&stat)).collect()
 }
 
-/// Name and seconds of user and system time, from a line of `stat`.
+/// Parses the contents of a `stat` file. Returns the name without its trailing number, and the sum
+/// of user and system time in seconds.
 fn parse(stat: &str) -> Option<(String, f64)> {
-    // The name is in parentheses and may hold any character, parentheses too.
+    // The name is enclosed in parentheses and may contain any character, including parentheses.
     let (head, rest) = stat.rsplit_once(')')?;
     let (_, name) = head.split_once('(')?;
     let mut fields = rest.split_whitespace().skip(11);

@@ -1,4 +1,5 @@
-//! What an fdatasync costs on the disk the nodes write to, with as many writers as there are nodes.
+//! Measures the fdatasync latency of the disk that the nodes write to, with concurrent writers in
+//! place of the nodes.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -10,17 +11,18 @@ use serde::Serialize;
 
 use crate::latency::{self, Latencies};
 
-/// About what one put writes to the store's log.
+/// Size of each append: approximately the bytes that one put writes to the store's WAL.
 const WRITE_BYTES: usize = 400;
 
-/// Latency of an fdatasync after a small append.
+/// The latency of an fdatasync that follows a small append.
 #[derive(Debug, Serialize)]
 pub(crate) struct Fdatasync {
     pub(crate) writers: usize,
     pub(crate) latency: Latencies,
 }
 
-/// Appends to files of their own in `folder`, all writers at once.
+/// Measures fdatasync latency for `duration`. The `writers` threads run concurrently, and each
+/// appends to its own file in `dir`.
 pub(crate) fn measure(folder: &Path, writers: usize, time: Duration) -> Result<Fdatasync, String> {
     let measured: Vec<_> = std::thread::scope(|scope| {
         let running: Vec<_> = (0..writers)

@@ -1,20 +1,24 @@
-//! A user who may do just what the load does, by as many grants as a role may have: what judging costs at most.
+//! Creates a user with only the permissions that the load needs.
+//!
+//! The user's role has the maximum number of grants, so the benchmark measures the worst-case cost
+//! of authorization.
 
 use std::time::{Duration, Instant};
 
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Error, NodeAdmin};
 
-/// Of one role.
+/// The maximum number of grants of one role.
 const GRANTS: usize = 64;
 
-/// How long a cluster that has just begun may take until it knows users.
+/// How long to wait for a newly started cluster to reach the feature level that supports users.
 const RISES_WITHIN: Duration = Duration::from_secs(20);
 
-/// The name, and the password: nobody else reaches the cluster.
+/// The user's name, which is also its password. That is safe because only the benchmark can reach
+/// the cluster.
 pub(crate) const USER: &str = "bench";
 
-/// Asks one node after the other.
+/// Sends an admin request, trying one node after another.
 macro_rules! ask {
     ($admin:ident, $call:ident, $request:expr) => {{
         let request = $request;
@@ -26,7 +30,7 @@ macro_rules! ask {
     }};
 }
 
-/// Makes the user.
+/// Creates the benchmark user with its role, grants and password.
 pub(crate) async fn allow(admin: &Admin) -> Result<(), Error> {
     let role = || USER.to_owned();
     let until = Instant::now() + RISES_WITHIN;
@@ -36,7 +40,7 @@ pub(crate) async fn allow(admin: &Admin) -> Result<(), Error> {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    // The load's keys belong to the last one, which is looked at after all others.
+    // The load's keys match only the last grant, which is checked after all the others.
     let others = (1..GRANTS).map(|number| format!("a{number}"));
     for prefix in others.chain(["key-".to_owned()]) {
         let on = wire::Scope {

@@ -1,4 +1,5 @@
-//! The backlog between zones: effects that a zone has and another has not yet received.
+//! Samples the replication backlog: the effects that one zone has and another zone has not yet
+//! received.
 
 use std::time::{Duration, Instant};
 
@@ -7,27 +8,28 @@ use serde::Serialize;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const DRAIN_POLL: Duration = Duration::from_millis(20);
-/// Samples of each part are compared; the first part is the start-up.
+/// Number of equal periods into which the samples are divided for comparison. The first period is
+/// the warm-up and is ignored.
 const PARTS: usize = 3;
 
-/// One look at the backlog.
+/// One measurement of the replication backlog.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Sample {
-    /// Since the load began.
+    /// Seconds since the load started.
     pub(crate) at_s: f64,
-    /// Effects, summed over all pairs of zones.
+    /// Number of effects in the backlog, summed over all pairs of zones.
     pub(crate) entries: u64,
-    /// Their bytes.
+    /// Total size of those effects.
     pub(crate) bytes: u64,
-    /// The greatest lag of a pair.
+    /// The maximum replication lag of any pair of zones.
     pub(crate) lag_ms: u64,
 }
 
-/// The backlog over the time of a load.
+/// The replication backlog over the duration of a load.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Backlog {
     pub(crate) samples: Vec<Sample>,
-    /// Seconds until nothing was left, after the load had ended.
+    /// Seconds from the end of the load until the backlog was empty.
     pub(crate) drained_after_s: Option<f64>,
     pub(crate) grows: bool,
 }
@@ -59,7 +61,7 @@ async fn look(client: &Client, begun: Instant) -> Option<Sample> {
     Some(sample)
 }
 
-/// Looks once a second until `until`. Looks that fail are left out.
+/// Samples the backlog once per second until `deadline`. Failed samples are omitted.
 pub(crate) async fn watch(client: &Client, begun: Instant, until: Instant) -> Vec<Sample> {
     let mut samples = Vec::new();
     while Instant::now() < until {
@@ -69,7 +71,8 @@ pub(crate) async fn watch(client: &Client, begun: Instant, until: Instant) -> Ve
     samples
 }
 
-/// Waits until nothing is left; `None` when that takes too long.
+/// Waits until the backlog is empty, and returns the seconds that this took. Returns `None` after
+/// `timeout`.
 pub(crate) async fn drained(client: &Client, within: Duration) -> Option<f64> {
     let begun = Instant::now();
     while begun.elapsed() < within {
@@ -84,8 +87,10 @@ pub(crate) async fn drained(client: &Client, within: Duration) -> Option<f64> {
     None
 }
 
-/// Whether the typical backlog of the last third is more than that of the middle third by half, and by half a second
-/// of writes: a steady load leaves a steady backlog.
+/// Returns whether the backlog is growing. Under a sustainable load it stays constant.
+///
+/// The backlog counts as growing if its median in the last third of the samples exceeds its median
+/// in the middle third both by 50 % and by half a second of writes.
 pub(crate) fn grows(samples: &[Sample], writes_per_second: f64) -> bool {
     let part = samples.len() / PARTS;
     if part == 0 {

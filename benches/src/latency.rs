@@ -1,14 +1,14 @@
-//! Latencies: how they are kept, and what of them is reported.
+//! Records latencies in histograms and summarizes them as percentiles.
 
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// A minute; longer counts as a minute.
+/// The largest recordable latency, one minute. Longer latencies are recorded as one minute.
 const NANOS_MAX: u64 = 60_000_000_000;
 
-/// Three digits, from a microsecond to a minute.
+/// Creates a histogram that covers one microsecond to one minute with three significant digits.
 pub(crate) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1_000, NANOS_MAX, 3)
         .expect("the histogram bounds and precision are valid")
@@ -18,7 +18,7 @@ pub(crate) fn record(histogram: &mut Histogram<u64>, latency: Duration) {
     histogram.saturating_record(u64::try_from(latency.as_nanos()).unwrap_or(NANOS_MAX));
 }
 
-/// Percentiles in microseconds.
+/// A summary of a latency distribution, in microseconds.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Latencies {
     pub(crate) count: u64,

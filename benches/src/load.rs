@@ -1,10 +1,12 @@
-//! The load: so many operations in flight over the clients' streams, for a time.
+//! Generates load: keeps a fixed number of operations in flight on the clients' streams for a fixed
+//! duration.
 //!
-//! Closed loop by default: each of the in-flight slots asks again as soon as it is answered. With a rate the loop is
-//! open: operation k is due at k/rate whatever was answered before, and its latency counts from when it was due, so that
-//! a stall is seen by every operation it delayed.
+//! By default the loop is closed: each in-flight slot sends its next request as soon as it receives
+//! a response. With a rate, the loop is open: operation k is due at time k/rate, regardless of
+//! earlier responses. Its latency is measured from that due time, so a stall appears in the latency
+//! of every operation that it delayed.
 //!
-//! Everything runs on one thread, so what is counted needs no lock.
+//! Everything runs on one thread, so the statistics need no lock.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,10 +26,10 @@ use wire::outcome::Outcome;
 use crate::latency;
 use crate::values::Values;
 
-/// What is asked.
+/// The kind of operation that a load sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Puts without a context.
+    /// Puts without a causal context.
     Put,
     /// Linearizable gets.
     Get,
@@ -35,51 +37,51 @@ pub(crate) enum Kind {
     Transact(Span, Form),
 }
 
-/// How far a transaction reaches.
+/// The number of shards that a transaction accesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Span {
     /// Both keys are in one shard.
     OneShard,
-    /// The keys are in two shards.
+    /// The two keys are in different shards.
     TwoShards,
 }
 
-/// How a transaction is made.
+/// How a transaction is submitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// Reads and writes in one request.
+    /// One request contains the reads and the writes.
     OneShot,
-    /// Reads first, then the commit.
+    /// The client sends the reads first, and then the commit.
     Interactive,
 }
 
-/// Shards of the keyspace `default`, unless its cluster says otherwise.
+/// Number of shards of the keyspace `default`, unless the cluster is configured differently.
 const SHARDS: u32 = 8;
 
-/// A load.
+/// The parameters of a load.
 #[derive(Clone)]
 pub(crate) struct Load {
     pub(crate) kind: Kind,
-    /// One per zone that is asked.
+    /// One client for each zone that receives requests.
     pub(crate) clients: Vec<Client>,
     pub(crate) in_flight: usize,
     pub(crate) time: Duration,
-    /// Keys in all; each client has its part of them, unless they share all.
+    /// Total number of keys. Each client uses its own subset, unless `shared_keys` is set.
     pub(crate) keys: u64,
     pub(crate) shared_keys: bool,
     pub(crate) values: Values,
-    /// Operations per second of the open loop.
+    /// Operations per second for an open loop, or `None` for a closed loop.
     pub(crate) rate: Option<f64>,
 }
 
-/// What came of it.
+/// The measurements from running a load.
 pub(crate) struct Outcomes {
     pub(crate) latencies: Histogram<u64>,
-    /// Reads that found a value.
+    /// Number of reads that found a value.
     pub(crate) found: u64,
     pub(crate) errors: BTreeMap<String, u64>,
     pub(crate) seconds: f64,
-    /// Operations answered in each second.
+    /// Number of operations that succeeded in each second of the run.
     pub(crate) per_second: Vec<u64>,
 }
 
@@ -102,7 +104,7 @@ struct Shared {
 }
 
 impl Load {
-    /// Runs it. Needs to be within a `LocalSet`.
+    /// Runs the load and returns its measurements. Must be called within a `LocalSet`.
     pub(crate) async fn run(self) -> Outcomes {
         let begun = Instant::now();
         let until = begun + self.time;
@@ -129,7 +131,8 @@ impl Load {
             })
             .collect();
         for slot in slots {
-            // A slot that panicked has said so already, and its operations are missing from the count.
+            // If a slot's task panicked, the panic has already been printed, and the slot's
+            // operations are missing from the count.
             drop(slot.await);
         }
         let shared = Rc::into_inner(shared).expect("all request tasks have finished");
@@ -139,7 +142,7 @@ impl Load {
     }
 }
 
-/// One slot: asks until the time is over.
+/// Runs one in-flight slot: sends one request after another until the load's deadline.
 async fn ask(shared: Rc<RefCell<Shared>>, client: Client, place: usize, mut rng: SmallRng) {
     loop {
         let due = shared.borrow_mut().next_due();
@@ -174,7 +177,8 @@ async fn ask(shared: Rc<RefCell<Shared>>, client: Client, place: usize, mut rng:
     }
 }
 
-/// Reads two keys and writes both; begun anew on a conflict.
+/// Runs an interactive transaction that reads both keys and then writes both. The transaction is
+/// retried after a conflict.
 async fn interactive(client: &Client, load: &Load, keys: [Bytes; 2]) -> Result<bool, Error> {
     let body = |txn: meridian_client::Txn| {
         let (keys, values) = (keys.clone(), load.values.clone());
@@ -193,7 +197,8 @@ async fn interactive(client: &Client, load: &Load, keys: [Bytes; 2]) -> Result<b
 }
 
 impl Shared {
-    /// When the next operation is due; `None` when it is none of this load's any more.
+    /// Returns the time at which the next operation is due, or `None` if that time or the current
+    /// time is past the load's deadline.
     fn next_due(&mut self) -> Option<Instant> {
         let due = match self.load.rate {
             Some(rate) => self.begun + Duration::from_secs_f64(self.next as f64 / rate),
@@ -229,7 +234,8 @@ impl Shared {
 }
 
 impl Load {
-    /// The key of this number; a client that does not share keys has every nth.
+    /// Picks a random key for a client. Unless keys are shared, each of the n clients uses every
+    /// nth key, starting at `client_index`.
     fn key(&self, place: usize, rng: &mut SmallRng) -> Bytes {
         let clients = u64::try_from(self.clients.len()).unwrap_or(1).max(1);
         let place = u64::try_from(place).unwrap_or_default();
@@ -241,7 +247,8 @@ impl Load {
         Bytes::from(format!("key-{number:010}"))
     }
 
-    /// Two keys in one shard, or in two.
+    /// Picks two distinct random keys that are in the same shard or in different shards, as `span`
+    /// specifies.
     fn keys(&self, span: Span, place: usize, rng: &mut SmallRng) -> [Bytes; 2] {
         let first = self.key(place, rng);
         loop {

@@ -1,10 +1,13 @@
-//! `kv-bench`: the load generator. Puts, then linearizable gets, with many requests in flight over the client's streams;
-//! around them what the disk costs, what a single put takes, and what every operation costs in processor time.
+//! `kv-bench`, the load generator.
 //!
-//! It starts a cluster of `kv-node` processes of its own, without delays between zones, or takes one that runs. What it
-//! is not: it checks no promises; that is `kv-chaos`.
+//! It runs puts and then linearizable gets, with many requests in flight on the client's streams.
+//! It also measures the fdatasync latency of the disk, the latency of a single put, and the CPU
+//! time per operation.
 //!
-//! Read `load` for the loop, `report` for the targets.
+//! It either starts its own cluster of `kv-node` processes, without delays between zones, or
+//! connects to a running cluster. It does not check consistency guarantees; `kv-chaos` does that.
+//!
+//! The request loop is in `load`, and the performance targets are in `report`.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -40,7 +43,8 @@ use crate::load::{Form, Kind, Load, Outcomes, Span};
 use crate::report::{Phase, Report};
 use crate::values::Values;
 
-/// Busy clients and stores fragment the system's allocator.
+/// The global allocator is jemalloc, because busy clients and stores fragment the system
+/// allocator's heap.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -123,7 +127,7 @@ enum Command {
     Compare(CompareArgs),
 }
 
-/// Transactions of two reads and two writes.
+/// The name and kind of each transaction phase. Every transaction makes two reads and two writes.
 const TRANSACTIONS: [(&str, Kind); 4] = [
     (
         "one shard, one request",
@@ -153,7 +157,8 @@ enum Zones {
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    // One thread: what the client costs shows as what it is, and counting needs no locks.
+    // A single thread keeps the client's measured CPU cost accurate, and the statistics need no
+    // locks.
     let runtime = match tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -193,19 +198,21 @@ fn show(args: &Args, report: &Report) -> ExitCode {
     }
 }
 
-/// A cluster to ask: its clients, one per zone, and what is known of its processes.
+/// The cluster under test: one client for each zone, and the ids of the node processes if they are
+/// known.
 struct Target {
     name: String,
     clients: Vec<Client>,
-    /// Who may learn what zones have yet to hand over.
+    /// A client with permission to query the replication backlog.
     operator: Option<Client>,
     pids: Vec<u32>,
-    /// On the nodes' disk.
+    /// A temporary directory on the disk that the nodes use. `None` for an existing cluster.
     folder: Option<TempDir>,
     _cluster: Option<Cluster>,
 }
 
-/// Whoever ends it early leaves no process behind.
+/// Runs the benchmark until it completes or a shutdown signal arrives. An interrupted run leaves no
+/// node process behind.
 async fn run_or_end(args: &Args) -> Result<Report, String> {
     let mut ends = Ends::new().map_err(|error| error.to_string())?;
     tokio::select! {
@@ -383,7 +390,8 @@ async fn start(args: &Args) -> Result<Target, String> {
     })
 }
 
-/// The same clients, of somebody who may do little.
+/// Creates a user with minimal permissions, and returns one client for each zone that is
+/// authenticated as that user.
 async fn limited(cluster: &Cluster, clients: &[Client]) -> Result<Vec<Client>, String> {
     let first = clients.first().ok_or("the cluster has no zones")?;
     let allowed = grants::allow(&first.admin()).await;

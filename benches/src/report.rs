@@ -1,4 +1,4 @@
-//! What is reported, and what the figures are held against.
+//! The benchmark report, and the performance targets that the results are checked against.
 
 use std::fmt::Write as _;
 
@@ -10,16 +10,19 @@ use crate::lag::Backlog;
 use crate::latency::Latencies;
 use crate::load::Outcomes;
 
-/// Targets for two processors, three nodes, values of 100 bytes and 256 requests in flight.
+/// The throughput targets. They assume two CPUs, three nodes, 100-byte values and 256 requests in
+/// flight.
 pub(crate) const PUTS_PER_SECOND_MIN: f64 = 20_000.0;
 pub(crate) const GETS_PER_SECOND_MIN: f64 = 40_000.0;
-/// Transactions of two reads and two writes, as a part of the puts of the same run.
+/// The throughput targets for transactions of two reads and two writes, as a fraction of the put
+/// throughput in the same run.
 const ONE_SHARD_PART_MIN: f64 = 0.5;
 const TWO_SHARDS_PART_MIN: f64 = 0.2;
-/// A single put takes at most two fdatasyncs and so much more, in the median.
+/// The latency target for a single put: its p50 may exceed the time of two fdatasyncs by at most
+/// this much.
 const PUT_OVERHEAD_US_MAX: f64 = 300.0;
 
-/// What was measured in one phase.
+/// The measurements of one benchmark phase.
 #[derive(Debug, Serialize)]
 pub(crate) struct Phase {
     pub(crate) name: &'static str,
@@ -29,7 +32,7 @@ pub(crate) struct Phase {
     pub(crate) found: u64,
     pub(crate) errors: std::collections::BTreeMap<String, u64>,
     pub(crate) cpu: CpuUse,
-    /// Operations answered in each second.
+    /// Number of operations that succeeded in each second of the phase.
     pub(crate) timeline: Vec<u64>,
 }
 
@@ -48,7 +51,7 @@ impl Phase {
     }
 }
 
-/// One target.
+/// The result of checking one performance target.
 #[derive(Debug, Serialize)]
 pub(crate) struct Verdict {
     pub(crate) target: String,
@@ -56,7 +59,7 @@ pub(crate) struct Verdict {
     pub(crate) passed: bool,
 }
 
-/// Everything.
+/// The complete results of a benchmark run.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     pub(crate) cluster: String,
@@ -69,13 +72,13 @@ pub(crate) struct Report {
     pub(crate) puts: Phase,
     pub(crate) backlog: Backlog,
     pub(crate) gets: Phase,
-    /// Kinds of transactions, then puts again.
+    /// One phase for each kind of transaction, followed by a second put phase.
     pub(crate) transactions: Vec<Phase>,
     pub(crate) verdicts: Vec<Verdict>,
 }
 
 impl Report {
-    /// Holds the figures against the targets.
+    /// Checks the measurements against the targets, and stores the results in `verdicts`.
     pub(crate) fn judge(&mut self) {
         let least = |what: &str, phase: &Phase, least: f64| Verdict {
             target: format!("at least {least:.0} {what} per second"),
@@ -123,7 +126,8 @@ impl Report {
             .chain(&self.transactions)
     }
 
-    /// Against the puts of the same run: the mean of those before and after.
+    /// Checks each transaction phase against the put throughput of the same run, which is the mean
+    /// of the put phases before and after the transactions.
     fn transaction_verdicts(&self) -> Vec<Verdict> {
         let Some((again, kinds)) = self.transactions.split_last() else {
             return Vec::new();
@@ -152,10 +156,10 @@ impl Report {
         self.verdicts.iter().all(|verdict| verdict.passed)
     }
 
-    /// For people.
+    /// Formats the report as human-readable text.
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
-        // Writing to a string does not fail.
+        // Writing to a `String` cannot fail.
         match self.write(&mut text) {
             Ok(()) | Err(std::fmt::Error) => text,
         }
@@ -252,7 +256,7 @@ fn line(text: &mut String, name: &str, rate: Option<f64>, latency: &Latencies) -
     )
 }
 
-/// Entries of the first sample, one in the middle, and the last.
+/// Returns the number of backlog entries in the first, the middle and the last sample.
 fn at_thirds(backlog: &Backlog) -> impl Iterator<Item = u64> + '_ {
     let last = backlog.samples.len().saturating_sub(1);
     let places = [0, last / 2, last];

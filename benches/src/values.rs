@@ -1,4 +1,6 @@
-//! What is put: other bytes each time, which do not compress, as a store may write alike ones once.
+//! Generates the values for puts.
+//!
+//! Each value is different and incompressible, because a store may deduplicate identical values.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -7,13 +9,14 @@ use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
 
-/// Places where a value may begin.
+/// Number of offsets in the random buffer at which a value can start.
 const PLACES: usize = 4 << 20;
 
-/// From one value to the next; it has no divisor in common with the number of places.
+/// Distance between the offsets of consecutive values. It is coprime with `OFFSETS`.
 const STEP: usize = 4_099;
 
-/// See the module.
+/// A generator of values, each of which is a different slice of one random buffer. Clones share the
+/// position in the buffer.
 #[derive(Clone)]
 pub(crate) struct Values {
     source: Bytes,
@@ -22,7 +25,7 @@ pub(crate) struct Values {
 }
 
 impl Values {
-    /// Values of so many bytes.
+    /// Creates a generator of values that are `len` bytes long.
     pub(crate) fn new(len: usize) -> Self {
         let mut source = vec![0; PLACES + len];
         SmallRng::seed_from_u64(7).fill_bytes(&mut source);
@@ -33,7 +36,7 @@ impl Values {
         }
     }
 
-    /// The next one.
+    /// Returns the next value.
     pub(crate) fn next(&self) -> Bytes {
         let at = self.at.get();
         self.at.set((at + STEP) % PLACES);

@@ -1,11 +1,16 @@
-//! kv-chaos: what Meridian promises, held against what it does.
+//! `kv-chaos`: tests Meridian's behavior under faults against its guarantees.
 //!
-//! * `sim`: a simulated cluster, one seed one run; the core that ships, on virtual clocks, networks and disks;
-//! * `processes`: the same promises held against real processes, for what a simulated disk cannot show; `drive`: load on a live cluster;
-//! * `lab`: experiments that are files, made on either, with a verdict and a report;
-//! * `checkers`, `serial`: the judges, one file per promise; `histories`: what they read, as files.
+//! * `sim` simulates a cluster. It runs the production core on virtual clocks, networks and disks,
+//!   and one seed determines one run.
+//! * `processes` checks the same guarantees against real processes, to cover behavior that a
+//!   simulated disk cannot reproduce.
+//! * `workloads` generates load on a live cluster.
+//! * `experiments` runs experiments that are defined in files, on the simulator or on real nodes,
+//!   and produces a verdict and a report.
+//! * `checkers` and `serializability` contain the checkers, with one file per guarantee.
+//! * `histories` stores the checkers' input, the histories of operations, as files.
 //!
-//! A checker never asks a core whether the core is right.
+//! A checker never relies on a core's own opinion of whether the core is correct.
 
 pub mod checkers;
 #[cfg(feature = "local")]

@@ -1,4 +1,5 @@
-//! `kv-chaos`: one seed, or a swarm of them.
+//! The `kv-chaos` command line. It runs one simulation, a swarm of simulations (many seeds), or a
+//! test on real nodes.
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool reports on standard output"
@@ -22,7 +23,8 @@ use meridian_chaos::sim::swarm::{Bounds, Totals, swarm};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
 
-/// A run is mostly small allocations; this one gives a quarter more simulated seconds per second than the system's.
+/// A simulation consists mostly of small allocations. With jemalloc it runs 25 % more simulated
+/// seconds per second than with the system allocator.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -280,7 +282,8 @@ fn run_sim(sim: &Sim) -> Result<bool, std::io::Error> {
     Ok(tell(&report))
 }
 
-/// Prints what was broken, the reproducing line last.
+/// Prints the run's violation, if any, followed by the line that reproduces it. Returns true if the
+/// run passed.
 fn tell(report: &Report) -> bool {
     let (Some(line), Some(violation)) = (report.line(), &report.violation) else {
         return true;

@@ -1,4 +1,4 @@
-//! What a command works with: settings, output, clients, and the session it goes on with.
+//! The context in which a command runs: settings, output, cached clients and the session.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,19 +11,20 @@ use crate::exit::Failure;
 use crate::out::Out;
 use crate::settings::{Certificates, Settings};
 
-/// Shortest text that is taken for a token rather than for the name of a file that does not exist yet.
+/// Minimum length of a `--session` value that is treated as a token. A shorter value names a
+/// session file, even if the file does not exist yet.
 const TOKEN_CHARS_MIN: usize = 32;
 
 type Place = (Vec<String>, Option<String>, Duration, bool, Certificates);
 
-/// Clients that a shell keeps between its lines.
+/// Connected clients, cached so that `kv shell` can reuse them from one command to the next.
 #[derive(Default)]
 pub(crate) struct Clients {
     kept: Vec<(Place, Client)>,
 }
 
 impl Clients {
-    /// The client of the place that `settings` name, connected the first time.
+    /// Returns a client for the endpoints, zone and keyspace in `settings`. Connects on first use.
     pub(crate) async fn client(&mut self, settings: &Settings) -> Result<Client, Failure> {
         let place = (
             settings.endpoints.clone(),
@@ -38,7 +39,7 @@ impl Clients {
         }
         let mut builder = settings.builder();
         if let Some(zone) = &settings.zone {
-            // Who names a zone wants to know when it does not answer.
+            // A user who names a zone needs an error if it is unreachable, not a silent failover.
             builder = builder.zone(zone).stay_in_zone();
         }
         if settings.forward {
@@ -51,15 +52,15 @@ impl Clients {
     }
 }
 
-/// What one command works with.
+/// The context of one command: its settings, its clients and its output.
 pub(crate) struct App<'a> {
     pub(crate) settings: Settings,
     pub(crate) clients: &'a mut Clients,
     pub(crate) out: &'a mut Out,
-    /// The command is a line of a script: nobody is asked.
+    /// Whether the command is a line of a script. If so, it must not prompt the user.
     pub(crate) is_scripted: bool,
     pub(crate) is_in_shell: bool,
-    /// As it was typed, behind the program's name; empty where a word is no text.
+    /// The arguments as typed, without the program name. Empty if any argument is not valid UTF-8.
     pub(crate) line: Vec<String>,
 }
 
@@ -79,7 +80,7 @@ impl<'a> App<'a> {
         self.clients.client(&self.settings).await
     }
 
-    /// Options of a read at `level`, with the session if there is one.
+    /// Returns the options for a read at `level`, including the session token if there is one.
     pub(crate) fn read_options(
         &self,
         level: Option<ReadLevel>,
@@ -99,17 +100,20 @@ impl<'a> App<'a> {
     }
 }
 
-/// The session token a command starts with, and where the next one goes.
+/// The session token that a command starts with, and the file in which to save the updated token.
 pub(crate) struct Session {
     pub(crate) token: SessionToken,
     file: Option<PathBuf>,
 }
 
 impl Session {
-    /// A file that exists is read; what looks like a token is one; anything else is a file to be made.
+    /// Creates the session from the value of `--session`.
+    ///
+    /// If the value names an existing file, the token is read from that file. Otherwise, a value
+    /// that looks like a token is used as the token, and any other value names a file to create.
     pub(crate) fn of(settings: &Settings) -> Result<Self, Failure> {
         let Some(given) = &settings.session else {
-            // Whoever reads the output may want to go on from it.
+            // Start a new session anyway, so that a later command can use the token in the output.
             return Ok(Self {
                 token: SessionToken::begin(),
                 file: None,
@@ -140,7 +144,7 @@ impl Session {
         }
     }
 
-    /// Keeps the token that the answer brought.
+    /// Saves the token from a response to the session file, if there is one.
     pub(crate) fn go_on_with(&self, token: &SessionToken) -> Result<(), Failure> {
         let Some(file) = self.file.as_ref().filter(|_| !token.is_empty()) else {
             return Ok(());
@@ -162,7 +166,7 @@ fn parse_token(text: &str) -> Result<SessionToken, TokenError> {
     text.parse()
 }
 
-/// The bytes of an argument.
+/// Returns the raw bytes of a command-line argument.
 pub(crate) fn bytes_of(text: &std::ffi::OsStr) -> Bytes {
     use std::os::unix::ffi::OsStrExt as _;
     Bytes::copy_from_slice(text.as_bytes())
@@ -172,7 +176,7 @@ pub(crate) fn optional_bytes(text: Option<&std::ffi::OsString>) -> Bytes {
     text.map(|text| bytes_of(text)).unwrap_or_default()
 }
 
-/// The bytes of a key given as text or as base64.
+/// Returns the bytes of a key argument, decoded from base64 if `base64` is set.
 pub(crate) fn key_of(key: &std::ffi::OsStr, base64: bool) -> Result<Bytes, Failure> {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
@@ -195,7 +199,7 @@ impl KeyArgs {
 }
 
 impl RangeArgs {
-    /// The scan that covers the range.
+    /// Returns a scan query that covers this range.
     pub(crate) fn query(&self, read: ReadOptions) -> meridian_client::ScanQuery {
         meridian_client::ScanQuery {
             prefix: optional_bytes(self.prefix.as_ref()),

@@ -1,4 +1,5 @@
-//! `kv certs …`: works on a folder, and on no cluster.
+//! `kv certs`: creates and lists TLS certificates in a local directory, without contacting a
+//! cluster.
 
 use std::fs;
 use std::net::IpAddr;
@@ -38,7 +39,7 @@ pub(crate) fn run(command: CertsCommand, out: &mut Out) -> Outcome {
     }
 }
 
-/// Ends are whole seconds.
+/// Minimum validity period. Certificate expiry times have a resolution of one second.
 const VALID_MIN: Duration = Duration::from_secs(1);
 
 fn ends(valid: Duration) -> Result<SystemTime, Failure> {
@@ -53,7 +54,8 @@ fn ends(valid: Duration) -> Result<SystemTime, Failure> {
     }
 }
 
-/// No certificate outlives the CA that made it.
+/// Returns the expiry time of a new certificate, capped at `ca_expiry` so that the certificate does
+/// not outlive its CA.
 fn ends_within(ca: SystemTime, made: &MadeArgs, out: &mut Out) -> Result<SystemTime, Failure> {
     let left = ca.duration_since(SystemTime::now()).unwrap_or_default();
     let ended = humantime::format_rfc3339_seconds(ca).to_string();
@@ -115,14 +117,18 @@ fn make(
     tell(&[write(folder, name, &signed, true)?], out)
 }
 
-/// What a certificate has that is renewed.
+/// The attributes that a renewed certificate inherits from the certificate that it replaces.
 #[derive(Default)]
 struct Before {
     hosts: Vec<String>,
     life: u32,
 }
 
-/// The certificate that is renewed, if there is one. Who renews must not make somebody else of it.
+/// Reads the attributes to inherit from the certificate at `path`, or returns defaults if there is
+/// none.
+///
+/// Fails if that certificate belongs to another identity, because a renewal must not change the
+/// owner.
 fn before(path: &Path, identity: &Identity) -> Result<Before, Failure> {
     if !path.exists() {
         return Ok(Before::default());
@@ -155,7 +161,7 @@ fn before(path: &Path, identity: &Identity) -> Result<Before, Failure> {
     }
 }
 
-/// `ca` is the CA's own name in the folder.
+/// Validates `name` and returns the identity for it. The name `ca` is reserved for the CA's files.
 fn identity(cluster: &str, role: Role, name: &str) -> Result<Identity, Failure> {
     if role == Role::Node && name.contains('.') {
         let first = name.split('.').next().unwrap_or_default();
@@ -235,7 +241,7 @@ mod tests {
     use crate::args::{Cli, Command};
     use crate::out::Kept;
 
-    /// Runs a command line on a folder.
+    /// Runs `kv certs` with the arguments in `line` on the directory `dir`.
     fn certs(folder: &Path, line: &str) -> Outcome {
         let words = ["kv", "certs"].into_iter().chain(line.split(' '));
         let words = words.map(Into::into).chain(["--dir".into(), folder.into()]);
@@ -247,14 +253,14 @@ mod tests {
         run(command, &mut Out::kept_only(false, Kept::default()))
     }
 
-    /// A folder with a CA that lasts so long.
+    /// Returns a temporary directory with a CA whose validity period is `valid`.
     fn folder(valid: &str) -> tempfile::TempDir {
         let folder = tempfile::tempdir().unwrap();
         certs(folder.path(), &format!("init demo --valid {valid}")).unwrap();
         folder
     }
 
-    /// What a line is refused with.
+    /// Runs a command that must fail, and returns its error message.
     fn refused(folder: &Path, line: &str) -> String {
         let failure = certs(folder, line).err();
         let failure = failure.unwrap_or_else(|| panic!("{line} is taken"));

@@ -1,11 +1,11 @@
-//! How a command ends, and the exit code that tells it to scripts.
+//! Command outcomes and the exit codes that report them to scripts.
 
 use std::io;
 
 use meridian_client::{Effect, Error, ErrorKind};
 use rustix::process::Signal;
 
-/// The command line made no sense.
+/// Exit code for an invalid command line.
 pub(crate) const USAGE: u8 = 2;
 const OTHER: u8 = 1;
 const NOT_FOUND: u8 = 3;
@@ -13,17 +13,17 @@ const CONFLICT: u8 = 4;
 const UNAVAILABLE: u8 = 5;
 const OUTCOME_UNKNOWN: u8 = 6;
 const REFUSED: u8 = 7;
-/// What a signal ends, ends with this and the signal's number.
+/// A process that is terminated by a signal exits with this value plus the signal number.
 pub(crate) const SIGNALLED: i32 = 128;
 
-/// A command that was carried out.
+/// The result of a command that ran to completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Done {
-    /// Nothing more to say.
+    /// The command succeeded.
     AsAsked,
-    /// The key is absent.
+    /// The key does not exist.
     NotFound,
-    /// The key holds several siblings.
+    /// The key has several siblings.
     Conflict,
 }
 
@@ -37,20 +37,20 @@ impl Done {
     }
 }
 
-/// A command that was not carried out.
+/// The reason why a command failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// It makes no sense.
+    /// The command line is invalid.
     Usage(String),
-    /// The cluster refused, or did not answer.
+    /// The cluster rejected the request or did not respond.
     Client(Error),
-    /// Nobody was there, or somebody refused, and this may help.
+    /// The cluster was unreachable or rejected the request, and `advice` suggests a remedy.
     Unreached { error: Error, advice: String },
-    /// Writing the output failed. A reader that left is no reason to complain.
+    /// Writing the output failed. A broken pipe is not reported and exits with 0.
     Output(io::Error),
-    /// Anything else.
+    /// Any other failure, with its message.
     Other(String),
-    /// Everything has been said already.
+    /// The failure has already been reported, so only its exit code remains.
     Said(u8),
 }
 
@@ -63,32 +63,38 @@ impl Failure {
         Self::Other(message.into())
     }
 
-    /// Some of many did not succeed; each was reported.
+    /// Returns the failure for a command in which some operations failed. Each has already been
+    /// reported.
     pub(crate) const fn some_failed() -> Self {
         Self::Said(OTHER)
     }
 
-    /// Not everybody who was needed answered; each was reported.
+    /// Returns the failure for a command to which some required nodes or zones did not respond.
+    /// Each has already been reported.
     pub(crate) const fn incomplete() -> Self {
         Self::Said(UNAVAILABLE)
     }
 
-    /// A command that ran under a lease was killed in the middle: what it did is not known. It was reported.
+    /// Returns the failure for a command that was killed because its lease was lost. Its effects
+    /// are unknown. The loss has already been reported.
     pub(crate) const fn lock_lost() -> Self {
         Self::Said(OUTCOME_UNKNOWN)
     }
 
-    /// Somebody may not do what was asked about. It was said.
+    /// Returns the failure for a permission check that was denied. The denial has already been
+    /// reported.
     pub(crate) const fn denied() -> Self {
         Self::Said(REFUSED)
     }
 
-    /// What was asked for is done, and whoever read the output has left.
+    /// Returns whether the only problem is that the reader of the output closed the pipe. The
+    /// command itself did not fail.
     pub(crate) fn is_unread(&self) -> bool {
         matches!(self, Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe)
     }
 
-    /// Ended by a signal, as a shell says it.
+    /// Returns the failure for termination by `signal`. As in a shell, the exit code is 128 plus
+    /// the signal number.
     pub(crate) fn signalled(signal: Signal) -> Self {
         let code = u8::try_from(SIGNALLED + signal.as_raw());
         Self::Said(code.unwrap_or(u8::MAX))
@@ -117,12 +123,13 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// What a command returns.
+/// The result of running a command.
 pub(crate) type Outcome = Result<Done, Failure>;
 
 fn code_of(error: &Error) -> u8 {
     if error.reason() == "COMPACTED" {
-        // The command made sense; what it asks for is gone.
+        // This is not a usage error: the command was valid, but the requested history has been
+        // compacted.
         return OTHER;
     }
     match (error.effect(), error.kind()) {
@@ -147,7 +154,8 @@ mod tests {
 
     use super::*;
 
-    /// Exit code of an error with this google.rpc.Code.
+    /// Returns the exit code for an error with the `google.rpc.Code` value `grpc` and the given
+    /// effect.
     fn code(grpc: i32, effect: wire::Effect) -> u8 {
         let error = wire::Error {
             code: grpc,

@@ -1,4 +1,4 @@
-//! How results look to people.
+//! Formats results and errors as human-readable text.
 
 use std::io;
 use std::time::Duration;
@@ -9,13 +9,15 @@ use meridian_client::{Effect, Entry, Error, Expiry, Sibling, WatchEvent, Written
 use crate::exit::Failure;
 use crate::json;
 
-/// What was told longer ago may have changed.
+/// If a mirror's last contact is older than this, its reported state may be out of date, so the
+/// output includes the time since that contact.
 const HEARD_LATELY: Duration = Duration::from_secs(5);
 
-/// Characters of a value in a list.
+/// Maximum number of characters of a value that are printed in a list.
 const VALUE_CHARS_MAX: usize = 60;
 
-/// A key or value in a sentence: text as it is, other bytes by their size.
+/// Formats a key or value for use in a sentence. UTF-8 is printed unchanged, and binary data as its
+/// size.
 pub(crate) fn text(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
@@ -23,7 +25,8 @@ pub(crate) fn text(bytes: &[u8]) -> String {
     }
 }
 
-/// A key or value on one line, whatever it holds: tabs, line breaks and backslashes as TSV has them, bytes that are no text as `\\xff`.
+/// Formats a key or value on a single line. Tabs, line breaks and backslashes are escaped as in
+/// TSV, and bytes that are not UTF-8 as `\xff`.
 pub(crate) fn line(bytes: &[u8]) -> String {
     let mut line = String::with_capacity(bytes.len());
     for part in bytes.utf8_chunks() {
@@ -41,12 +44,12 @@ pub(crate) fn line(bytes: &[u8]) -> String {
     line
 }
 
-/// A value in a list: one line, cut where it is long.
+/// Formats a value for a list: quoted, on one line, and truncated if it is long.
 pub(crate) fn short(bytes: &[u8]) -> String {
     quoted(bytes, VALUE_CHARS_MAX)
 }
 
-/// A value on one line, in quotation marks, with so many characters at most.
+/// Formats a value on one line in quotation marks, truncated to `chars_max` characters.
 fn quoted(bytes: &[u8], chars_max: usize) -> String {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return format!("<{} bytes>", bytes.len());
@@ -62,17 +65,17 @@ fn quoted(bytes: &[u8], chars_max: usize) -> String {
     format!("\"{shown}\"")
 }
 
-/// So many keys.
+/// Formats a number of keys, such as `1 key` or `2 keys`.
 pub(crate) fn keys<N: std::fmt::Display + PartialEq + From<u8>>(count: N) -> String {
     counted(count, "key", "keys")
 }
 
-/// So many records.
+/// Formats a number of records, such as `1 record` or `2 records`.
 pub(crate) fn records<N: std::fmt::Display + PartialEq + From<u8>>(count: N) -> String {
     counted(count, "record", "records")
 }
 
-/// A count with the words that fit it: `1 key has`, `2 keys have`.
+/// Formats a count followed by the singular or plural phrase, such as `1 key has` or `2 keys have`.
 pub(crate) fn counted<N: std::fmt::Display + PartialEq + From<u8>>(
     count: N,
     one: &str,
@@ -82,7 +85,7 @@ pub(crate) fn counted<N: std::fmt::Display + PartialEq + From<u8>>(
     format!("{count} {words}")
 }
 
-/// Milliseconds as a flag takes them; nothing for none.
+/// Formats milliseconds in the syntax of a duration flag. Zero becomes the empty string.
 pub(crate) fn millis(ms: u64) -> String {
     match ms {
         0 => String::new(),
@@ -91,7 +94,9 @@ pub(crate) fn millis(ms: u64) -> String {
     }
 }
 
-/// Like [`millis`], in the largest exact unit: `7d`. A read level does not use it, because it also appears in `--json` output.
+/// Formats milliseconds like [`millis`], but in the largest exact unit, such as `7d`.
+///
+/// Read levels do not use this format, because they also appear in `--json` output.
 pub(crate) fn duration(ms: u64) -> String {
     match ms {
         0 => String::new(),
@@ -102,7 +107,7 @@ pub(crate) fn duration(ms: u64) -> String {
     }
 }
 
-/// The default read level of a keyspace, as `--level` takes it.
+/// Formats the default read level of a keyspace in the syntax of `--level`.
 pub(crate) fn read_level(policy: &admin::Policy) -> String {
     match policy.read_level.as_str() {
         "" => "linearizable".to_owned(),
@@ -112,7 +117,7 @@ pub(crate) fn read_level(policy: &admin::Policy) -> String {
     }
 }
 
-/// `12 ms`, `3.4 s`, `5 min`, `2 h`, `3 d`.
+/// Formats an elapsed time compactly, such as `12 ms`, `3.4 s`, `5 min`, `2 h` or `3 d`.
 pub(crate) fn age(age: Duration) -> String {
     let seconds = age.as_secs();
     match seconds {
@@ -124,7 +129,7 @@ pub(crate) fn age(age: Duration) -> String {
     }
 }
 
-/// `12 bytes`, `3.4 KiB`, `5.0 MiB`, `6.7 GiB`.
+/// Formats a size, such as `12 bytes`, `3.4 KiB`, `5.0 MiB` or `6.7 GiB`.
 pub(crate) fn bytes(bytes: u64) -> String {
     let tenths = |unit: u64| {
         let tenths = u128::from(bytes) * 10 / u128::from(unit);
@@ -138,7 +143,8 @@ pub(crate) fn bytes(bytes: u64) -> String {
     }
 }
 
-/// One change on one line, the revision last. `whole`: however long the value is.
+/// Formats a watch event on one line that ends with its revision. A long value is truncated unless
+/// `full_value` is set.
 pub(crate) fn event(event: &WatchEvent, whole: bool) -> String {
     let chars_max = if whole { usize::MAX } else { VALUE_CHARS_MAX };
     let what = match &event.value {
@@ -154,7 +160,7 @@ pub(crate) fn event(event: &WatchEvent, whole: bool) -> String {
     format!("{key}  {what}  {zone}  {dot}{part}  {}", event.revision)
 }
 
-/// How long a version has left; nothing where it never expires.
+/// Formats the remaining TTL of a version. Returns the empty string if the version does not expire.
 fn left(expiry: Option<Expiry>) -> String {
     expiry.map_or_else(String::new, |expiry| {
         format!(", expires in {}", age(expiry.left))
@@ -186,7 +192,7 @@ fn sibling(sibling: &Sibling, expiry: Option<Expiry>) -> String {
     format!("  {value}   {zone}, {age} ago{left}   [{dots}]{held}")
 }
 
-/// What there is of a key that has no one value.
+/// Formats a key that has no single value: either "not found", or its siblings and causal context.
 pub(crate) fn versions(versions: &Entry) -> String {
     let key = text(&versions.key);
     if !versions.found && versions.siblings.is_empty() {
@@ -198,7 +204,7 @@ pub(crate) fn versions(versions: &Entry) -> String {
     lines.join("\n")
 }
 
-/// All that is known of a key, and by whom.
+/// Formats the output of `kv explain`: every version of a key and the zones that store it.
 pub(crate) fn explained(entry: &Entry) -> String {
     let key = text(&entry.key);
     let count = match entry.siblings.len() {
@@ -214,7 +220,7 @@ pub(crate) fn explained(entry: &Entry) -> String {
     lines.chain(siblings(entry)).collect::<Vec<_>>().join("\n")
 }
 
-/// Where the only version of a key comes from, on a line below its value.
+/// Formats the zone, age and dot of a key's only version, as a line to print below its value.
 pub(crate) fn origin(versions: &Entry) -> String {
     let [only] = versions.siblings.as_slice() else {
         return String::new();
@@ -224,7 +230,8 @@ pub(crate) fn origin(versions: &Entry) -> String {
     format!("\n  {zone}, {age} ago{left}   [{}]", only.dot)
 }
 
-/// One key of a scan. No value has a tab in it: what has a third column is in conflict.
+/// Formats one key of a scan as tab-separated columns. Tabs in values are escaped, so only a key in
+/// conflict has a third column.
 pub(crate) fn entry(versions: &Entry) -> String {
     let key = line(&versions.key);
     if let Some(value) = versions.value() {
@@ -239,7 +246,7 @@ pub(crate) fn entry(versions: &Entry) -> String {
     )
 }
 
-/// The answer to a write.
+/// Formats the response to a write.
 pub(crate) fn written(written: &Written) -> String {
     let receipt = &written.receipt;
     let degraded = if receipt.degraded { " DEGRADED" } else { "" };
@@ -247,7 +254,7 @@ pub(crate) fn written(written: &Written) -> String {
     format!("ok{degraded}   durable in {zones}   [{}]", receipt.dot)
 }
 
-/// An error of the cluster, in one line.
+/// Formats an error from the cluster on one line.
 pub(crate) fn error(error: &Error) -> String {
     let effect = match error.effect() {
         Effect::None => "no effect",
@@ -261,13 +268,15 @@ pub(crate) fn error(error: &Error) -> String {
     line
 }
 
-/// Why something else went on without what has failed.
+/// Returns the message of a failure without the `error: ` prefix, for use in a warning when the
+/// command continues despite the failure.
 pub(crate) fn reason(failed: &Failure) -> String {
     let said = failure(failed).unwrap_or_default();
     said.strip_prefix("error: ").unwrap_or(&said).to_owned()
 }
 
-/// What to type instead, where that is always the same.
+/// Returns advice for the errors that always have the same remedy, and the empty string for all
+/// others.
 fn way_out(error: &Error) -> &'static str {
     if error.reason() == reason::NOT_HOME_ZONE {
         "\nto read this zone's read-only copy, which may be a few seconds old, add --level eventual. \
@@ -281,7 +290,7 @@ fn way_out(error: &Error) -> &'static str {
     }
 }
 
-/// `None` when there is nothing (more) to say.
+/// Formats a failure for standard error. Returns `None` if there is nothing left to report.
 pub(crate) fn failure(failure: &Failure) -> Option<String> {
     match failure {
         Failure::Client(client) => Some(format!("error: {}{}", error(client), way_out(client))),
@@ -296,7 +305,8 @@ pub(crate) fn failure(failure: &Failure) -> Option<String> {
     }
 }
 
-/// Columns aligned by spaces; numbers are the caller's to align.
+/// Formats a table with left-aligned columns padded by spaces. The caller must right-align numbers
+/// itself.
 pub(crate) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
     let mut widths = head.map(|name| name.chars().count());
     for row in rows {
@@ -320,10 +330,10 @@ pub(crate) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> St
     lines.join("\n")
 }
 
-/// The mirror in one zone.
+/// Formats the state of a keyspace's mirror in one zone.
 pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
     let shown = match (zone.generation, zone.heard) {
-        // Whoever leads the home has just begun to, or the zone is cut off.
+        // The leader in the home zone was only just elected, or the mirror's zone is partitioned.
         (0, false) => "mirror state unknown".to_owned(),
         (0, true) => "no snapshot received yet".to_owned(),
         (generation, _) => format!(
@@ -352,7 +362,7 @@ pub(crate) fn mirror(keyspace: &str, zone: &admin::ZoneMirror) -> String {
     format!("{keyspace} in {}: {shown}{receiving}{heard}", zone.zone)
 }
 
-/// What a promoted mirror lacked.
+/// Formats the divergence after a promotion: which writes the promoted mirror was missing.
 pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> String {
     let heard = match divergence.heard_time_ms {
         0 => "had not been reachable since the node that hosts the mirror started".to_owned(),
@@ -385,7 +395,7 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Stri
     )
 }
 
-/// How much has come back to a shard.
+/// Formats how many of the old home zone's writes have been recovered in a shard.
 pub(crate) fn returned_counts(shard: u32, page: &admin::ReturnedResponse) -> String {
     format!(
         "shard {shard}: the old home zone accepted {} after the snapshot; {} recovered, across {}",
@@ -395,7 +405,7 @@ pub(crate) fn returned_counts(shard: u32, page: &admin::ReturnedResponse) -> Str
     )
 }
 
-/// A key to which writes came back.
+/// Formats a key and the outcome of each write to it that was recovered from the old home zone.
 pub(crate) fn returned(row: &admin::ReturnedKey) -> String {
     let writes = row.writes.iter();
     let writes: Vec<String> = writes

@@ -1,4 +1,5 @@
-//! The shapes of JSON that scripts rely on. Fields may be added, never renamed.
+//! Builds the objects of `--json` output. Scripts depend on them, so fields may be added but never
+//! renamed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +18,8 @@ use serde_json::{Map, Value, json};
 use crate::exit::Failure;
 use crate::human;
 
-/// Sets `name`, or `name_base64` when the bytes are not UTF-8.
+/// Sets the field `name` to `bytes` as text. If the bytes are not UTF-8, sets `<name>_base64`
+/// instead.
 pub(crate) fn set_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => object.insert(name.to_owned(), text.into()),
@@ -40,7 +42,7 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 
 pub(crate) fn time(ms: u64) -> String {
     let time = SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
-    // Year 9999 ends there; later times cannot be printed.
+    // This is the end of the year 9999. Later times cannot be formatted as RFC 3339.
     let printable = time.filter(|_| ms < 253_402_300_800_000);
     printable.map_or_else(String::new, |time| {
         humantime::format_rfc3339_millis(time).to_string()
@@ -66,7 +68,7 @@ pub(crate) fn write_level(level: WriteLevel) -> String {
     }
 }
 
-/// One change. `value` is left out of what was deleted.
+/// Returns the JSON for a watch event. A deletion has no `value` field.
 pub(crate) fn event(event: &WatchEvent) -> Value {
     let mut object = Map::new();
     set_bytes(&mut object, "key", &event.key);
@@ -86,7 +88,8 @@ pub(crate) fn event(event: &WatchEvent) -> Value {
     Value::Object(object)
 }
 
-/// `value` is left out of what was deleted, and the expiry of what does not expire.
+/// Returns the JSON for a sibling. A tombstone has no `value` field, and a version without a TTL
+/// has no expiry fields.
 pub(crate) fn sibling(sibling: &Sibling, expiry: Option<Expiry>) -> Value {
     let mut object = Map::new();
     if sibling.deleted {
@@ -134,7 +137,7 @@ fn served_by(by: &ServedBy) -> Value {
     json!({"zone": by.zone, "node": by.node})
 }
 
-/// The answer to a get.
+/// Returns the JSON for the response to a get.
 pub(crate) fn versions(versions: &Entry) -> Value {
     let mut rest = json!({
         "found": versions.found,
@@ -162,7 +165,7 @@ fn zone_mirrored(shown: &ZoneMirrored) -> Value {
     })
 }
 
-/// What a mirror says of itself, beside the rest.
+/// Adds the `mirror` field (generation, cut time and age) to `rest` if a mirror served the read.
 fn of_mirror(versions: &Versions, mut rest: Value) -> Value {
     if let (Some(stamp), Some(object)) = (&versions.mirror, rest.as_object_mut()) {
         let shown = json!({
@@ -175,7 +178,7 @@ fn of_mirror(versions: &Versions, mut rest: Value) -> Value {
     rest
 }
 
-/// The mirror in one zone.
+/// Returns the JSON for the state of a keyspace's mirror in one zone.
 pub(crate) fn mirror(
     keyspace: &str,
     mirrors: &admin::MirrorResponse,
@@ -198,7 +201,7 @@ pub(crate) fn mirror(
     })
 }
 
-/// One key of a scan.
+/// Returns the JSON for one key of a scan.
 pub(crate) fn entry(versions: &Entry) -> Value {
     let rest = json!({
         "found": versions.found,
@@ -208,17 +211,18 @@ pub(crate) fn entry(versions: &Entry) -> Value {
     with_key(&versions.key, of_mirror(versions, rest))
 }
 
-/// One key of a scan without values.
+/// Returns the JSON for one key of a `--keys-only` scan.
 pub(crate) fn key_only(versions: &Versions) -> Value {
     with_key(&versions.key, json!({}))
 }
 
-/// The number of a key.
+/// Returns the JSON for a key and its counter value.
 pub(crate) fn number(key: &[u8], number: i64) -> Value {
     with_key(key, json!({ "number": number }))
 }
 
-/// Sets `fields`, an object of texts; or `fields_base64`, where one name or value is no text.
+/// Sets `fields` to an object of strings. If any name or value is not UTF-8, sets `fields_base64`
+/// instead, with all names and values encoded.
 pub(crate) fn set_fields(object: &mut Map<String, Value>, fields: &BTreeMap<Bytes, Bytes>) {
     let text = |bytes: &Bytes| std::str::from_utf8(bytes).ok().map(str::to_owned);
     let texts = fields
@@ -237,7 +241,7 @@ pub(crate) fn set_fields(object: &mut Map<String, Value>, fields: &BTreeMap<Byte
     }
 }
 
-/// The fields of a key, and what has lost to them.
+/// Returns the JSON for a map: its fields, and the field values that lost a conflict.
 pub(crate) fn map(key: &[u8], map: &meridian_client::Map) -> Value {
     let lost = map.lost.iter().map(|lost| {
         let mut object = Map::new();
@@ -254,7 +258,7 @@ pub(crate) fn map(key: &[u8], map: &meridian_client::Map) -> Value {
     with_key(key, object.into())
 }
 
-/// One key in conflict.
+/// Returns the JSON for one key in conflict.
 pub(crate) fn conflict(versions: &Versions, zones: &[&str], age: Duration) -> Value {
     let rest = json!({
         "count": versions.siblings.len(),
@@ -264,7 +268,7 @@ pub(crate) fn conflict(versions: &Versions, zones: &[&str], age: Duration) -> Va
     with_key(&versions.key, rest)
 }
 
-/// What a merge command gets on its standard input.
+/// Returns the JSON that a merge command (`kv resolve --with`) receives on its standard input.
 pub(crate) fn merge_input(versions: &Entry) -> Value {
     with_key(&versions.key, json!({"siblings": siblings(versions)}))
 }
@@ -281,12 +285,12 @@ fn receipt(receipt: &Receipt) -> Value {
     })
 }
 
-/// A write of a transaction.
+/// Returns the JSON for one write of a transaction.
 pub(crate) fn part(key: &[u8], done: &Receipt) -> Value {
     with_key(key, json!({"receipt": receipt(done)}))
 }
 
-/// The answer to a write.
+/// Returns the JSON for the response to a write.
 pub(crate) fn written(written: &Written) -> Value {
     let rest = json!({
         "receipt": receipt(&written.receipt),
@@ -377,7 +381,8 @@ fn diverged(divergence: &admin::Divergence) -> Value {
     })
 }
 
-/// What a promoted mirror lacked.
+/// Returns the JSON for the divergence after a promotion: which writes the promoted mirror was
+/// missing.
 pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Value {
     let mut report = diverged(divergence);
     if let Some(object) = report.as_object_mut() {
@@ -386,7 +391,7 @@ pub(crate) fn divergence(keyspace: &str, divergence: &admin::Divergence) -> Valu
     report
 }
 
-/// How much has come back to a shard.
+/// Returns the JSON for how many of the old home zone's writes have been recovered in a shard.
 pub(crate) fn returned_counts(shard: u32, page: &admin::ReturnedResponse) -> Value {
     json!({
         "shard": shard,
@@ -396,7 +401,7 @@ pub(crate) fn returned_counts(shard: u32, page: &admin::ReturnedResponse) -> Val
     })
 }
 
-/// A key to which writes came back.
+/// Returns the JSON for a key and the writes to it that were recovered from the old home zone.
 pub(crate) fn returned(shard: u32, row: &admin::ReturnedKey) -> Value {
     let writes = row.writes.iter().map(|write| {
         json!({
@@ -445,7 +450,7 @@ pub(crate) fn fault(fault: &admin::Fault) -> Value {
     })
 }
 
-/// An error of the cluster.
+/// Returns the JSON for an error from the cluster.
 pub(crate) fn error(error: &Error) -> Value {
     let retry_after_ms = error.retry_after().map(millis);
     json!({"error": {
@@ -467,7 +472,7 @@ fn advised(refused: &Error, advice: &str) -> Value {
     object
 }
 
-/// An error of the command line itself.
+/// Returns the JSON for an error that originates in `kv` itself.
 pub(crate) fn local_error(reason: &str, message: &str) -> Value {
     json!({"error": {
         "reason": reason,
@@ -480,7 +485,7 @@ pub(crate) fn local_error(reason: &str, message: &str) -> Value {
     }})
 }
 
-/// `None` when there is nothing (more) to say.
+/// Returns the JSON for a failure, or `None` if there is nothing left to report.
 pub(crate) fn failure(failure: &Failure) -> Option<Value> {
     match failure {
         Failure::Client(client) => Some(error(client)),

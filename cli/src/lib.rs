@@ -1,16 +1,22 @@
-//! `kv`: the command line of Meridian.
+//! `kv`, the command-line client for Meridian.
 //!
-//! **What this is.** Arguments, settings, output and exit codes around [`meridian_client`]; the commands of the contract;
-//! import and export; the shell and the demo cluster.
+//! This crate adds argument parsing, settings, output formats and exit codes to
+//! [`meridian_client`]. It implements the commands, import and export, the interactive shell and
+//! the demo cluster. Routing, retries and conflict handling are left to the client library and the
+//! servers.
 //!
-//! **What this is not.** It decides nothing about routing, retries or conflicts: the client and the servers do.
+//! # Invariants
 //!
-//! **Invariants.**
-//! * Results go to standard output, everything else to standard error; with `--json` both are JSON, one object a line.
-//! * The exit code follows from the outcome alone (`exit`), never from the text.
-//! * An absent key and a key in conflict are answers with exit codes of their own, not errors.
+//! * Results go to standard output, and everything else goes to standard error. With `--json`, both
+//!   are JSON, one object per line.
+//! * The exit code depends only on the outcome of the command (see `exit`), never on the text of a
+//!   message.
+//! * A missing key and a key in conflict are results with their own exit codes, not errors.
 //!
-//! **What to read.** `args` (the forms), `exit`, `app` (what a command works with), then `commands`.
+//! # Layout
+//!
+//! `args` defines the command-line syntax, `exit` the outcomes and exit codes, and `app` the
+//! context in which a command runs. `commands` executes the commands.
 
 mod app;
 mod args;
@@ -41,7 +47,7 @@ use crate::exit::{Done, Failure, Outcome};
 use crate::out::Out;
 use crate::settings::Settings;
 
-/// Runs the program with these arguments, the program's name first.
+/// Runs `kv` with `args`, whose first item is the program name, and returns the exit code.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let args: Vec<OsString> = args.into_iter().collect();
     let words = args
@@ -60,7 +66,8 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let outcome = match runtime {
         Ok(runtime) => {
             let outcome = runtime.block_on(run(cli, line, &mut out));
-            // A reader of the terminal may still be blocked in its thread.
+            // Do not wait for the runtime's threads: one may still be blocked reading from the
+            // terminal.
             runtime.shutdown_background();
             outcome
         }
@@ -78,10 +85,10 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Help and version are no errors.
+/// Prints a clap error and returns its exit code. Requests for help or the version succeed.
 fn usage(error: &clap::Error) -> ExitCode {
     let printed = error.print();
-    // Who reads the first lines of a help page has what he wanted.
+    // A broken pipe is not a failure: the reader only needed the first lines of the help.
     let is_read = match printed {
         Ok(()) => true,
         Err(error) => error.kind() == std::io::ErrorKind::BrokenPipe,

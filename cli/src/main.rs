@@ -1,4 +1,4 @@
-//! The program `kv`.
+//! Entry point of the `kv` binary.
 
 use std::process::ExitCode;
 

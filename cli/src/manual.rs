@@ -1,4 +1,4 @@
-//! `manual`: a page for `man` of each command, made of the same definition as `--help`.
+//! `kv manual`: generates a man page for each command from the same definitions as `--help`.
 
 use std::io;
 use std::path::Path;
@@ -10,10 +10,10 @@ use clap_mangen::roff::{Roff, roman};
 use crate::args::{Cli, groups};
 use crate::exit::{Done, Failure, Outcome};
 
-/// The command that all others stand below.
+/// Name of the root command.
 const KV: &str = "kv";
 
-/// Writes all pages into a folder.
+/// Writes the man pages of all commands to `dir`.
 pub(crate) fn write(folder: &Path) -> Outcome {
     let mut kv = Cli::command().disable_help_subcommand(true);
     kv.build();
@@ -46,7 +46,8 @@ fn write_pages(command: &Command, folder: &Path) -> io::Result<()> {
     std::fs::write(folder.join(man.get_filename()), page)
 }
 
-/// The commands below this one; those of `kv` in their groups.
+/// Returns the COMMANDS section, which lists the subcommands of `command`. The subcommands of `kv`
+/// itself are grouped under headings.
 fn commands(command: &Command) -> Roff {
     let mut page = Roff::new();
     if !command.has_subcommands() {
@@ -73,7 +74,7 @@ fn write_entries<'a>(commands: impl IntoIterator<Item = &'a Command>, page: &mut
     }
 }
 
-/// Line by line, as they are typed.
+/// Returns the EXAMPLES section, with the line breaks of the examples preserved.
 fn examples(command: &Command) -> Roff {
     let mut page = Roff::new();
     let Some(examples) = command.get_after_help().map(ToString::to_string) else {

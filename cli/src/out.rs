@@ -1,4 +1,4 @@
-//! Where results and messages go.
+//! Writes results to standard output and messages to standard error.
 
 use std::io::{self, IsTerminal as _, Write};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,10 +8,10 @@ use serde_json::Value;
 use crate::exit::Failure;
 use crate::json;
 
-/// Bytes that a shell keeps of the last command's output, for `expect`.
+/// Maximum number of bytes of a command's output that `kv shell` captures for `expect`.
 const KEPT_BYTES_MAX: usize = 4 << 20;
 
-/// Bytes written, kept for a later look.
+/// A shared buffer that holds a copy of the output, so that it can be inspected later.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Kept(Arc<Mutex<Vec<u8>>>);
 
@@ -35,20 +35,21 @@ impl Kept {
     }
 }
 
-/// Standard output and standard error, or what stands for them.
+/// The output streams of a command: standard output and standard error, or substitutes in tests.
 pub(crate) struct Out {
     pub(crate) json: bool,
-    /// Results are read by somebody, not by a script.
+    /// Whether standard output is a terminal, so that a person rather than a script reads the
+    /// results.
     pub(crate) is_terminal: bool,
     results: Box<dyn Write + Send>,
     messages: Box<dyn Write + Send>,
     kept: Option<Kept>,
-    /// Progress may be drawn on standard error.
+    /// Whether a progress indicator may be drawn on standard error.
     pub(crate) progress: bool,
 }
 
 impl Out {
-    /// The process's own.
+    /// Returns an `Out` that writes to the standard output and standard error of the process.
     pub(crate) fn standard(json: bool) -> Self {
         Self {
             json,
@@ -60,7 +61,8 @@ impl Out {
         }
     }
 
-    /// The process's own, kept too.
+    /// Returns an `Out` that writes to the standard streams and also copies the output to
+    /// `captured`.
     pub(crate) fn keeping(json: bool, kept: Kept) -> Self {
         Self {
             kept: Some(kept),
@@ -68,7 +70,7 @@ impl Out {
         }
     }
 
-    /// Nowhere but where it is kept.
+    /// Returns an `Out` that writes only to `captured`.
     #[cfg(test)]
     pub(crate) fn kept_only(json: bool, kept: Kept) -> Self {
         Self {
@@ -81,7 +83,7 @@ impl Out {
         }
     }
 
-    /// Results, as they are.
+    /// Writes raw bytes to standard output and flushes it.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         if let Some(kept) = &self.kept {
             kept.keep(bytes);
@@ -96,12 +98,13 @@ impl Out {
         })
     }
 
-    /// One line of results.
+    /// Writes one line to standard output.
     pub(crate) fn line(&mut self, line: &str) -> io::Result<()> {
         self.bytes(format!("{line}\n").as_bytes())
     }
 
-    /// One result, and what somebody may want to know of it: `$(kv …)` holds the result alone.
+    /// Writes a result, followed by `details` only if standard output is a terminal. `$(kv …)`
+    /// therefore yields just the result.
     pub(crate) fn result(&mut self, result: &str, about: &str) -> io::Result<()> {
         if self.is_terminal {
             return self.line(&format!("{result}{about}"));
@@ -113,12 +116,13 @@ impl Out {
         Ok(())
     }
 
-    /// One result as JSON.
+    /// Writes one JSON object as a line to standard output.
     pub(crate) fn object(&mut self, object: &Value) -> io::Result<()> {
         self.line(&object.to_string())
     }
 
-    /// A line for people. Nobody may be there to read it.
+    /// Writes a line to standard error. Write errors are ignored, because the stream may have no
+    /// reader.
     pub(crate) fn note(&mut self, line: &str) {
         let line = format!("{line}\n");
         if let Some(kept) = &self.kept {
@@ -128,14 +132,14 @@ impl Out {
         drop(self.messages.flush());
     }
 
-    /// A line for people, left out when output is for programs.
+    /// Writes a line to standard error, unless the output is JSON.
     pub(crate) fn hint(&mut self, line: &str) {
         if !self.json {
             self.note(line);
         }
     }
 
-    /// Why a command was not carried out.
+    /// Reports a failure on standard error, as JSON or as text.
     pub(crate) fn failure(&mut self, failure: &Failure) {
         if self.json {
             if let Some(object) = json::failure(failure) {

@@ -1,4 +1,4 @@
-//! How single arguments are read.
+//! Parsers for the values of individual command-line arguments.
 
 use std::ffi::{OsStr, OsString};
 use std::time::Duration;
@@ -8,10 +8,12 @@ use clap::builder::{OsStringValueParser, StringValueParser, TypedValueParser};
 use encoding_rs::Encoding;
 use meridian_client::{LeaseRef, OnBehind, ReadLevel, WriteLevel};
 
-/// What `"$name"` gives where a script has not set it.
+/// Error message for an empty value, which is the result of `"$name"` when a script has not set the
+/// variable.
 const EMPTY: &str = "the value is empty (check for an unset shell variable)";
 
-/// A name. An empty one would stand for something else, or for all.
+/// Parses a name, which must not be empty. An empty name could be interpreted as a default or as
+/// "all".
 pub(crate) fn name(text: &str) -> Result<String, &'static str> {
     if text.is_empty() {
         return Err(EMPTY);
@@ -19,12 +21,14 @@ pub(crate) fn name(text: &str) -> Result<String, &'static str> {
     Ok(text.to_owned())
 }
 
-/// Text of an option that is not empty; `instead` says what to write where that was meant.
+/// Returns a parser for a non-empty string. The error for an empty value includes `advice`, which
+/// explains the correct syntax for the likely intent.
 pub(crate) fn given(instead: &'static str) -> impl TypedValueParser<Value = String> {
     filled(StringValueParser::new(), instead)
 }
 
-/// The same for bytes.
+/// Returns a parser for a non-empty argument that may contain any bytes. The error for an empty
+/// value includes `advice`.
 pub(crate) fn given_bytes(instead: &'static str) -> impl TypedValueParser<Value = OsString> {
     filled(OsStringValueParser::new(), instead)
 }
@@ -42,13 +46,13 @@ where
     })
 }
 
-/// `5s`, `500ms`, `10m`.
+/// Parses a duration, such as `500ms`, `5s` or `10m`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text)
         .map_err(|error| format!("{error}; expected a duration such as 500ms, 5s or 10m"))
 }
 
-/// A duration that is not nothing.
+/// Parses a duration that must be greater than zero.
 pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => Err("the duration must be greater than 0".to_owned()),
@@ -56,7 +60,7 @@ pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// `linearizable`, `session`, `bounded:500ms`, `eventual`, `zones:N`.
+/// Parses a read level: `linearizable`, `session`, `bounded:500ms`, `eventual` or `zones:N`.
 pub(crate) fn read_level(text: &str) -> Result<ReadLevel, String> {
     match text.split_once(':') {
         None if text == "linearizable" => Ok(ReadLevel::Linearizable),
@@ -68,7 +72,7 @@ pub(crate) fn read_level(text: &str) -> Result<ReadLevel, String> {
     }
 }
 
-/// `wait`, `redirect`, `fail`.
+/// Parses the value of `--on-behind`: `wait`, `redirect` or `fail`.
 pub(crate) fn on_behind(text: &str) -> Result<OnBehind, String> {
     match text {
         "wait" => Ok(OnBehind::Wait),
@@ -78,7 +82,7 @@ pub(crate) fn on_behind(text: &str) -> Result<OnBehind, String> {
     }
 }
 
-/// `zone`, `zones:N`, `all`.
+/// Parses a write level: `zone`, `zones:N` or `all`.
 pub(crate) fn write_level(text: &str) -> Result<WriteLevel, String> {
     match text.split_once(':') {
         None if text == "zone" => Ok(WriteLevel::Zone),
@@ -97,7 +101,7 @@ fn zone_count(text: &str) -> Result<u32, String> {
     }
 }
 
-/// `yes`, `no`, and what else people write.
+/// Parses `yes` or `no`, or a common synonym such as `true`, `0` or `off`.
 pub(crate) fn yes_or_no(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "yes" | "true" | "1" | "on" => Ok(true),
@@ -106,7 +110,8 @@ pub(crate) fn yes_or_no(text: &str) -> Result<bool, String> {
     }
 }
 
-/// One character, or the name of one that shells make hard to write.
+/// Parses a column delimiter: a single character, or `tab` or `\t`, because a literal tab is hard
+/// to type in a shell.
 pub(crate) fn delimiter(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
         [one] => Ok(*one),
@@ -115,7 +120,7 @@ pub(crate) fn delimiter(text: &str) -> Result<u8, String> {
     }
 }
 
-/// A name as web pages use it.
+/// Parses the name of a character encoding, using the labels that web pages use.
 pub(crate) fn encoding(text: &str) -> Result<&'static Encoding, String> {
     let found = Encoding::for_label(text.as_bytes());
     found.ok_or_else(|| {
@@ -124,7 +129,7 @@ pub(crate) fn encoding(text: &str) -> Result<&'static Encoding, String> {
     })
 }
 
-/// How far a zone is ahead: `UTC`, `+02`, `-0330`, `+02:00`.
+/// Parses a time zone offset (`UTC`, `+02`, `-0330` or `+02:00`) into milliseconds ahead of UTC.
 pub(crate) fn utc_offset_ms(text: &str) -> Result<i64, String> {
     if ["z", "utc", "gmt"].contains(&text.to_ascii_lowercase().as_str()) {
         return Ok(0);
@@ -144,7 +149,7 @@ pub(crate) fn utc_offset_ms(text: &str) -> Result<i64, String> {
     }
 }
 
-/// Between 0 and 1.
+/// Parses a probability between 0 and 1.
 pub(crate) fn probability(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(chance) if (0.0..=1.0).contains(&chance) => Ok(chance),
@@ -152,7 +157,7 @@ pub(crate) fn probability(text: &str) -> Result<f64, String> {
     }
 }
 
-/// `NAME:TOKEN`; the name may hold colons.
+/// Parses a lease reference of the form `NAME:TOKEN`. The name may contain colons.
 pub(crate) fn lease(text: &str) -> Result<LeaseRef, String> {
     let parts = text
         .rsplit_once(':')

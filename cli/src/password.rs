@@ -1,11 +1,14 @@
-//! Passwords: asked for at the terminal, or read from a file. None is ever an argument, which every user of the machine can read.
+//! Reads passwords from a terminal prompt or from a file.
+//!
+//! A password is never passed as an argument, because every user of the machine can read the
+//! arguments of a process.
 
 use std::io::{self, BufRead as _};
 use std::path::Path;
 
 use crate::exit::Failure;
 
-/// The password of whoever logs in.
+/// Returns the login password of `user`, from `file` if there is one and otherwise from a prompt.
 pub(crate) fn of_user(user: &str, file: Option<&Path>) -> Result<String, Failure> {
     match file {
         Some(file) => from_file(file),
@@ -13,7 +16,8 @@ pub(crate) fn of_user(user: &str, file: Option<&Path>) -> Result<String, Failure
     }
 }
 
-/// A new one. Typed unseen, it is typed twice.
+/// Returns a new password, from `file` if there is one and otherwise from a prompt. The prompt
+/// hides the input, so the password must be entered twice.
 pub(crate) fn new(file: Option<&Path>) -> Result<String, Failure> {
     if let Some(file) = file {
         return from_file(file);
@@ -42,7 +46,8 @@ fn asked(prompt: &str) -> Result<String, Failure> {
     })
 }
 
-/// The first line: editors end files with a line break.
+/// Reads a password from the first line of `file`, or of standard input for `-`. The line break
+/// that editors add is removed.
 fn from_file(file: &Path) -> Result<String, Failure> {
     let at = |error: io::Error| {
         Failure::other(format!(

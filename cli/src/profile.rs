@@ -1,8 +1,11 @@
-//! Settings kept under a name, in `$XDG_CONFIG_HOME/meridian/kv.toml`.
+//! Profiles: named sets of connection settings, stored in `$XDG_CONFIG_HOME/meridian/kv.toml`.
 //!
-//! Released programs refuse the whole file for a field that they do not know, and with it every command. So no field is ever added here:
-//! a new setting goes into a file of its own beside it. A profile that a later program has written is kept as it is, and hinders nobody
-//! who does not use it.
+//! Never add a field to this file. Released versions of `kv` reject the entire file if it has an
+//! unknown field, and then every command fails. A new setting belongs in a separate file in the
+//! same directory.
+//!
+//! A profile that a newer version wrote is preserved unchanged, and causes an error only for
+//! commands that use it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,7 +19,7 @@ use crate::args::{Global, ProfileCommand};
 use crate::exit::{Done, Failure, Outcome};
 use crate::out::Out;
 
-/// One set of settings.
+/// One named set of connection settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Profile {
@@ -34,7 +37,7 @@ pub(crate) struct Profile {
     pub(crate) cert: Option<PathBuf>,
 }
 
-/// The file.
+/// The contents of the profile file: all profiles, and the name of the current one.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Profiles {
@@ -45,7 +48,8 @@ pub(crate) struct Profiles {
 }
 
 impl Profiles {
-    /// The profile of this name; without a name the one in use, if one is.
+    /// Returns the profile called `name`. Without a name, returns the current profile, or an empty
+    /// profile if none is selected.
     pub(crate) fn wanted(&self, name: Option<&String>) -> Result<Profile, Failure> {
         let Some(name) = name.or(self.current.as_ref()) else {
             return Ok(Profile::default());
@@ -62,7 +66,7 @@ impl Profiles {
         })
     }
 
-    /// What is kept; nothing when there is no file.
+    /// Loads the profile file. A missing file contains no profiles.
     pub(crate) fn load() -> Result<Self, Failure> {
         match path() {
             Some(path) => Self::load_from(&path),
@@ -110,7 +114,8 @@ fn path() -> Option<PathBuf> {
     Some(folder.join("meridian/kv.toml"))
 }
 
-/// Where profiles are looked for, and whether there are any: for whoever wonders why none is used.
+/// Describes where profiles are stored and how to create or select one. An error message uses this
+/// text to explain why no profile was applied.
 pub(crate) fn whereabouts() -> String {
     match path() {
         None => {
@@ -127,7 +132,7 @@ pub(crate) fn whereabouts() -> String {
     }
 }
 
-/// `kv profile …`.
+/// Runs a `kv profile` subcommand.
 pub(crate) fn run(command: ProfileCommand, global: &Global, out: &mut Out) -> Outcome {
     let mut profiles = Profiles::load()?;
     match command {
@@ -167,7 +172,7 @@ fn known(profiles: &Profiles, name: &str) -> Result<(), Failure> {
     }
 }
 
-/// A profile is used from other folders, too.
+/// Makes `path` absolute, so that the profile also works from other working directories.
 fn from_anywhere(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
@@ -189,7 +194,8 @@ fn from_flags(global: &Global) -> Profile {
 mod tests {
     use super::*;
 
-    /// A file with these lines.
+    /// Writes `text` to a profile file in a temporary directory, and returns the directory and the
+    /// file's path.
     fn kept(text: &str) -> (tempfile::TempDir, PathBuf) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("kv.toml");

@@ -1,4 +1,5 @@
-//! Where a command finds the cluster: flags, then environment, then profile, then defaults.
+//! Resolves the connection settings of a command. In order of precedence, the sources are flags,
+//! environment variables, the profile and the defaults.
 
 use std::env::VarError;
 use std::path::PathBuf;
@@ -15,7 +16,8 @@ use crate::profile::{self, Profile, Profiles};
 const ENDPOINT_WITHOUT_SETTINGS: &str = "127.0.0.1:7400";
 const TIMEOUT_WITHOUT_SETTINGS: Duration = Duration::from_secs(5);
 
-/// What the environment may say. Passed over, any of them would mean another cluster or keyspace.
+/// The environment variables that contain settings. An unreadable one is an error, because ignoring
+/// it could direct the command to another cluster or keyspace.
 const VARIABLES: [&str; 8] = [
     "KV_ENDPOINTS",
     "KV_ZONE",
@@ -27,26 +29,28 @@ const VARIABLES: [&str; 8] = [
     "KV_PASSWORD_FILE",
 ];
 
-/// Names the record of a demo that was left running, for `kv shell`.
+/// The environment variable with the path of a running demo's state file. `kv shell` uses it to
+/// find the demo cluster.
 pub(crate) const RECORD_VARIABLE: &str = "KV_DEMO";
 
-/// What a command was told about where and how.
+/// The resolved settings of a command: which cluster to contact, and how.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Settings {
     pub(crate) endpoints: Vec<String>,
-    /// `None`: whatever answers first.
+    /// The zone to send requests to. `None` selects the zone of the first endpoint that responds.
     pub(crate) zone: Option<String>,
-    /// `None`: `default`, or all where that makes sense.
+    /// The keyspace to operate on. `None` means `default`, or all keyspaces for commands that
+    /// support that.
     pub(crate) keyspace: Option<String>,
     pub(crate) timeout: Duration,
     pub(crate) session: Option<String>,
-    /// What is for a home zone elsewhere is forwarded.
+    /// Whether requests that need a keyspace's home zone are forwarded there from another zone.
     pub(crate) forward: bool,
     pub(crate) tls: Certificates,
     pub(crate) login: Option<Login>,
 }
 
-/// A user with their password.
+/// A user name and password.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Login {
     user: String,
@@ -59,7 +63,7 @@ impl std::fmt::Debug for Login {
     }
 }
 
-/// By TLS, if there is either.
+/// Paths of the CA and client certificates. The connection uses TLS if either is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Certificates {
     pub(crate) ca: Option<PathBuf>,
@@ -67,7 +71,7 @@ pub(crate) struct Certificates {
 }
 
 impl Settings {
-    /// From this process's flags, environment and profile file.
+    /// Resolves the settings from the flags, the environment and the profile file of this process.
     pub(crate) fn from_process(global: &Global) -> Result<Self, Failure> {
         for name in VARIABLES {
             if let Err(VarError::NotUnicode(_)) = std::env::var(name) {
@@ -77,7 +81,8 @@ impl Settings {
             }
         }
         let environment = |name: &str| std::env::var(name).ok();
-        // The profile in use is of another cluster than the demo that this terminal has been given.
+        // If the environment points to a demo, ignore the current profile, which describes another
+        // cluster.
         let is_of_demo = environment(RECORD_VARIABLE).is_some();
         let profile = match &global.profile {
             None if is_of_demo => Profile::default(),
@@ -86,7 +91,8 @@ impl Settings {
         Self::resolve(global, environment, profile)
     }
 
-    /// From flags alone: a demo is a cluster of its own, and neither the environment nor a profile is about it.
+    /// Resolves the settings from the flags alone. A demo is a separate cluster, so neither the
+    /// environment nor a profile applies to it.
     pub(crate) fn for_demo(global: &Global) -> Result<Self, Failure> {
         if global.user.is_some() {
             return Err(Failure::usage(
@@ -101,7 +107,8 @@ impl Settings {
         Self::resolve(global, |_| None, Profile::default())
     }
 
-    /// A variable that is set to nothing counts as unset, as it does elsewhere.
+    /// Merges the sources of settings by precedence. By convention, an empty environment variable
+    /// counts as unset.
     fn resolve(
         global: &Global,
         environment: impl Fn(&str) -> Option<String>,
@@ -153,7 +160,10 @@ impl Settings {
         })
     }
 
-    /// A failure to connect, with what was tried. Where nothing names the cluster, as in a first cron job, it tells what does.
+    /// Converts a connection error into a failure that lists the endpoints that were tried.
+    ///
+    /// If no endpoint was configured, which is typical of a new cron job, the failure explains how
+    /// to configure one.
     pub(crate) fn explained(&self, error: Error) -> Failure {
         if error.kind() != ErrorKind::Unavailable {
             return error.into();
@@ -172,7 +182,8 @@ impl Settings {
         Failure::Unreached { error, advice }
     }
 
-    /// A client of the endpoints, by plain text or TLS.
+    /// Returns a client builder with the endpoints, timeout, certificates and login of these
+    /// settings.
     pub(crate) fn builder(&self) -> ClientBuilder {
         let mut builder = Client::builder()
             .endpoints(self.endpoints.clone())
@@ -189,7 +200,8 @@ impl Settings {
         builder
     }
 
-    /// The same, where these flags say nothing else: for a line in a shell.
+    /// Returns these settings with the flags in `global` applied on top, for one command in
+    /// `kv shell`.
     pub(crate) fn overridden_by(&self, global: &Global) -> Result<Self, Failure> {
         let endpoints = if global.endpoints.is_empty() {
             self.endpoints.clone()
@@ -213,7 +225,8 @@ impl Settings {
     }
 }
 
-/// Who logs in, if anybody does.
+/// Returns the credentials for `user`, reading the password from `file` or from a prompt. Returns
+/// `None` if no user is set.
 fn login(user: Option<String>, file: Option<PathBuf>) -> Result<Option<Login>, Failure> {
     match (user, file) {
         (None, None) => Ok(None),

@@ -34,7 +34,8 @@ const LIVE: &str = "live";
 pub enum Health {
     /// The node is ready to serve requests.
     Serving,
-    /// The node is not ready to serve requests, for example because it is shutting down or has failed.
+    /// The node is not ready to serve requests, for example because it is shutting down or has
+    /// failed.
     NotServing,
 }
 
@@ -51,8 +52,8 @@ pub struct Failed {
 
 /// A handle for administrative calls to one node.
 ///
-/// Get one from [`Admin::nodes`] or [`NodeAdmin::at`]. The request and response types are in the `admin::v1` module of
-/// [`proto`](crate::proto).
+/// Get one from [`Admin::nodes`] or [`NodeAdmin::at`]. The request and response types are in the
+/// `admin::v1` module of [`proto`](crate::proto).
 #[derive(Clone)]
 pub struct NodeAdmin {
     /// The zone of the node.
@@ -63,12 +64,13 @@ pub struct NodeAdmin {
     pub addr: String,
     channel: Channel,
     timeout: Duration,
-    /// Lifetime in milliseconds of the faults injected through this handle. 0 means that they do not expire.
+    /// Lifetime in milliseconds of the faults injected through this handle. 0 means that they do
+    /// not expire.
     fault_for_ms: u64,
 }
 
-/// Returns whether a call can be retried: the node rejected it without effect and suggested a retry delay, as during a leader
-/// change.
+/// Returns whether a call can be retried. This is the case if the node rejected it without effect
+/// and suggested a retry delay, as during a leader change, and `attempt` is below `ATTEMPTS_MAX`.
 fn may_repeat(error: &Error, attempt: u32) -> bool {
     let refused = error.effect() == Effect::None && error.is_retryable();
     refused && error.retry_after().is_some() && attempt < ATTEMPTS_MAX
@@ -113,17 +115,21 @@ impl NodeAdmin {
         read keyspace_list = keyspace_list: KeyspaceListRequest => KeyspaceListResponse;
         /// Changes the replication mode or other settings of a keyspace.
         within keyspace_alter = keyspace_alter: KeyspaceAlterRequest => KeyspaceAlterResponse;
-        /// Lists the keys of one shard that received writes recovered from the former home zone after a mirror was promoted.
+        /// Lists the keys of one shard that received writes recovered from the former home zone
+        /// after a mirror was promoted.
         read returned = returned: ReturnedRequest => ReturnedResponse;
         /// Deletes a keyspace and its data.
         within keyspace_delete = keyspace_delete: KeyspaceDeleteRequest => KeyspaceDeleteResponse;
         /// Allows a zone to grant leases again after it lost its lease records with its disks.
         ///
-        /// By calling this, the operator confirms that no client still holds one of the lost leases.
+        /// By calling this, the operator confirms that no client still holds one of the lost
+        /// leases.
         within keyspace_unlock = keyspace_unlock: KeyspaceUnlockRequest => KeyspaceUnlockResponse;
-        /// Finishes a rolling upgrade by raising the cluster's feature level to that of the new release. This cannot be undone.
+        /// Finishes a rolling upgrade by raising the cluster's feature level to that of the new
+        /// release. This cannot be undone.
         within upgrade_finish = upgrade_finish: UpgradeFinishRequest => UpgradeFinishResponse;
-        /// Returns the state of the mirrors of a `snapshot` keyspace, optionally after sending them a new snapshot.
+        /// Returns the state of the mirrors of a `snapshot` keyspace, optionally after sending them
+        /// a new snapshot.
         within mirror = mirror: MirrorRequest => MirrorResponse;
         /// Returns the replication lag from this node's zone to each other zone.
         read lag = lag: LagRequest => LagResponse;
@@ -152,7 +158,8 @@ impl NodeAdmin {
         within node_remove = remove: NodeRemoveRequest => NodeResponse;
         /// Adds a zone that has no nodes yet.
         within zone_add = add_zone: ZoneAddRequest => ZoneAddResponse;
-        /// Adds a witness zone, whose nodes vote in the Raft group that stores the catalog but store no keys.
+        /// Adds a witness zone, whose nodes vote in the Raft group that stores the catalog but
+        /// store no keys.
         within witness_add = add_witness: ZoneAddRequest => ZoneAddResponse;
         /// Removes a zone that has no nodes and no keyspaces.
         within zone_remove = remove_zone: ZoneRemoveRequest => ZoneRemoveResponse;
@@ -163,7 +170,8 @@ impl NodeAdmin {
     }
 
     calls! { BackupsClient:
-        /// Returns the data that has changed in one shard since an earlier backup, read from an open [`View`](crate::View).
+        /// Returns the data that has changed in one shard since an earlier backup, read from an
+        /// open [`View`](crate::View).
         read backup_changed = changed: ChangedRequest => ChangedResponse;
         /// Records the start of a backup. Call it before opening the backup's view.
         within backup_begin = backup_begin: BackupBeginRequest => BackupBeginResponse;
@@ -171,8 +179,8 @@ impl NodeAdmin {
         within backup_done = backup_done: BackupDoneRequest => BackupDoneResponse;
         /// Starts a restore by creating a keyspace that clients cannot access yet.
         within restore_begin = restore_begin: RestoreBeginRequest => RestoreBeginResponse;
-        /// Sends versions to a keyspace that is being restored, and returns the progress of earlier calls. The call is
-        /// idempotent.
+        /// Sends versions to a keyspace that is being restored, and returns the progress of earlier
+        /// calls. The call is idempotent.
         read restore_write = restore_write: RestoreWriteRequest => RestoreWriteResponse;
         /// Finishes a restore by giving the keyspace its final name, or aborts the restore.
         within restore_end = restore_end: RestoreEndRequest => RestoreEndResponse;
@@ -209,7 +217,8 @@ impl NodeAdmin {
         within user_import = import: UserImportRequest => AccessResponse;
     }
 
-    /// Creates a handle for the node at `addr`, without TLS and without fetching the topology. `zone` and `node` are left empty.
+    /// Creates a handle for the node at `addr`, without TLS and without fetching the topology.
+    /// `zone` and `node` are left empty.
     pub fn at(addr: &str, timeout: Duration) -> Result<Self, Error> {
         Ok(Self {
             zone: String::new(),
@@ -236,7 +245,8 @@ impl NodeAdmin {
         })
     }
 
-    /// Makes the faults injected through this handle expire after `ms` milliseconds. With 0, they do not expire.
+    /// Makes the faults injected through this handle expire after `ms` milliseconds. With 0, they
+    /// do not expire.
     #[must_use]
     pub fn with_faults_for(mut self, ms: u64) -> Self {
         self.fault_for_ms = ms;
@@ -258,7 +268,8 @@ impl NodeAdmin {
     async fn lives(&self) -> Result<bool, Error> {
         match self.health_of(LIVE).await {
             Ok(health) => Ok(health == Health::Serving),
-            // A node of a release without the service has answered, which is what was asked.
+            // Older releases have no liveness service. The response itself proves that the node is
+            // alive.
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
             Err(error) => Err(error),
         }
@@ -333,7 +344,8 @@ pub struct Admin {
 }
 
 impl Client {
-    /// Returns a handle for administrative calls: status, membership, keyspaces, users, backups and fault injection.
+    /// Returns a handle for administrative calls: status, membership, keyspaces, users, backups and
+    /// fault injection.
     pub fn admin(&self) -> Admin {
         Admin::new(Arc::clone(self.inner()))
     }
@@ -344,7 +356,8 @@ impl Admin {
         Self { inner }
     }
 
-    /// Returns a handle for every node in the last known topology. The nodes of the client's zone come first.
+    /// Returns a handle for every node in the last known topology. The nodes of the client's zone
+    /// come first.
     pub fn nodes(&self) -> Vec<NodeAdmin> {
         let routes = self.inner.routes();
         let nodes = routes.nodes.iter().map(|node| NodeAdmin {
@@ -360,7 +373,8 @@ impl Admin {
 
     /// Runs `call` on one node after another until it succeeds, starting in the client's zone.
     ///
-    /// The next node is tried only if the call had no effect, and the error is retryable or `UNIMPLEMENTED`.
+    /// The next node is tried only if the call had no effect, and the error is retryable or
+    /// `UNIMPLEMENTED`.
     pub async fn any_node<T, F>(&self, call: impl Fn(NodeAdmin) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -371,7 +385,8 @@ impl Admin {
             .map_err(|failed| failed.error)
     }
 
-    /// Runs `call` on one node of each zone, in all zones concurrently, and returns the results in the order of the zone names.
+    /// Runs `call` on one node of each zone, in all zones concurrently, and returns the results in
+    /// the order of the zone names.
     ///
     /// Within a zone, it fails over to the next node as [`Admin::any_node`] does.
     pub async fn each_zone<T, F>(&self, call: impl Fn(NodeAdmin) -> F) -> Vec<Result<T, Failed>>
@@ -407,7 +422,8 @@ impl Admin {
         join_all(asked).await
     }
 
-    /// Fetches the topology again, so that the client sees recent changes to nodes, zones and keyspaces.
+    /// Fetches the topology again, so that the client sees recent changes to nodes, zones and
+    /// keyspaces.
     pub async fn refresh(&self) -> Result<(), Error> {
         self.inner.refresh().await
     }

@@ -58,10 +58,11 @@ impl Default for ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// Sets the addresses (`HOST:PORT`) of one or more nodes. The client discovers the other nodes from them.
+    /// Sets the addresses (`HOST:PORT`) of one or more nodes. The client discovers the other nodes
+    /// from them.
     ///
-    /// An endpoint of the form `NODE=HOST:PORT` overrides the address that the cluster advertises for that node. Use it when
-    /// nodes are behind NAT or published container ports.
+    /// An endpoint of the form `NODE=HOST:PORT` overrides the address that the cluster advertises
+    /// for that node. Use it when nodes are behind NAT or published container ports.
     #[must_use]
     pub fn endpoints<S: Into<String>>(mut self, endpoints: impl IntoIterator<Item = S>) -> Self {
         self.endpoints = endpoints.into_iter().map(Into::into).collect();
@@ -70,8 +71,9 @@ impl ClientBuilder {
 
     /// Sets the client's zone, whose nodes receive its requests first.
     ///
-    /// The default is the zone of the nearest reachable endpoint. Among endpoints that are about equally near, the first in the
-    /// list is chosen. A witness zone, which stores no keys, is not chosen while a zone with data exists.
+    /// The default is the zone of the nearest reachable endpoint. Among endpoints that are about
+    /// equally near, the first in the list is chosen. A witness zone, which stores no keys, is not
+    /// chosen while a zone with data exists.
     #[must_use]
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.zone = Some(zone.into());
@@ -85,10 +87,11 @@ impl ClientBuilder {
         self
     }
 
-    /// Lets a node that only mirrors a `snapshot` keyspace forward reads and writes to the keyspace's home zone.
+    /// Lets a node that only mirrors a `snapshot` keyspace forward reads and writes to the
+    /// keyspace's home zone.
     ///
-    /// Without this option, such a node serves `eventual` and `bounded` reads itself and rejects other requests with
-    /// `NOT_HOME_ZONE`.
+    /// Without this option, such a node serves `eventual` and `bounded` reads itself and rejects
+    /// other requests with `NOT_HOME_ZONE`.
     #[must_use]
     pub fn forward(mut self) -> Self {
         self.forward = true;
@@ -111,8 +114,9 @@ impl ClientBuilder {
 
     /// Enables TLS and authenticates with the client certificate at this path.
     ///
-    /// The private key must be in the same directory (`alice.key` for `alice.crt`). The CA certificate is read from `ca.crt` in
-    /// that directory unless [`ca`](Self::ca) is set. Renewed files are loaded when the next connection is opened.
+    /// The private key must be in the same directory (`alice.key` for `alice.crt`). The CA
+    /// certificate is read from `ca.crt` in that directory unless [`ca`](Self::ca) is set. Renewed
+    /// files are loaded when the next connection is opened.
     #[must_use]
     pub fn cert(mut self, cert: impl Into<PathBuf>) -> Self {
         self.cert = Some(cert.into());
@@ -146,7 +150,8 @@ impl ClientBuilder {
         Ok(wire.in_name_of(login))
     }
 
-    /// Returns whether the node process at the first endpoint is alive, even if it cannot serve requests.
+    /// Returns whether the node process at the first endpoint is alive, even if it cannot serve
+    /// requests.
     ///
     /// Use this as the liveness probe of a supervisor that restarts nodes.
     pub async fn is_alive(self) -> Result<bool, Error> {
@@ -156,9 +161,9 @@ impl ClientBuilder {
 
     /// Fetches the cluster topology from an endpoint and returns the client.
     ///
-    /// If no endpoint responds, it retries until the timeout. An error that retrying cannot fix, such as a rejected certificate,
-    /// is returned immediately. The client is bound to the cluster that responds and never sends a request to a node of another
-    /// cluster.
+    /// If no endpoint responds, it retries until the timeout. An error that retrying cannot fix,
+    /// such as a rejected certificate, is returned immediately. The client is bound to the cluster
+    /// that responds and never sends a request to a node of another cluster.
     pub async fn connect(self) -> Result<Client, Error> {
         if self.endpoints.is_empty() || self.endpoints.len() > ENDPOINTS_MAX {
             return Err(Error::invalid(format!(

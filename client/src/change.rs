@@ -7,7 +7,8 @@ use bytes::Bytes;
 
 /// The change that a [`Keyspace::update`](crate::Keyspace::update) closure makes to a key.
 ///
-/// Owned or borrowed strings and bytes convert to [`Change::Put`], and `None` converts to [`Change::Delete`].
+/// Owned or borrowed strings and bytes convert to [`Change::Put`], and `None` converts to
+/// [`Change::Delete`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {

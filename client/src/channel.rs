@@ -1,9 +1,12 @@
-//! A gRPC channel that checks the server's identity on every connection before it sends a request on it.
+//! A gRPC channel that checks the server's identity on every connection before it sends a request
+//! on that connection.
 //!
-//! A tonic channel reconnects silently, possibly to another server. Here each tonic channel may connect only once, so an identity that
-//! was received on it remains true. When its connection closes, the next request creates a new channel and repeats the handshake.
+//! A tonic channel reconnects silently, possibly to another server. In this module each tonic
+//! channel may connect only once, so the identity that was received on it stays valid. When its
+//! connection closes, the next request creates a new channel and repeats the handshake.
 //!
-//! Invariant: a request is sent only after the handshake and the check. If either fails, the request has had no effect.
+//! Invariant: a request is sent only after the handshake and the identity check. If either fails,
+//! the request has had no effect.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,20 +30,23 @@ use crate::identity::{Handshake, Identity, handshake};
 use crate::login::Login;
 use crate::place::CONNECT_TIME_MAX;
 
-/// Longest time to connect and receive the identity: one more round trip than connecting alone.
+/// Timeout for connecting and receiving the server's identity, which takes one more round trip than
+/// connecting alone.
 const HANDSHAKE_TIME_MAX: Duration = CONNECT_TIME_MAX.saturating_add(Duration::from_secs(1));
 
-/// The calls that may be sent to a node that has not joined a cluster yet. They change nothing, and they report why it has not.
+/// The calls that may be sent to a node that has not joined a cluster yet. They are read-only, and
+/// they report why the node has not joined.
 const DIAGNOSTIC_CALLS: [&str; 2] = ["/admin.v1.Admin/Status", "/grpc.health.v1.Health/Check"];
 
-/// The cluster that a client connected to first. It is empty until then, and nothing is checked.
+/// The identity of the cluster that the client first connected to. It is unset until that
+/// connection, and no identity is checked while it is unset.
 pub(crate) type PinnedCluster = Arc<OnceLock<Identity>>;
 
 /// Opens connections to one address, and keeps the current one.
 #[derive(Debug)]
 pub(crate) struct Dialer {
     endpoint: Endpoint,
-    /// `None` for plain text.
+    /// The TLS settings, or `None` for plain text.
     tls: Option<Dial>,
     current: Mutex<Option<Arc<Connection>>>,
 }
@@ -49,7 +55,7 @@ pub(crate) struct Dialer {
 #[derive(Debug)]
 struct Connection {
     channel: transport::Channel,
-    /// Set when tonic tries to reconnect.
+    /// Whether the connection has closed. It is set when tonic tries to reconnect.
     is_closed: Arc<AtomicBool>,
     identity: OnceCell<Identity>,
 }
@@ -69,7 +75,8 @@ impl Dialer {
         Arc::clone(current.get_or_insert_with(|| Arc::new(self.open())))
     }
 
-    /// Makes the next request connect again, because the expected server may have returned to the address by then.
+    /// Drops `connection` if it is the current one, so that the next request connects again. The
+    /// expected server may be back at the address by then.
     fn discard(&self, connection: &Arc<Connection>) {
         lock(&self.current).take_if(|current| Arc::ptr_eq(current, connection));
     }
@@ -83,7 +90,7 @@ impl Dialer {
             Some(dial) => self.connect_once(&is_closed, move |authority| {
                 let dial = dial.clone();
                 async move {
-                    // A new connection is the occasion to load a renewed certificate.
+                    // Load a renewed certificate, if there is one, before each new connection.
                     dial.keeper.refresh();
                     dial.connect(&authority).await
                 }
@@ -96,7 +103,8 @@ impl Dialer {
         }
     }
 
-    /// Returns a channel that calls `connect` until it has succeeded once. Any later attempt fails and sets `is_closed`.
+    /// Returns a channel that calls `connect` until it has succeeded once. Any later attempt fails
+    /// and sets `is_closed`.
     fn connect_once<F, S>(
         &self,
         is_closed: &Arc<AtomicBool>,
@@ -117,7 +125,9 @@ impl Dialer {
                         is_closed.store(true, Ordering::Release);
                         return Err(io::Error::other("the connection was closed"));
                     }
-                    // The transport's own timeout would not show that no connection was made, and so that the request had no effect.
+                    // The timeout is applied here because the transport's own timeout error would
+                    // not indicate that no connection was made, and therefore that the request had
+                    // no effect.
                     let stream = timeout(CONNECT_TIME_MAX, connecting)
                         .await
                         .unwrap_or_else(|_late| Err(timed_out()))?;
@@ -133,7 +143,8 @@ impl Connection {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// Runs the handshake, unless it has completed on this connection. Concurrent callers share one handshake.
+    /// Runs the handshake, unless it has completed on this connection. Concurrent callers share one
+    /// handshake.
     async fn identify(&self, login: &Login) -> Result<Handshake, Status> {
         let identity = self.identity.get_or_try_init(|| async {
             match handshake(&self.channel, login).await {
@@ -144,7 +155,8 @@ impl Connection {
         match timeout(HANDSHAKE_TIME_MAX, identity).await {
             Ok(Ok(identity)) => Ok(Handshake::Complete(identity.clone())),
             Ok(Err(incomplete)) => incomplete.map_err(|status| {
-                // A status without a source is the server's own response, which keeps its reason.
+                // A status without a source error is a response from the server. Return it
+                // unchanged to preserve its reason.
                 if std::error::Error::source(&status).is_some() {
                     not_sent(status)
                 } else {
@@ -161,7 +173,7 @@ impl Connection {
 pub(crate) struct VerifiedChannel {
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) cluster: PinnedCluster,
-    /// The expected node's name. Empty if any node of the cluster will do.
+    /// The name of the expected node, or empty if any node of the cluster is acceptable.
     pub(crate) node: Arc<str>,
     pub(crate) login: Login,
 }
@@ -173,7 +185,8 @@ impl VerifiedChannel {
         let attempt = || Request::from_parts(head.clone(), lazy_body(&unsent));
         let connection = self.dialer.connection();
         let response = self.send_on(&connection, attempt()).await;
-        // Only a request reveals that an idle connection has closed. A request whose body was never read can be sent again.
+        // A closed idle connection is detected only when a request uses it. If the request's body
+        // was never read, it is safe to resend on a new connection.
         if response.is_err() && connection.is_closed() && lock(&unsent).is_some() {
             return self.send_on(&self.dialer.connection(), attempt()).await;
         }
@@ -208,7 +221,8 @@ impl VerifiedChannel {
             Handshake::Complete(found) => (found, Ok(())),
             Handshake::NotAdmitted(found, _) if is_diagnostic => (found, Ok(())),
             Handshake::NotAdmitted(found, rejection) => (found, Err(rejection)),
-            // The request receives its own denial, which names the permission that it needs.
+            // Send the request anyway. The server rejects it with a more specific error, which
+            // names the required permission.
             Handshake::Denied => return Ok(()),
         };
         let expected = Identity {

@@ -1,4 +1,5 @@
-//! The [`Client`] type, the state that its clones share, and the entry point for executing operations.
+//! The [`Client`] type, the state that its clones share, and the entry point for executing
+//! operations.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -41,7 +42,7 @@ pub(crate) struct Inner {
     turn: AtomicUsize,
 }
 
-/// One link per address and node name. Links are reused when the topology changes.
+/// The client's links, one per address and node name. Links are reused when the topology changes.
 pub(crate) struct Links {
     wire: Wire,
     known: Mutex<HashMap<Place, Arc<Link>>>,
@@ -60,7 +61,8 @@ impl Links {
         if let Some(link) = links.get(place) {
             return Ok(Arc::clone(link));
         }
-        // Reusing the connection to an endpoint saves a short-lived client a second one.
+        // Share the connection that is already open to an endpoint at this address, so that a
+        // short-lived client does not have to open a second one.
         let endpoint = links.get(&Place::anybody_at(&place.addr));
         let link = Arc::new(match endpoint.filter(|_| self.wire.is_plain()) {
             Some(endpoint) => endpoint.renamed(place),
@@ -70,7 +72,7 @@ impl Links {
         Ok(link)
     }
 
-    /// Restricts all links to the cluster of this server.
+    /// Restricts all links to the cluster that `server` belongs to.
     pub(crate) fn pin_cluster(&self, server: Identity) {
         self.wire.pin_cluster(server);
     }
@@ -108,7 +110,11 @@ impl Inner {
         }
     }
 
-    /// Returns the current routes. While the home zone has no nodes, no failed connection can trigger a refresh, so this does.
+    /// Returns the current routes, and starts a background refresh if the client's zone has no
+    /// nodes.
+    ///
+    /// A refresh is normally triggered by a failed connection, which cannot happen while there is
+    /// no node to connect to.
     pub(crate) fn routes(self: &Arc<Self>) -> Arc<Routes> {
         let routes = self.known_routes();
         if !routes.has_home_nodes() {
@@ -125,7 +131,8 @@ impl Inner {
         self.turn.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Refreshes the topology in the background, unless a refresh started within `REFRESH_INTERVAL`.
+    /// Refreshes the topology in the background, unless a refresh started within
+    /// `REFRESH_INTERVAL`.
     pub(crate) fn refresh_soon(self: &Arc<Self>) {
         // Accessors such as `Client::zone` may be called outside a runtime.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
@@ -157,7 +164,7 @@ impl Inner {
             .map(|node| Place::of(&node.name, &node.addr))
             .collect();
         let topology = discover(&self.endpoints, &nodes, &self.links, self.timeout).await?;
-        // The home zone is kept even if it was retired, because it may be rebuilt.
+        // The client keeps its zone even if that zone was retired, because the zone may be rebuilt.
         let routes = Routes::with_home(&topology, &known.home, |place| self.links.to(place))?;
         self.links.retain(&routes);
         *self.routes.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(routes);
@@ -173,7 +180,8 @@ impl Inner {
         }
     }
 
-    /// Returns `Reach::Anywhere`, unless the client was built with `stay_in_zone`.
+    /// Returns `RoutingScope::AnyZone`, or `RoutingScope::Local` if the client was built with
+    /// `stay_in_zone`.
     pub(crate) fn anywhere(&self) -> Reach {
         if self.stay_in_zone {
             Reach::Home
@@ -183,11 +191,13 @@ impl Inner {
     }
 }
 
-/// A connection to a Meridian cluster. Create one per process: clones are cheap and share its connections.
+/// A connection to a Meridian cluster. Create one per process: clones are cheap and share its
+/// connections.
 ///
-/// Most programs call [`Client::open`] and use the returned [`Keyspace`](crate::Keyspace). The methods of `Client` take an
-/// additional options argument for conditions, consistency levels, op ids and limits. They operate on the keyspace set in the
-/// builder or with [`Client::keyspace`], or on `default`.
+/// Most programs call [`Client::open`] and use the returned [`Keyspace`](crate::Keyspace). The
+/// methods of `Client` take an additional options argument for conditions, consistency levels, op
+/// ids and limits. They operate on the keyspace set in the builder or with [`Client::keyspace`], or
+/// on `default`.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -196,7 +206,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Returns a builder for a client. Call [`connect`](ClientBuilder::connect) on it to create the client.
+    /// Returns a builder for a client. Call [`connect`](ClientBuilder::connect) on it to create the
+    /// client.
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
     }
@@ -230,8 +241,9 @@ impl Client {
 
     /// Returns a client whose single-key reads and writes belong to `session`.
     ///
-    /// The session's guarantee applies to reads at [`ReadLevel::Session`](crate::ReadLevel::Session). For reads that specify no
-    /// level, it applies in addition to the keyspace's default level.
+    /// The session's guarantee applies to reads at
+    /// [`ReadLevel::Session`](crate::ReadLevel::Session). For reads that specify no level, it
+    /// applies in addition to the keyspace's default level.
     pub fn in_session(&self, session: &Session) -> Self {
         Self {
             session: Some(session.clone()),
@@ -239,7 +251,8 @@ impl Client {
         }
     }
 
-    /// Returns the session token to send: the request's own token if it has one, otherwise that of the client's session.
+    /// Returns the session token to send: the request's own token if it has one, otherwise that of
+    /// the client's session.
     pub(crate) fn bear(&self, own: &SessionToken) -> Borne {
         match &self.session {
             Some(session) if own.is_empty() => session.bear(),
@@ -264,8 +277,9 @@ impl Client {
 
     /// Executes one operation given as a protobuf message, with routing and retries.
     ///
-    /// This is a low-level interface for callers that keep many operations in flight. A write without an op id is assigned one.
-    /// Failures are returned as `Err`, never as [`Outcome::Error`].
+    /// This is a low-level interface for callers that keep many operations in flight. A write
+    /// without an op id is assigned one. Failures are returned as `Err`, never as
+    /// [`Outcome::Error`].
     pub async fn operate(&self, operation: Operation) -> Result<Outcome, Error> {
         let reach = self.inner.reach(&operation);
         let reply = self.execute(operation, reach).await?;
@@ -338,8 +352,8 @@ impl Client {
         Err(last)
     }
 
-    /// Returns the node that the client would currently try first for a request that needs no leader. It does not contact the
-    /// node.
+    /// Returns the node that the client would currently try first for a request that needs no
+    /// leader. It does not contact the node.
     pub fn nearest(&self) -> Option<ServedBy> {
         let routes = self.inner.routes();
         let node = routes.first(&self.keyspace, None, &Reach::Anywhere, 0)?;

@@ -28,8 +28,8 @@ pub struct Added {
 impl Client {
     /// Adds `by` to a counter. An absent key starts at 0 and gets the TTL in `options`.
     ///
-    /// Concurrent adds in different zones are summed and never conflict. A put or delete of the key replaces only the adds that
-    /// it has seen.
+    /// Concurrent adds in different zones are summed and never conflict. A put or delete of the key
+    /// replaces only the adds that it has seen.
     ///
     /// An add never fails over to another zone, where a retry would be counted a second time.
     pub fn add<K: AsRef<[u8]>>(
@@ -67,7 +67,8 @@ impl Client {
         }
     }
 
-    /// Sets the TTL of a key, or removes it if `ttl` is `None`. Fails with `KEY_NOT_FOUND` if the key is absent.
+    /// Sets the TTL of a key, or removes it if `ttl` is `None`. Fails with `KEY_NOT_FOUND` if the
+    /// key is absent.
     pub fn expire<K: AsRef<[u8]>>(
         &self,
         key: K,
@@ -95,7 +96,8 @@ impl Client {
         }
     }
 
-    /// Reads all versions of a key, including the older concurrent versions that a last-writer-wins keyspace hides.
+    /// Reads all versions of a key, including the older concurrent versions that a last-writer-wins
+    /// keyspace hides.
     ///
     /// A write with the context of the result replaces all of them.
     pub fn every_version<K: AsRef<[u8]>>(
@@ -109,7 +111,8 @@ impl Client {
 }
 
 impl Keyspace {
-    /// Adds `by` to a counter and returns the new value. Adds in different zones are summed; see [`Client::add`].
+    /// Adds `by` to a counter and returns the new value. Adds in different zones are summed; see
+    /// [`Client::add`].
     ///
     /// ```no_run
     /// # async fn example(posts: meridian_client::Keyspace) -> Result<(), meridian_client::Error> {
@@ -123,7 +126,8 @@ impl Keyspace {
         Ok(added.await?.sum)
     }
 
-    /// Reads a counter. Returns 0 if the key is absent, and fails with `NOT_A_NUMBER` if it does not hold a single integer.
+    /// Reads a counter. Returns 0 if the key is absent, and fails with `NOT_A_NUMBER` if it does
+    /// not hold a single integer.
     pub async fn count(&self, key: impl AsRef<[u8]>) -> Result<i64, Error> {
         let entry = self.get(key).await?;
         if !entry.found {

@@ -1,8 +1,9 @@
 //! Topology discovery: which endpoints are contacted, in which order, and for how long.
 //!
-//! Invariant: a client without a configured zone chooses the same zone every time, unless that zone's endpoints are down. Machine
-//! load must not affect the choice. The nearest endpoint is therefore the one that accepts a TCP connection first: load delays a
-//! node's responses, but not the kernel's TCP handshake.
+//! Invariant: a client without a configured zone chooses the same zone every time, unless that
+//! zone's endpoints are down. Machine load must not affect the choice. The nearest endpoint is
+//! therefore the one that accepts a TCP connection first: load delays a node's responses, but not
+//! the kernel's TCP handshake.
 
 use std::time::Duration;
 
@@ -25,7 +26,8 @@ use crate::routes::is_witness;
 /// Delay before the next address is also tried, when a response from any node is sufficient.
 const HEAD_START: Duration = Duration::from_millis(15);
 
-/// Delay before the next address is also tried, when the responding node determines the client's zone.
+/// Delay before the next address is also tried, when the responding node determines the client's
+/// zone.
 const HEAD_START_OF_ZONE: Duration = Duration::from_secs(1);
 
 /// Endpoints that accept a connection within this time of each other count as equally near.
@@ -52,9 +54,10 @@ pub(crate) async fn discover(
     Ok(endpoints.seen_from_here(topology))
 }
 
-/// Requests the topology from the endpoints until one responds or the time is up, and pins the cluster of that node.
+/// Requests the topology from the endpoints until one responds or `time_limit` elapses, and pins
+/// the cluster of the responding node.
 ///
-/// `finds_zone` is true if the responding node's zone will become the client's zone.
+/// `selects_zone` is true if the responding node's zone will become the client's zone.
 pub(crate) async fn first_contact(
     endpoints: &Endpoints,
     links: &Links,
@@ -78,13 +81,15 @@ pub(crate) async fn first_contact(
     links.pin_cluster(Identity::of(&topology));
     if finds_zone && is_witness(&topology, &topology.zone) {
         let of_data_zone = topology_of_data_zone(endpoints, &topology, asking).await;
-        // With every other zone down, operators still need a client, to see the status and to retire a zone.
+        // Fall back to the witness if all data zones are down. Operators still need a client to
+        // view the status and to retire a zone.
         return Ok(of_data_zone.unwrap_or(topology));
     }
     Ok(topology)
 }
 
-/// Requests the topology from the nearest node that is not a witness. Of equally near nodes, endpoints are preferred in their order.
+/// Requests the topology from the nearest node that is not a witness. Among equally near nodes,
+/// configured endpoints are preferred, in the order in which they were given.
 async fn topology_of_data_zone(
     endpoints: &Endpoints,
     of_witness: &wire::TopologyResponse,
@@ -119,9 +124,10 @@ async fn topology_of_data_zone(
     }
 }
 
-/// Returns the index of the address that accepts a TCP connection first. Among equally near addresses, the lowest index wins.
+/// Returns the index of the address that accepts a TCP connection first. Among equally near
+/// addresses, the lowest index wins.
 async fn nearest(places: &[Place]) -> Option<usize> {
-    // Names first: how long that takes says nothing of a distance.
+    // Resolve all host names first, because DNS latency is unrelated to the distance to a node.
     let lookups = places.iter().map(|place| async {
         let found = timeout(LOOKUP_TIME_MAX, lookup_host(&place.addr)).await;
         found.ok()?.ok().map(Iterator::collect::<Vec<_>>)
@@ -144,7 +150,7 @@ async fn nearest(places: &[Place]) -> Option<usize> {
             nearest = nearest.min(at);
         }
     };
-    // The end of the time is the expected one.
+    // A timeout is the expected outcome here, not an error.
     drop(timeout(AS_NEAR, others).await);
     Some(nearest)
 }
@@ -165,9 +171,11 @@ struct Said<'p> {
 }
 
 impl Asking<'_> {
-    /// Returns the first successful response. The next address is tried when an attempt fails or `head_start` has elapsed.
+    /// Returns the first successful response. The next address is tried when an attempt fails or
+    /// `stagger_delay` has elapsed.
     ///
-    /// If `patient` is true, failed addresses are retried until the deadline, or until any address returns a permanent error.
+    /// If `should_retry` is true, failed addresses are retried until the deadline, or until any
+    /// address returns a permanent error.
     async fn run(
         &self,
         places: &[Place],
@@ -223,7 +231,8 @@ impl Asking<'_> {
     }
 }
 
-/// Checks the name of an endpoint `NODE=HOST:PORT`. Channels do that only once a cluster is pinned.
+/// Checks that the responding node has the name given in a `NODE=HOST:PORT` endpoint. Channels
+/// perform this check only after a cluster has been pinned.
 fn check_name(
     place: &Place,
     topology: wire::TopologyResponse,
@@ -241,7 +250,8 @@ fn check_name(
     }
 }
 
-/// Requests a node's topology. If the node has not joined a cluster yet, returns `NOT_ADMITTED` with the reason from its status.
+/// Requests a node's topology. If the node has not joined a cluster yet, returns `NOT_ADMITTED`
+/// with the reason from its status.
 async fn topology_of(node: &NodeAdmin) -> Result<wire::TopologyResponse, Error> {
     let topology = node.topology(wire::TopologyRequest {}).await?;
     if !topology.zones.is_empty() {
@@ -255,8 +265,8 @@ async fn topology_of(node: &NodeAdmin) -> Result<wire::TopologyResponse, Error> 
     )))
 }
 
-/// Returns the more useful of two errors: a permanent error first, then any other response from a node, then a connection
-/// failure.
+/// Returns the more informative of two errors. A permanent error ranks highest, then any other
+/// response from a node, then a connection failure.
 fn more_telling(told: Error, error: Error) -> Error {
     let rank = |error: &Error| match error.reason() {
         reason::INVALID_ARGUMENT => 0,

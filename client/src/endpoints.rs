@@ -1,6 +1,8 @@
-//! Parses endpoints, and overrides the advertised addresses of nodes that are behind NAT or published ports.
+//! Parses endpoints, and overrides the advertised addresses of nodes that are behind NAT or
+//! published ports.
 //!
-//! An endpoint is `HOST:PORT` or `NODE=HOST:PORT`. With the second form, the client always uses that address for the named node.
+//! An endpoint is `HOST:PORT` or `NODE=HOST:PORT`. With the second form, the client always uses
+//! that address for the named node.
 
 use std::collections::BTreeMap;
 
@@ -50,8 +52,8 @@ impl Endpoints {
     }
 }
 
-/// Checks that `addr` is `HOST:PORT`. Without this, a missing port would default to 80, and a URL scheme would be taken for a
-/// host.
+/// Checks that `addr` has the form `HOST:PORT`. Without this check, a missing port would default to
+/// 80, and a URL scheme would be parsed as a host name.
 fn check(addr: &str) -> Result<(), Error> {
     let parts = addr.rsplit_once(':');
     let is_good = parts.is_some_and(|(host, port)| {

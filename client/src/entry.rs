@@ -19,24 +19,27 @@ use crate::results::Versions;
 pub struct Entry {
     /// The versions of the key.
     pub versions: Versions,
-    /// The expiry time of each sibling, in the order of `siblings`. `None` means that the sibling does not expire.
+    /// The expiry time of each sibling, in the order of `siblings`. `None` means that the sibling
+    /// does not expire.
     pub expiries: Vec<Option<Expiry>>,
     /// The index and fields of the sibling that is a map, if there is one.
     pub(crate) map: Option<(usize, Map)>,
 }
 
-/// The fields of a map, which corresponds to a Redis hash. The `value` of the same sibling contains them as a JSON object.
+/// The fields of a map, which corresponds to a Redis hash. The `value` of the same sibling contains
+/// them as a JSON object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Map {
     /// The field values by field name.
     pub fields: BTreeMap<Bytes, Bytes>,
-    /// Field values that were superseded by a newer, concurrent write in another zone. Each is kept until its field is written
-    /// again.
+    /// Field values that were superseded by a newer, concurrent write in another zone. Each is kept
+    /// until its field is written again.
     pub lost: Vec<LostField>,
 }
 
-/// A map field value that is hidden because a concurrent write to the same field is newer (last-writer-wins).
+/// A map field value that is hidden because a concurrent write to the same field is newer
+/// (last-writer-wins).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LostField {
@@ -81,7 +84,8 @@ impl Map {
 pub struct Expiry {
     /// The expiry time by the cluster's clock, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// The remaining TTL when the node responded. Use it as the TTL of a put to preserve the expiry time.
+    /// The remaining TTL when the node responded. Use it as the TTL of a put to preserve the expiry
+    /// time.
     pub left: Duration,
 }
 
@@ -100,19 +104,22 @@ impl Expiry {
 }
 
 impl Entry {
-    /// Returns the values of all siblings that are not tombstones. There is exactly one, unless the key is absent or in conflict.
+    /// Returns the values of all siblings that are not tombstones. There is exactly one, unless the
+    /// key is absent or in conflict.
     pub fn values(&self) -> impl Iterator<Item = &Bytes> {
         let live = self.siblings.iter().filter(|sibling| !sibling.deleted);
         live.map(|sibling| &sibling.value)
     }
 
-    /// Consumes the entry and returns its key and the values of all siblings that are not tombstones.
+    /// Consumes the entry and returns its key and the values of all siblings that are not
+    /// tombstones.
     pub fn into_parts(self) -> (Bytes, Vec<Bytes>) {
         let values = self.values().cloned().collect();
         (self.versions.key, values)
     }
 
-    /// Returns the expiry time of the sibling at this index, or `None` if it does not expire or does not exist.
+    /// Returns the expiry time of the sibling at this index, or `None` if it does not expire or
+    /// does not exist.
     pub fn expiry(&self, sibling: usize) -> Option<Expiry> {
         self.expiries.get(sibling).copied().flatten()
     }
@@ -127,7 +134,8 @@ impl Entry {
 
     /// Returns the map that the key holds, or `None` if the key is absent.
     ///
-    /// Fails with `WRONG_TYPE` if the key holds a plain value, either alone or in conflict with a map.
+    /// Fails with `WRONG_TYPE` if the key holds a plain value, either alone or in conflict with a
+    /// map.
     pub fn only_map(&self) -> Result<Option<&Map>, Error> {
         match (self.values().count(), &self.map) {
             (0, _) => Ok(None),
@@ -175,7 +183,8 @@ impl From<Entry> for Versions {
     }
 }
 
-/// Parses an integer in the canonical decimal form that nodes use. Forms such as `+1` and `007` are rejected.
+/// Parses an integer in the canonical decimal form that nodes use. Forms such as `+1` and `007` are
+/// rejected.
 pub(crate) fn number_of(text: &Bytes) -> Option<i64> {
     let number: i64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     (number.to_string().as_bytes() == text).then_some(number)

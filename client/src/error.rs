@@ -1,6 +1,7 @@
 //! The error type, which reports why an operation failed and whether it may have taken effect.
 //!
-//! Callers should match on [`Error::kind`], [`Error::reason`] and [`Error::effect`], never on the message.
+//! Callers should match on [`Error::kind`], [`Error::reason`] and [`Error::effect`], never on the
+//! message.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,7 +21,8 @@ pub enum Effect {
     None,
     /// The operation took effect despite the error.
     Applied,
-    /// The operation may or may not have taken effect. To find out, retry it with the op id from [`Error::op_id`].
+    /// The operation may or may not have taken effect. To find out, retry it with the op id from
+    /// [`Error::op_id`].
     Unknown,
 }
 
@@ -56,7 +58,8 @@ impl Effect {
 pub enum ErrorKind {
     /// The request is invalid, and every node would reject it.
     InvalidArgument,
-    /// The keyspace, zone or other object named in the request does not exist. Reading an absent key is not an error.
+    /// The keyspace, zone or other object named in the request does not exist. Reading an absent
+    /// key is not an error.
     NotFound,
     /// The object to be created already exists.
     AlreadyExists,
@@ -66,7 +69,8 @@ pub enum ErrorKind {
     Unavailable,
     /// A resource is exhausted, for example a queue or free disk space.
     Exhausted,
-    /// The request is not permitted, not supported, or not valid in this zone or in the current state.
+    /// The request is not permitted, not supported, or not valid in this zone or in the current
+    /// state.
     Refused,
     /// Stored data is corrupted.
     Corruption,
@@ -102,17 +106,20 @@ struct Facts {
     message: String,
     effect: Effect,
     retryable: bool,
-    /// True if retrying at the same node cannot succeed until an operator fixes the cause.
+    /// Whether the error is permanent: retrying at the same node cannot succeed until an operator
+    /// fixes the cause.
     lasts: bool,
     retry_after: Option<Duration>,
     op_id: Option<OpId>,
     metadata: BTreeMap<String, String>,
 }
 
-/// The error returned by client operations. It reports why an operation failed and whether it took effect.
+/// The error returned by client operations. It reports why an operation failed and whether it took
+/// effect.
 ///
-/// Match on [`reason`](Error::reason), whose values are the constants in the [`reason`](mod@crate::reason) module, and on
-/// [`effect`](Error::effect). The message is for humans and may change between releases.
+/// Match on [`reason`](Error::reason), whose values are the constants in the
+/// [`reason`](mod@crate::reason) module, and on [`effect`](Error::effect). The message is for
+/// humans and may change between releases.
 #[derive(Clone, Debug)]
 pub struct Error(Box<Facts>);
 
@@ -152,8 +159,8 @@ impl Error {
         error
     }
 
-    /// Creates an `OUTCOME_UNKNOWN` error: the request may have been sent, and then the connection broke or the response timed
-    /// out.
+    /// Creates an `OUTCOME_UNKNOWN` error: the request may have been sent, and then the connection
+    /// broke or the response timed out.
     pub(crate) fn unanswered(message: impl Into<String>) -> Self {
         let mut error = Self::new(ErrorKind::Unavailable, reason::OUTCOME_UNKNOWN, message);
         error.0.retryable = true;
@@ -173,8 +180,8 @@ impl Error {
         Self::new(ErrorKind::ConditionNotMet, reason::CONFLICT, message)
     }
 
-    /// Creates an error that a transaction closure can return to abort the transaction without effect. Its reason is
-    /// `TXN_ABORTED`.
+    /// Creates an error that a transaction closure can return to abort the transaction without
+    /// effect. Its reason is `TXN_ABORTED`.
     pub fn abort(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::ConditionNotMet, reason::TXN_ABORTED, message)
     }
@@ -206,7 +213,8 @@ impl Error {
         }))
     }
 
-    /// Converts the gRPC status of a unary call. The reason, effect and metadata are taken from the status details.
+    /// Converts the gRPC status of a unary call. The reason, effect and metadata are taken from the
+    /// status details.
     pub fn from_status(status: &Status) -> Self {
         let details = status.get_error_details();
         let retry_after = details.retry_info().and_then(|info| info.retry_delay);
@@ -231,7 +239,8 @@ impl Error {
         }))
     }
 
-    /// Converts a status without error details, which comes from the transport or a proxy instead of a Meridian node.
+    /// Converts a status without error details, which comes from the transport or a proxy instead
+    /// of a Meridian node.
     fn from_bare_status(status: &Status) -> Self {
         let kind = ErrorKind::from_code(status.code());
         if status.code() == Code::Unimplemented {
@@ -256,7 +265,8 @@ impl Error {
         }
     }
 
-    /// Marks the error of a read as having no effect. `OUTCOME_UNKNOWN` becomes `DEADLINE_EXCEEDED`.
+    /// Marks the error of a read as having no effect. `OUTCOME_UNKNOWN` becomes
+    /// `DEADLINE_EXCEEDED`.
     pub(crate) fn without_effect(mut self) -> Self {
         self.0.effect = Effect::None;
         if self.0.reason == reason::OUTCOME_UNKNOWN {
@@ -265,7 +275,8 @@ impl Error {
         self
     }
 
-    /// Turns an error without effect into `OUTCOME_UNKNOWN`, because an earlier attempt of the operation may have taken effect.
+    /// Turns an error without effect into `OUTCOME_UNKNOWN`, because an earlier attempt of the
+    /// operation may have taken effect.
     pub(crate) fn after_unknown_attempt(mut self) -> Self {
         if self.0.effect == Effect::None {
             let last = std::mem::replace(&mut self.0.reason, reason::OUTCOME_UNKNOWN.to_owned());
@@ -282,7 +293,8 @@ impl Error {
         self
     }
 
-    /// Makes an internal transport error retryable, because a broken connection can appear as one. Only for calls without effect.
+    /// Makes an internal transport error retryable, because a broken connection can be reported as
+    /// such an error. Use it only for calls that have no effect.
     pub(crate) fn again_if_broken(mut self) -> Self {
         if self.0.reason == reason::TRANSPORT && self.0.kind == ErrorKind::Internal {
             (self.0.kind, self.0.retryable) = (ErrorKind::Unavailable, true);
@@ -290,7 +302,7 @@ impl Error {
         self
     }
 
-    /// Returns whether the error is temporary, so that a later retry at the same node may succeed.
+    /// Returns whether the error is transient, so that a later retry at the same node may succeed.
     pub(crate) fn may_pass(&self) -> bool {
         self.0.retryable && !self.0.lasts
     }
@@ -310,12 +322,14 @@ impl Error {
         self.0.kind
     }
 
-    /// Returns the stable name of the cause, such as `NO_QUORUM`. The [`reason`](mod@crate::reason) module lists the values.
+    /// Returns the stable name of the cause, such as `NO_QUORUM`. The [`reason`](mod@crate::reason)
+    /// module lists the values.
     pub fn reason(&self) -> &str {
         &self.0.reason
     }
 
-    /// Returns the human-readable description of the error. Its wording may change between releases.
+    /// Returns the human-readable description of the error. Its wording may change between
+    /// releases.
     pub fn message(&self) -> &str {
         &self.0.message
     }
@@ -340,7 +354,8 @@ impl Error {
         self.0.retry_after
     }
 
-    /// Returns the op id of the failed write. Pass it to a retry so that the write is applied at most once.
+    /// Returns the op id of the failed write. Pass it to a retry so that the write is applied at
+    /// most once.
     pub fn op_id(&self) -> Option<OpId> {
         self.0.op_id
     }

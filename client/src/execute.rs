@@ -1,4 +1,5 @@
-//! The retry loop of an operation: it chooses a node for each attempt and determines the final error.
+//! The retry loop of an operation: it chooses a node for each attempt and determines the final
+//! error.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,13 +21,14 @@ use crate::transaction::{Place, place_of_compare, place_of_transact};
 
 /// How long to retry `NO_QUORUM` for a keyspace whose shards span zones.
 ///
-/// The limit is short because the responding node may be partitioned for hours, while a connected majority elects a leader
-/// quickly.
+/// The limit is short because the responding node may be partitioned for hours, while a connected
+/// majority elects a leader quickly.
 const QUORUM_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Maximum size of an operation that the client sends.
 ///
-/// Nodes enforce much lower limits and report which one was exceeded. They accept messages of up to 16 MiB.
+/// Nodes enforce much lower limits and report which one was exceeded. They accept messages of up to
+/// 16 MiB.
 const OPERATION_BYTES_MAX: usize = 8 << 20;
 
 /// The state of one operation across its attempts.
@@ -39,7 +41,7 @@ pub(crate) struct Execution<'a> {
     deadline: Instant,
     /// Addresses that have failed in the current round over the eligible nodes.
     tried: Vec<String>,
-    /// Rotates the choice of node when the leader is unknown.
+    /// The round-robin offset that selects a node when the leader is unknown.
     spread: usize,
     attempts: u32,
     failures: Failures,
@@ -119,7 +121,8 @@ impl<'a> Execution<'a> {
         if let Err(error) = &result {
             self.tried.push(node.addr.clone());
             if error.reason() == reason::NOT_ADMITTED {
-                // The node may have been removed, and its zone rebuilt with other nodes.
+                // The node may have been removed from the cluster, and its zone rebuilt with other
+                // nodes.
                 self.inner.refresh_soon();
             }
         }
@@ -136,7 +139,8 @@ impl<'a> Execution<'a> {
 
     /// Chooses the node for the next attempt, round-robin within the client's zone.
     ///
-    /// Nodes of other zones are used only if all local nodes are unreachable, or half of the timeout has elapsed.
+    /// Nodes of other zones are used only if all local nodes are unreachable, or half of the
+    /// timeout has elapsed.
     fn choose<'r>(
         &mut self,
         routes: &'r Routes,
@@ -171,7 +175,8 @@ impl<'a> Execution<'a> {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Assigns an op id to a write that has none, with a timestamp from the first node that is reached.
+    /// Assigns an op id to a write that has none, with a timestamp from the first node that is
+    /// reached.
     async fn ensure_op_id(&mut self, node: &RouteNode, until: Instant) -> Result<(), Error> {
         if let Some(op_id) = op_id_of(&mut self.operation)
             && op_id.is_none()
@@ -204,7 +209,8 @@ impl<'a> Execution<'a> {
         routes.learn(self.keyspace, shard, &node.node);
     }
 
-    /// Redirects a session read to the zone named in a `STALE` error, if the read allows it. Returns whether it did.
+    /// Redirects a session read to the zone named in a `STALE` error, if the read allows redirects.
+    /// Returns whether the read was redirected.
     fn redirected(&mut self, error: &Error) -> bool {
         let redirects = behind_of(&self.operation) == Some(wire::OnBehind::Redirect.into());
         let Some(zone) = error.metadata().get("zone").filter(|_| redirects) else {
@@ -213,13 +219,14 @@ impl<'a> Execution<'a> {
         let elsewhere = Reach::Zone(zone.clone());
         let may = self.reach == Reach::Anywhere && error.reason() == reason::STALE;
         if may {
-            // Once: there it is up to the zone's own nodes.
+            // A read is redirected only once. From then on, only the nodes of that zone are tried.
             self.reach = elsewhere;
         }
         may
     }
 
-    /// Moves a read to another zone, once, if no replica in its own has an intact copy. Returns whether it did.
+    /// Moves a read to another zone if no replica in the client's zone has an intact copy. Returns
+    /// whether the read was moved, which happens at most once.
     fn leaves_damaged_zone(&mut self, error: &Error) -> bool {
         let may_leave = self.reach == Reach::Anywhere && is_read(&self.operation);
         if !may_leave || error.reason() != reason::CORRUPTION {
@@ -240,7 +247,8 @@ impl<'a> Execution<'a> {
 
     /// Returns the delay before the next attempt, or `None` if the operation must not be retried.
     ///
-    /// There is no fixed limit on the number of attempts, because a mode change or a leader election ends after some time.
+    /// There is no fixed limit on the number of attempts, because a mode change or a leader
+    /// election ends after some time.
     fn wait_before_retry(&self, error: &Error) -> Option<Duration> {
         if is_final(&self.operation, error) {
             return None;
@@ -285,7 +293,8 @@ impl<'a> Execution<'a> {
     }
 }
 
-/// Rejects an operation that may exceed a node's message size limit. Sending it would close the stream and fail other operations.
+/// Rejects an operation that may exceed a node's message size limit. Sending it would close the
+/// stream and fail other operations.
 fn check_size(operation: &Operation) -> Result<(), Error> {
     let bytes = size_of(operation);
     if bytes <= OPERATION_BYTES_MAX {
@@ -306,7 +315,8 @@ fn check_size(operation: &Operation) -> Result<(), Error> {
     Err(Error::new(ErrorKind::InvalidArgument, reason, message))
 }
 
-/// Returns the [`wire::OnBehind`] value of a read at the session level, or `None` for any other operation.
+/// Returns the [`wire::OnBehind`] value of a read at the session level, or `None` for any other
+/// operation.
 fn behind_of(operation: &Operation) -> Option<i32> {
     let level = match operation {
         Operation::Get(get) => get.level.as_ref(),
@@ -323,8 +333,8 @@ fn behind_of(operation: &Operation) -> Option<i32> {
     session.map(|level| level.on_behind)
 }
 
-/// Returns whether a temporary error is returned without a retry, because the node has already waited or the caller chose not to
-/// wait.
+/// Returns whether a transient error must be returned without a retry, because the node has already
+/// waited or the caller chose not to wait.
 fn is_final(operation: &Operation, error: &Error) -> bool {
     match error.reason() {
         reason::RATE_LIMITED | reason::ZONES_SHORT => true,
@@ -361,7 +371,8 @@ fn is_read(operation: &Operation) -> bool {
     }
 }
 
-/// Returns the key or shard by which an operation is routed. Scans and reads from a view can go to any node.
+/// Returns the key or shard by which an operation is routed. Scans and reads from a view can go to
+/// any node.
 fn place_of(operation: &Operation) -> Option<Place<'_>> {
     match operation {
         Operation::Get(get) => get.view.is_empty().then_some(Place::Key(&get.key)),
@@ -391,10 +402,11 @@ fn op_id_of(operation: &mut Operation) -> Option<&mut Option<wire::OpId>> {
 
 /// Returns whether an operation may fail over to another zone.
 ///
-/// This holds for plain reads, the first page of a scan, and unconditional writes without a lease (a lease is valid only in its
-/// zone). The conditional writes of an update may fail over too; the `update` module explains why.
+/// This holds for plain reads, the first page of a scan, and unconditional writes without a lease
+/// (a lease is valid only in its zone). The conditional writes of an update may fail over too; the
+/// `update` module explains why.
 pub(crate) fn may_leave_zone(operation: &Operation) -> bool {
-    // What this client does not know may be a condition.
+    // An intent that this client does not recognize is treated as conditional.
     let unconditional = |intent| match wire::Intent::try_from(intent) {
         Ok(wire::Intent::Blind | wire::Intent::Context | wire::Intent::Overwrite) => true,
         Ok(wire::Intent::IfAbsent | wire::Intent::IfContext | wire::Intent::IfValue) | Err(_) => {
@@ -408,7 +420,8 @@ pub(crate) fn may_leave_zone(operation: &Operation) -> bool {
         Operation::Scan(scan) => {
             scan.page_token.is_empty() && !scan.stamped && scan.view.is_empty()
         }
-        // There an add would count again; another time to live, or a change of fields, is a write on what the zone holds.
+        // Another zone would count an add a second time. A TTL change or a field change depends on
+        // the data that the zone stores.
         Operation::Add(_)
         | Operation::Expire(_)
         | Operation::ChangeFields(_)

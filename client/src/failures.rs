@@ -1,4 +1,4 @@
-//! The failed attempts of one operation, and the error that describes all of them.
+//! Tracks the failed attempts of one operation and combines them into the error to report.
 
 use meridian_proto::kv::v1 as wire;
 use meridian_proto::retry::Attempts;
@@ -26,12 +26,13 @@ impl Failures {
         }
     }
 
-    /// Whether a recorded attempt may have taken effect.
+    /// Returns whether any recorded attempt may have taken effect.
     pub(crate) fn is_unknown(&self) -> bool {
         self.attempts.effect() == wire::Effect::Unknown
     }
 
-    /// Whether the operation should be sent again under the same op id. `last` is the last recorded error.
+    /// Returns whether the operation should be sent again with the same op id. `last` is the last
+    /// recorded error.
     pub(crate) fn should_resend(&self, last: &Error) -> bool {
         self.attempts
             .should_resend(last.reason(), last.is_retryable())
@@ -39,7 +40,9 @@ impl Failures {
 
     /// Returns the error to report when `last` ends the operation.
     ///
-    /// A node's rejection is more useful than the fact that another node is down. No rejection hides an attempt that may have taken effect.
+    /// A rejection from one node is preferred over `UNREACHABLE` from another, because it is more
+    /// informative. If any attempt may have taken effect, the error reports that, even if a later
+    /// attempt was rejected.
     pub(crate) fn finish(mut self, last: Error) -> Error {
         self.record(&last);
         let is_unknown = self.is_unknown();

@@ -1,7 +1,8 @@
-//! The identity of the server at an address, and its comparison with the cluster and node that the client expects.
+//! The identity of the server at an address, and its comparison with the cluster and node that the
+//! client expects.
 //!
-//! An address does not identify a node: after a node stops, a node of another cluster may take its address. This check prevents such
-//! accidents. It does not authenticate the server; TLS does that.
+//! An address does not identify a node: after a node stops, a node of another cluster may take its
+//! address. This check prevents such accidents. It does not authenticate the server; TLS does that.
 
 use std::fmt;
 
@@ -16,11 +17,13 @@ use crate::error::Error;
 use crate::login::Login;
 use crate::reason;
 
-/// A node of a cluster. An empty field is unknown and matches any value, so a server that reports no identity is accepted.
+/// The identity of a node and its cluster. An empty field is unknown and matches any value, so a
+/// server that reports no identity is accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) cluster: String,
-    /// The random id from the cluster's bootstrap. It distinguishes clusters of the same name.
+    /// The random id that was generated when the cluster was bootstrapped. It distinguishes
+    /// clusters of the same name.
     pub(crate) cluster_id: String,
     pub(crate) node: String,
 }
@@ -28,11 +31,13 @@ pub(crate) struct Identity {
 /// The result of requesting a server's identity.
 #[derive(Debug)]
 pub(crate) enum Handshake {
-    /// The identity, which is valid for the lifetime of the connection.
+    /// The server reported its identity, which is valid for the lifetime of the connection.
     Complete(Identity),
-    /// The node has not joined a cluster yet, so it has names but no cluster id. The status is its rejection of the topology request.
+    /// The node has not joined a cluster yet, so it has a cluster name and a node name but no
+    /// cluster id. The status is the error with which it rejected the topology request.
     NotAdmitted(Identity, Status),
-    /// The server denies these credentials everything that would reveal its identity, and therefore all access to data too.
+    /// The server rejects every call that would reveal its identity to these credentials, and
+    /// therefore all data access too.
     Denied,
 }
 
@@ -46,7 +51,7 @@ impl Identity {
         }
     }
 
-    /// Checks a server's identity against this expected one.
+    /// Checks that `found`, the identity that a server reported, matches this expected identity.
     pub(crate) fn check(&self, found: &Self) -> Result<(), Mismatch> {
         let agree = |a: &str, b: &str| a.is_empty() || b.is_empty() || a == b;
         if agree(&self.cluster, &found.cluster)
@@ -77,7 +82,7 @@ impl fmt::Display for Identity {
     }
 }
 
-/// The server at an address is not the expected one.
+/// The error returned when the server at an address is not the expected one.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Mismatch(String);

@@ -1,6 +1,7 @@
 //! Causal contexts, session tokens, watch revisions and op ids, and their text forms.
 //!
-//! Contexts, session tokens and revisions are opaque to the client. Their text form is URL-safe base64.
+//! Contexts, session tokens and revisions are opaque to the client. Their text form is URL-safe
+//! base64.
 
 use std::cell::Cell;
 use std::fmt;
@@ -20,8 +21,8 @@ use thiserror::Error;
 pub enum TokenError {
     /// The token is not URL-safe base64.
     ///
-    /// The message omits the input, because a token may be read from a file, and that file could be a private key given by
-    /// mistake.
+    /// The message omits the input, because a token may be read from a file, and that file could be
+    /// a private key given by mistake.
     #[error(
         "invalid token: the {} characters given are not URL-safe base64; pass the context token, session token or watch revision \
          exactly as it was returned",
@@ -85,41 +86,46 @@ macro_rules! token {
 }
 
 token! {
-    /// A causal context: an opaque token that identifies the versions of a key that a read returned.
+    /// A causal context: an opaque token that identifies the versions of a key that a read
+    /// returned.
     ///
-    /// A write that carries the context replaces exactly those versions. Use `to_string` and `parse` to convert it to and from
-    /// text.
+    /// A write that carries the context replaces exactly those versions. Use `to_string` and
+    /// `parse` to convert it to and from text.
     Context
 }
 
 token! {
-    /// An opaque token that records the reads and writes of a [`Session`](crate::Session), so that another process can continue
-    /// it.
+    /// An opaque token that records the reads and writes of a [`Session`](crate::Session), so that
+    /// another process can continue it.
     ///
     /// Use `to_string` and `parse` to convert it to and from text.
     SessionToken
 }
 
 token! {
-    /// An opaque position in the change stream of one zone. A watch in the same zone can resume from it.
+    /// An opaque position in the change stream of one zone. A watch in the same zone can resume
+    /// from it.
     ///
     /// Use `to_string` and `parse` to convert it to and from text.
     Revision
 }
 
 impl SessionToken {
-    /// Returns the token that starts a new session. A node responds to it with a real session token.
+    /// Returns the token that starts a new session. A node responds to it with a real session
+    /// token.
     pub const fn begin() -> Self {
         Self(Bytes::from_static(&[0]))
     }
 }
 
-/// An idempotency key. All attempts of one write carry the same op id, so that the write is applied at most once in a zone.
+/// An idempotency key. All attempts of one write carry the same op id, so that the write is applied
+/// at most once in a zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct OpId {
     /// A timestamp issued by a node, in milliseconds since the Unix epoch.
     pub stamp_ms: u64,
-    /// A unique number. [`OpId::fresh`] combines 80 random bits per thread with a sequence number, but any unique value works.
+    /// A unique number. [`OpId::fresh`] combines 80 random bits per thread with a sequence number,
+    /// but any unique value works.
     pub id: u128,
 }
 
@@ -128,7 +134,8 @@ const NUMBER_BITS: u32 = 48;
 
 /// Returns random bits that stay the same for this thread until the process forks.
 ///
-/// It uses neither `rand::random`, whose state a fork copies, nor a lock, which a fork could copy in the locked state.
+/// The function avoids `rand::random`, whose state a fork copies, and avoids locks, which a fork
+/// could copy in the locked state.
 fn of_thread() -> u128 {
     thread_local!(static CHOSEN: Cell<Option<(u32, u128)>> = const { Cell::new(None) });
     let process = std::process::id();
@@ -139,10 +146,11 @@ fn of_thread() -> u128 {
 }
 
 impl OpId {
-    /// Creates a unique op id with the given timestamp, which can come from [`Client::time_ms`](crate::Client::time_ms).
+    /// Creates a unique op id with the given timestamp, which can come from
+    /// [`Client::time_ms`](crate::Client::time_ms).
     ///
-    /// Ids from one thread differ only in their sequence number, so batches of records compress well. Ids from different threads
-    /// or forked processes differ in 80 random bits.
+    /// Ids from one thread differ only in their sequence number, so batches of records compress
+    /// well. Ids from different threads or forked processes differ in 80 random bits.
     pub fn fresh(stamp_ms: u64) -> Self {
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);

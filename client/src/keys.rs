@@ -1,6 +1,7 @@
 //! Reads and writes of single keys, individually or in batches.
 //!
-//! The methods copy their options before they return a future, so a caller may pass a temporary and await the future later.
+//! The methods copy their options before they return a future, so a caller may pass a temporary and
+//! await the future later.
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -49,7 +50,8 @@ pub(crate) fn bytes_of(text: impl AsRef<[u8]>) -> Bytes {
 }
 
 impl Client {
-    /// Reads all versions of a key. An absent key is not an error. Use [`Client::entry`] to get expiry times too.
+    /// Reads all versions of a key. An absent key is not an error. Use [`Client::entry`] to get
+    /// expiry times too.
     pub fn get<K: Into<Bytes>>(
         &self,
         key: K,
@@ -59,7 +61,8 @@ impl Client {
         async move { Ok(self.read(key, &options, false).await?.versions) }
     }
 
-    /// Reads all versions of a key, with their expiry times and map fields. An absent key is not an error.
+    /// Reads all versions of a key, with their expiry times and map fields. An absent key is not an
+    /// error.
     pub fn entry<K: AsRef<[u8]>>(
         &self,
         key: K,
@@ -106,7 +109,8 @@ impl Client {
         async move { self.write(key, Some(value), &options, None).await }
     }
 
-    /// Deletes a key, with the condition and write level given in `options`. An absent key is not an error.
+    /// Deletes a key, with the condition and write level given in `options`. An absent key is not
+    /// an error.
     pub fn delete<K: Into<Bytes>>(
         &self,
         key: K,
@@ -116,7 +120,8 @@ impl Client {
         async move { self.write(key, None, &options, None).await }
     }
 
-    /// Stores a value, or deletes the key if `value` is `None`. `reach` overrides the zones to which the write may be sent.
+    /// Stores a value, or deletes the key if `value` is `None`. `scope` overrides the zones to
+    /// which the write may be sent.
     pub(crate) async fn write(
         &self,
         key: Bytes,
@@ -134,7 +139,8 @@ impl Client {
 
     /// Stores a value that expires at `expires_at_ms`, in milliseconds since the Unix epoch.
     ///
-    /// `options.ttl` must be set too, because nodes of earlier releases ignore the expiry time and use the TTL.
+    /// `options.ttl` must be set too, because nodes of earlier releases ignore the expiry time and
+    /// use the TTL.
     pub async fn put_until(
         &self,
         (key, value): (Bytes, Bytes),
@@ -171,7 +177,8 @@ impl Client {
         Ok(written)
     }
 
-    /// Reads several keys concurrently and returns one result per key, in the order of `keys`. The batch is not atomic.
+    /// Reads several keys concurrently and returns one result per key, in the order of `keys`. The
+    /// batch is not atomic.
     pub fn batch_get(
         &self,
         keys: Vec<Bytes>,
@@ -185,7 +192,8 @@ impl Client {
         }
     }
 
-    /// Executes several writes concurrently and returns one result per write, in the order of `writes`.
+    /// Executes several writes concurrently and returns one result per write, in the order of
+    /// `writes`.
     ///
     /// The batch is not atomic, and writes to the same key may be applied in any order.
     pub async fn batch_write(&self, writes: Vec<Write>) -> Vec<Result<Written, Error>> {

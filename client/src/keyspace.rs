@@ -1,7 +1,7 @@
 //! [`Keyspace`], the high-level interface that most programs use.
 //!
-//! Every method delegates to [`Client`] with default options. `Client` additionally offers write levels, conditions, op ids,
-//! transaction limits, and watches that resume from a revision.
+//! Every method delegates to [`Client`] with default options. `Client` additionally offers write
+//! levels, conditions, op ids, transaction limits, and watches that resume from a revision.
 
 use std::time::Duration;
 
@@ -17,9 +17,11 @@ use crate::streams::{Changes, Entries, Follow};
 use crate::transaction::{Txn, TxnOptions, View};
 use crate::watch::{WatchQuery, follow};
 
-/// A handle for reading and writing one keyspace, returned by [`Client::open`]. Clones are cheap and share connections.
+/// A handle for reading and writing one keyspace, returned by [`Client::open`]. Clones are cheap
+/// and share connections.
 ///
-/// Keys and values can be any type that implements `AsRef<[u8]>`, such as `&str`, `String`, `Vec<u8>` or a byte array.
+/// Keys and values can be any type that implements `AsRef<[u8]>`, such as `&str`, `String`,
+/// `Vec<u8>` or a byte array.
 ///
 /// ```no_run
 /// # async fn example(client: meridian_client::Client) -> Result<(), meridian_client::Error> {
@@ -54,7 +56,8 @@ impl Client {
 
     /// Returns a handle for the keyspace `name`.
     ///
-    /// No request is sent. If the keyspace does not exist, the first operation fails with `KEYSPACE_NOT_FOUND`.
+    /// No request is sent. If the keyspace does not exist, the first operation fails with
+    /// `KEYSPACE_NOT_FOUND`.
     pub fn open(&self, name: &str) -> Keyspace {
         self.keyspace(name).into()
     }
@@ -92,8 +95,8 @@ impl Keyspace {
 
     /// Stores a value, replacing the current one.
     ///
-    /// If the key is in conflict, only the newest sibling written in this zone is replaced. Use [`Keyspace::update`] to resolve
-    /// the conflict.
+    /// If the key is in conflict, only the newest sibling written in this zone is replaced. Use
+    /// [`Keyspace::update`] to resolve the conflict.
     pub async fn put(
         &self,
         key: impl AsRef<[u8]>,
@@ -116,7 +119,8 @@ impl Keyspace {
         self.put_with(key, value, &options).await
     }
 
-    /// Stores a value that replaces all versions of the key in this zone, including siblings that no client has read.
+    /// Stores a value that replaces all versions of the key in this zone, including siblings that
+    /// no client has read.
     pub async fn overwrite(
         &self,
         key: impl AsRef<[u8]>,
@@ -140,8 +144,8 @@ impl Keyspace {
         self.client.put(key, value, options).await
     }
 
-    /// Deletes a key. If the key is in conflict, only the newest sibling written in this zone is deleted, as with
-    /// [`Keyspace::put`].
+    /// Deletes a key. If the key is in conflict, only the newest sibling written in this zone is
+    /// deleted, as with [`Keyspace::put`].
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Written, Error> {
         self.client
             .delete(bytes_of(key), &WriteOptions::default())
@@ -160,11 +164,12 @@ impl Keyspace {
 
     /// Runs `body` in an optimistic transaction and returns its result.
     ///
-    /// The writes are committed atomically, and only if none of the data that the body read has changed. After a conflict, the
-    /// body runs again with a fresh clone of its captured variables.
+    /// The writes are committed atomically, and only if none of the data that the body read has
+    /// changed. After a conflict, the body runs again with a fresh clone of its captured variables.
     ///
-    /// If the body returns an error, the transaction ends without effect. Return [`Error::abort`] to abort on purpose.
-    /// [`Client::txn`] accepts other limits and also returns details of the commit.
+    /// If the body returns an error, the transaction ends without effect. Return [`Error::abort`]
+    /// to abort on purpose. [`Client::txn`] accepts other limits and also returns details of the
+    /// commit.
     ///
     /// ```no_run
     /// # async fn example(shop: meridian_client::Keyspace, order: String) -> Result<(), meridian_client::Error> {
@@ -193,7 +198,8 @@ impl Keyspace {
         self.client.view().await
     }
 
-    /// Acquires a [`Lease`], a distributed lock with a TTL. It is renewed in the background until it is ended, dropped or lost.
+    /// Acquires a [`Lease`], a distributed lock with a TTL. It is renewed in the background until
+    /// it is ended, dropped or lost.
     pub fn lease<N: AsRef<[u8]>>(
         &self,
         name: N,
@@ -204,14 +210,16 @@ impl Keyspace {
 
     /// Returns a stream of all future changes to keys that start with `prefix`.
     ///
-    /// The stream resumes automatically after node failures, broken connections and outages of the client's zone.
+    /// The stream resumes automatically after node failures, broken connections and outages of the
+    /// client's zone.
     pub fn watch(&self, prefix: impl AsRef<[u8]>) -> Changes {
         self.client
             .watch(WatchQuery::prefix(bytes_of(prefix)))
             .events()
     }
 
-    /// Returns a stream of all current entries whose keys start with `prefix`, followed by all later changes, without a gap.
+    /// Returns a stream of all current entries whose keys start with `prefix`, followed by all
+    /// later changes, without a gap.
     ///
     /// Use it to maintain a local copy or to feed a queue.
     ///
@@ -221,8 +229,8 @@ impl Keyspace {
     /// use meridian_client::Followed;
     ///
     /// let mut prices = BTreeMap::new();
-    /// let mut shown = shop.follow("price/");
-    /// while let Some(next) = shown.next().await {
+    /// let mut items = shop.follow("price/");
+    /// while let Some(next) = items.next().await {
     ///     match next? {
     ///         Followed::Entry(entry) => { prices.insert(entry.key.clone(), entry.value().cloned()); }
     ///         Followed::Change(change) => { prices.insert(change.key, change.value); }

@@ -1,4 +1,5 @@
-//! The async Rust client for Meridian, a geo-replicated key-value store. It requires a Tokio runtime.
+//! The async Rust client for Meridian, a geo-replicated key-value store. It requires a Tokio
+//! runtime.
 //!
 //! ```no_run
 //! use meridian_client::{Client, Error};
@@ -35,30 +36,35 @@
 //!
 //! # Terms
 //!
-//! * A *zone* is a failure domain, such as a data center or region. Each client prefers the nodes of one zone.
+//! * A *zone* is a failure domain, such as a data center or region. Each client prefers the nodes
+//!   of one zone.
 //! * A *keyspace* is a named set of keys with one replication mode: `async`, `sync` or `snapshot`.
-//! * *Siblings* are concurrent versions of a key. A read returns all of them, and the key is *in conflict* until a write replaces
-//!   them.
-//! * A causal [`Context`] identifies the versions that a read returned, so that a write can replace exactly those.
+//! * *Siblings* are concurrent versions of a key. A read returns all of them, and the key is *in
+//!   conflict* until a write replaces them.
+//! * A causal [`Context`] identifies the versions that a read returned, so that a write can replace
+//!   exactly those.
 //! * An *op id* ([`OpId`]) is the idempotency key of a write.
 //!
 //! # Routing and retries
 //!
-//! A [`Client`] discovers the cluster from any endpoint and keeps one multiplexed gRPC stream per node. It sends each operation
-//! to the leader of the key's shard in the client's zone. After a failure it retries until the deadline, first at other nodes of
-//! that zone and then in other zones.
+//! A [`Client`] discovers the cluster from any endpoint and keeps one multiplexed gRPC stream per
+//! node. It sends each operation to the leader of the key's shard in the client's zone. After a
+//! failure it retries until the deadline, first at other nodes of that zone and then in other
+//! zones.
 //!
-//! A client is cheap to clone, and hundreds of operations can be in flight concurrently. It does not cache values unless you
-//! create a [`Cache`], does not resolve conflicts, and does not read environment variables.
+//! A client is cheap to clone, and hundreds of operations can be in flight concurrently. It does
+//! not cache values unless you create a [`Cache`], does not resolve conflicts, and does not read
+//! environment variables.
 //!
 //! * Every call has a deadline, and all queues and retries are bounded.
-//! * All attempts of a write use the same op id, so the write takes effect at most once within a zone.
-//! * Only reads, unconditional writes and [updates](Keyspace::update) fail over to another zone, and only if the client's zone
-//!   cannot serve them.
+//! * All attempts of a write use the same op id, so the write takes effect at most once within a
+//!   zone.
+//! * Only reads, unconditional writes and [updates](Keyspace::update) fail over to another zone,
+//!   and only if the client's zone cannot serve them.
 //! * An error reports [`Effect::None`] only if *no* attempt of the operation can have taken effect.
 //!
-//! To read the source, start with `execute` (the retry loop), then `routes` (node selection), `link` (the stream), `place`
-//! (connections), `transaction` and `watch`.
+//! To read the source, start with `retry_loop`, then `routes` (node selection), `link` (the
+//! stream), `node_address` (connections), `transaction` and `watch`.
 
 mod admin;
 mod builder;

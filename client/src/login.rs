@@ -27,7 +27,7 @@ impl Login {
         let coded = STANDARD.encode(format!("{name}:{password}"));
         let value = format!("Basic {coded}").parse::<MetadataValue<Ascii>>();
         let mut value = value.map_err(|error| Error::invalid(error.to_string()))?;
-        // So it stands in no message that shows a request.
+        // Keep the credentials out of the `Debug` output of a request.
         value.set_sensitive(true);
         Ok(Self(Some(value)))
     }

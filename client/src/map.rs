@@ -37,7 +37,8 @@ impl Fields {
         self.with(name, Change::Put(bytes_of(value)))
     }
 
-    /// Sets a field that does not exist yet. If it exists, the whole write fails with `VERSION_MISMATCH` and has no effect.
+    /// Sets a field that does not exist yet. If it exists, the whole write fails with
+    /// `VERSION_MISMATCH` and has no effect.
     pub fn put_if_absent(self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         self.with(name, Change::PutIfAbsent(bytes_of(value)))
     }
@@ -52,8 +53,8 @@ impl Fields {
         self.with(name, Change::Add(by))
     }
 
-    /// Sets the expiry time of the map, in milliseconds since the Unix epoch. It takes precedence over the TTL in the write
-    /// options.
+    /// Sets the expiry time of the map, in milliseconds since the Unix epoch. It takes precedence
+    /// over the TTL in the write options.
     pub const fn until(mut self, expires_at_ms: Option<u64>) -> Self {
         self.expires_at_ms = expires_at_ms;
         self
@@ -85,19 +86,23 @@ impl<N: AsRef<[u8]>, V: AsRef<[u8]>> FromIterator<(N, V)> for Fields {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FieldsChanged {
-    /// The new value of the counter field if the changes include an add, otherwise the number of fields created or deleted.
+    /// The new value of the counter field if the changes include an add, otherwise the number of
+    /// fields created or deleted.
     ///
-    /// With several adds, it is the value of the field whose name sorts last. The value is the one known in the executing zone.
+    /// With several adds, it is the value of the field whose name sorts last. The value is the one
+    /// known in the executing zone.
     pub number: i64,
     /// The acknowledgement of the write.
     pub written: Written,
 }
 
 impl Client {
-    /// Changes fields of a map atomically. An absent key becomes a map, and a key with a plain value fails with `WRONG_TYPE`.
+    /// Changes fields of a map atomically. An absent key becomes a map, and a key with a plain
+    /// value fails with `WRONG_TYPE`.
     ///
-    /// If `options` has a TTL, it replaces the map's TTL; otherwise the map keeps its TTL. With an intent other than the default,
-    /// the data that a put with that intent would replace is deleted first.
+    /// If `options` has a TTL, it replaces the map's TTL; otherwise the map keeps its TTL. With an
+    /// intent other than the default, the data that a put with that intent would replace is deleted
+    /// first.
     ///
     /// This write never fails over to another zone.
     pub fn change_fields<K: AsRef<[u8]>>(
@@ -151,8 +156,8 @@ impl Client {
 impl Keyspace {
     /// Changes fields of a map atomically; see [`Client::change_fields`].
     ///
-    /// Returns the new value of the counter field if the changes include an add, otherwise the number of fields created or
-    /// deleted.
+    /// Returns the new value of the counter field if the changes include an add, otherwise the
+    /// number of fields created or deleted.
     ///
     /// ```no_run
     /// # use meridian_client::Fields;
@@ -170,8 +175,8 @@ impl Keyspace {
         Ok(changed.await?.number)
     }
 
-    /// Reads all fields of a map. The result is empty if the key is absent. Fails with `WRONG_TYPE` if the key holds a plain
-    /// value.
+    /// Reads all fields of a map. The result is empty if the key is absent. Fails with `WRONG_TYPE`
+    /// if the key holds a plain value.
     pub async fn fields(&self, key: impl AsRef<[u8]>) -> Result<BTreeMap<Bytes, Bytes>, Error> {
         let entry = self.get(key).await?;
         Ok(entry

@@ -11,17 +11,19 @@ use crate::lease::LeaseRef;
 /// The consistency level of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadLevel {
-    /// Uses the keyspace's default read level, which is linearizable unless an operator has changed it.
+    /// Uses the keyspace's default read level, which is linearizable unless an operator has changed
+    /// it.
     #[default]
     OfKeyspace,
-    /// Returns the latest committed value: of the zone in an `async` keyspace, and of the whole cluster in a `sync` keyspace.
+    /// Returns the latest committed value: of the zone in an `async` keyspace, and of the whole
+    /// cluster in a `sync` keyspace.
     Linearizable,
     /// Returns the value on the nearest replica, which may be stale.
     Eventual,
     /// Returns data that is at least as new as everything the session has read or written.
     Session,
-    /// Returns data that includes every write acknowledged, in any zone, more than this duration ago. Otherwise fails with
-    /// `STALE`.
+    /// Returns data that includes every write acknowledged, in any zone, more than this duration
+    /// ago. Otherwise fails with `STALE`.
     Bounded(Duration),
     /// Reads the key in this many zones and merges the results. Scans do not support this level.
     Zones(u32),
@@ -56,19 +58,21 @@ impl ReadLevel {
             Ok(Kind::Session) => Self::Session,
             Ok(Kind::Bounded) => Self::Bounded(Duration::from_millis(level.max_age_ms)),
             Ok(Kind::Zones) => Self::Zones(level.zones),
-            // A level that only newer nodes know is taken for the one that promises least.
+            // A level that only newer nodes support is treated as the weakest level.
             Ok(Kind::Eventual) | Err(_) => Self::Eventual,
         }
     }
 }
 
-/// The behavior of a read at [`ReadLevel::Session`] when the replica has not yet received all writes that the session has seen.
+/// The behavior of a read at [`ReadLevel::Session`] when the replica has not yet received all
+/// writes that the session has seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnBehind {
     /// Waits for the replica to catch up, at most until the deadline.
     #[default]
     Wait,
-    /// Retries at a node that is further ahead, which may be in another zone if the client is allowed to leave its zone.
+    /// Retries at a node that is further ahead, which may be in another zone if the client is
+    /// allowed to leave its zone.
     Redirect,
     /// Fails immediately with `STALE`.
     Fail,
@@ -77,7 +81,8 @@ pub enum OnBehind {
 /// The number of zones in which a write must be durable before it is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WriteLevel {
-    /// Requires only the durability of the keyspace's mode: one zone, or at least two in a `sync` keyspace.
+    /// Requires only the durability of the keyspace's mode: one zone, or at least two in a `sync`
+    /// keyspace.
     #[default]
     Zone,
     /// Requires the write to be durable in this many zones.
@@ -108,7 +113,7 @@ impl WriteLevel {
         match Kind::try_from(level.kind) {
             Ok(Kind::Zones) => Self::Zones(level.zones),
             Ok(Kind::All) => Self::All,
-            // As above.
+            // A level that only newer nodes support is treated as the weakest level.
             Ok(Kind::Zone) | Err(_) => Self::Zone,
         }
     }
@@ -119,10 +124,12 @@ impl WriteLevel {
 /// A write whose condition is not met fails with `VERSION_MISMATCH`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Intent {
-    /// Replaces the current version. If the key is in conflict, replaces only the newest sibling written in the same zone.
+    /// Replaces the current version. If the key is in conflict, replaces only the newest sibling
+    /// written in the same zone.
     #[default]
     Blind,
-    /// Replaces exactly the versions that the context covers. Any other versions remain as siblings.
+    /// Replaces exactly the versions that the context covers. Any other versions remain as
+    /// siblings.
     Context(Context),
     /// Replaces all versions of the key that the zone has.
     Overwrite,
@@ -130,7 +137,8 @@ pub enum Intent {
     IfAbsent,
     /// Writes only if the context covers all current versions of the key, and replaces them.
     IfContext(Context),
-    /// Writes only if the key has exactly one version and that version has this value (compare-and-swap).
+    /// Writes only if the key has exactly one version and that version has this value
+    /// (compare-and-swap).
     IfValue(Bytes),
 }
 
@@ -175,9 +183,11 @@ impl Intent {
 pub struct ReadOptions {
     /// The consistency level of the read.
     pub level: ReadLevel,
-    /// The session token that the read must respect. The token in the result covers both this token and the read.
+    /// The session token that the read must respect. The token in the result covers both this token
+    /// and the read.
     pub session: SessionToken,
-    /// The behavior when the replica is behind the session. It applies only to [`ReadLevel::Session`].
+    /// The behavior when the replica is behind the session. It applies only to
+    /// [`ReadLevel::Session`].
     pub on_behind: OnBehind,
 }
 

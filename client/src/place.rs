@@ -69,12 +69,14 @@ impl Wire {
         Self { login, ..self }
     }
 
-    /// Restricts all channels, including existing ones, to the cluster of this server. Only the first call has an effect.
+    /// Restricts all channels, including existing ones, to the cluster that `server` belongs to.
+    /// Only the first call has an effect.
     pub(crate) fn pin_cluster(&self, server: Identity) {
         self.cluster.get_or_init(|| server);
     }
 
-    /// Returns whether a connection can serve any node name. With TLS it cannot, because the TLS handshake checks the name.
+    /// Returns whether connections use plain text. Only a plain-text connection can be shared
+    /// between node names, because the TLS handshake checks the name.
     pub(crate) const fn is_plain(&self) -> bool {
         self.keeper.is_none()
     }
@@ -84,7 +86,7 @@ impl Wire {
         Ok(self.channel_over(self.dialer(place)?, place))
     }
 
-    /// Returns a channel to `place` that uses the connections of `dialer`.
+    /// Returns a channel to `address` that uses the connections of `dialer`.
     pub(crate) fn channel_over(&self, dialer: Arc<Dialer>, place: &Place) -> Channel {
         self.login.over(VerifiedChannel {
             dialer,
@@ -130,7 +132,8 @@ mod tests {
     use crate::error::Effect;
     use crate::reason;
 
-    /// Returns an address that never accepts a connection, like a machine that is off, by filling a listener's accept queue.
+    /// Returns an address that never accepts a connection, like that of a powered-off machine, by
+    /// filling a listener's accept queue.
     async fn silent() -> (String, impl Sized) {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();

@@ -1,7 +1,7 @@
 //! The stable error reasons that [`Error::reason`](crate::Error::reason) returns.
 //!
-//! `docs/reference/errors.md` lists the effect of each error and whether it can be retried. Nodes of later releases may return
-//! reasons that are not listed here.
+//! `docs/reference/errors.md` lists the effect of each error and whether it can be retried. Nodes
+//! of later releases may return reasons that are not listed here.
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident,)*) => {
@@ -26,13 +26,15 @@ reasons! {
     BAD_POLICY,
     /// The request names a shard that the keyspace does not have.
     BAD_SHARD,
-    /// A causal context, session token or other token is malformed, or was issued for another cluster, keyspace or key.
+    /// A causal context, session token or other token is malformed, or was issued for another
+    /// cluster, keyspace or key.
     BAD_TOKEN,
     /// The batch contains more operations than a node accepts.
     BATCH_TOO_LARGE,
     /// The call requires a client certificate, and none was presented.
     CERTIFICATE_REQUIRED,
-    /// The zone no longer retains all changes after the revision from which the watch was to resume.
+    /// The zone no longer retains all changes after the revision from which the watch was to
+    /// resume.
     COMPACTED,
     /// The transaction conflicted with another transaction, or data that it read has changed.
     CONFLICT,
@@ -48,7 +50,8 @@ reasons! {
     DRAINING,
     /// The node was started without fault injection.
     FAULTS_DISABLED,
-    /// The node does not support the [`Intent`](crate::Intent) of the write, because it is older than the client.
+    /// The node does not support the [`Intent`](crate::Intent) of the write, because it is older
+    /// than the client.
     INTENT_UNSUPPORTED,
     /// An internal error occurred in the node.
     INTERNAL,
@@ -74,19 +77,23 @@ reasons! {
     LEASE_NOT_FOUND,
     /// The write was applied, but did not reach the requested number of zones before the deadline.
     LEVEL_NOT_REACHED,
-    /// The keyspace's mode or this type of request does not support the requested read or write level.
+    /// The keyspace's mode or this type of request does not support the requested read or write
+    /// level.
     LEVEL_UNSUPPORTED,
     /// The user name or password is wrong.
     LOGIN_FAILED,
     /// The node does not support the requested replication mode.
     MODE_UNSUPPORTED,
-    /// The request, such as finishing an upgrade, needs all nodes to run the new release, but some are older or not connected.
+    /// The request, such as finishing an upgrade, needs all nodes to run the new release, but some
+    /// are older or not connected.
     NODES_BEHIND,
     /// The node has not joined the cluster yet, or was started with an outdated data directory.
     NOT_ADMITTED,
-    /// The key cannot be used as a counter, because its value is not an integer or it has conflicting versions.
+    /// The key cannot be used as a counter, because its value is not an integer or it has
+    /// conflicting versions.
     NOT_A_NUMBER,
-    /// This zone has only a read-only mirror of the keyspace. The request must go to the keyspace's home zone.
+    /// This zone has only a read-only mirror of the keyspace. The request must go to the keyspace's
+    /// home zone.
     NOT_HOME_ZONE,
     /// Another node is the leader of the shard, or no leader is known.
     NOT_LEADER,
@@ -104,11 +111,14 @@ reasons! {
     OVERLOADED,
     /// The user or certificate lacks a permission that the request requires.
     PERMISSION_DENIED,
-    /// The node's storage engine failed a write, or a log entry could not be applied. The node stops.
+    /// The node's storage engine failed a write, or a log entry could not be applied. The node
+    /// stops.
     POISONED,
-    /// The shard was started from an outdated copy of its data, and rejects the request until it has recovered.
+    /// The shard was started from an outdated copy of its data, and rejects the request until it
+    /// has recovered.
     QUARANTINED,
-    /// Replication lag exceeds the keyspace's `--max-lag`, or parallel reads have reached the node's bandwidth limit.
+    /// Replication lag exceeds the keyspace's `--max-lag`, or parallel reads have reached the
+    /// node's bandwidth limit.
     RATE_LIMITED,
     /// The session has seen writes that were permanently lost with a zone.
     SESSION_LOST,
@@ -118,7 +128,8 @@ reasons! {
     TLS_REQUIRED,
     /// A size limit was exceeded, such as the maximum size of a map. The message names the limit.
     TOO_LARGE,
-    /// The key has reached the limit on the number or total size of its siblings. Resolve the conflict first.
+    /// The key has reached the limit on the number or total size of its siblings. Resolve the
+    /// conflict first.
     TOO_MANY_SIBLINGS,
     /// The keys and values of the transaction exceed the size limit.
     TRANSACTION_TOO_LARGE,
@@ -138,16 +149,18 @@ reasons! {
     VALUE_TOO_LARGE,
     /// The condition of the write was not met.
     VERSION_MISMATCH,
-    /// The snapshot of a [`View`](crate::View) or a parallel read is no longer available. Data already read from it remains
-    /// valid.
+    /// The snapshot of a [`View`](crate::View) or a parallel read is no longer available. Data
+    /// already read from it remains valid.
     VIEW_LOST,
-    /// The node does not support the data selection of a backup request, because it is older than the backup tool.
+    /// The node does not support the data selection of a backup request, because it is older than
+    /// the backup tool.
     WANT_UNSUPPORTED,
     /// The node closed the watch because the client consumed events too slowly.
     WATCH_TOO_SLOW,
     /// A counter operation was used on a map, or a map operation on a plain value.
     WRONG_TYPE,
-    /// Fewer zones are reachable than the read level, the write level or the keyspace's `--ack all` setting requires.
+    /// Fewer zones are reachable than the read level, the write level or the keyspace's `--ack all`
+    /// setting requires.
     ZONES_SHORT,
     /// The zone does not exist.
     ZONE_NOT_FOUND,

@@ -66,18 +66,22 @@ impl ZoneMirrored {
     }
 }
 
-/// One version of a key. A key has several siblings after concurrent writes, where neither writer had seen the other's value.
+/// One version of a key. A key has several siblings after concurrent writes, where neither writer
+/// had seen the other's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sibling {
     /// The value, which is empty for a tombstone.
     pub value: Bytes,
     /// Whether this version is a tombstone: a delete that is concurrent with another version.
     pub deleted: bool,
-    /// The unique id (dot) of the write that created this version, such as `us-east.94b1b405216a:2`.
+    /// The unique id (dot) of the write that created this version, such as
+    /// `us-east.94b1b405216a:2`.
     pub dot: String,
-    /// The ids of all writes that are merged into this version, or an empty list if there is only one.
+    /// The ids of all writes that are merged into this version, or an empty list if there is only
+    /// one.
     ///
-    /// Writes are merged when a retried write was applied in two zones, or when concurrent writes stored the same value.
+    /// Writes are merged when a retried write was applied in two zones, or when concurrent writes
+    /// stored the same value.
     pub dots: Vec<String>,
     /// The zone in which the version was written.
     pub zone: String,
@@ -122,15 +126,18 @@ pub struct Versions {
     pub level: ReadLevel,
     /// The node that served the read.
     pub served_by: ServedBy,
-    /// An upper bound on staleness: the result includes every write acknowledged longer ago than this. `None` if unknown.
+    /// An upper bound on staleness: the result includes every write acknowledged longer ago than
+    /// this. `None` if unknown.
     ///
-    /// For a linearizable read the bound covers the writes of the serving zone. For other levels it covers all zones.
+    /// For a linearizable read the bound covers the writes of the serving zone. For other levels it
+    /// covers all zones.
     pub staleness: Option<Duration>,
     /// The zones that responded. It is set only for reads at [`ReadLevel::Zones`].
     pub zones: Vec<String>,
     /// The snapshot that the read was served from, if a mirror of a `snapshot` keyspace served it.
     pub mirror: Option<Box<MirrorStamp>>,
-    /// The snapshot used by each mirror among `zones`. It is set only for reads at [`ReadLevel::Zones`].
+    /// The snapshot used by each mirror among `zones`. It is set only for reads at
+    /// [`ReadLevel::Zones`].
     pub mirrors: Vec<ZoneMirrored>,
     /// The session token to send with the next request of the session.
     pub session: SessionToken,
@@ -180,15 +187,18 @@ fn staleness(ms: u64, unknown: bool) -> Option<Duration> {
 pub struct Receipt {
     /// The unique id (dot) of the write, such as `us-east.94b1b405216a:2`.
     pub dot: String,
-    /// The replication mode of the keyspace at the time of the write: `async`, `sync` or `snapshot`.
+    /// The replication mode of the keyspace at the time of the write: `async`, `sync` or
+    /// `snapshot`.
     pub mode: String,
     /// The write level that was reached.
     pub level: WriteLevel,
     /// The zones in which the write is durable.
     pub zones: Vec<String>,
-    /// Whether a keyspace with `--ack all` accepted the write with only a majority, because zones were unavailable.
+    /// Whether a keyspace with `--ack all` accepted the write with only a majority, because zones
+    /// were unavailable.
     pub degraded: bool,
-    /// The version of the keyspace's settings at the time of the write. Each `kv keyspace alter` increases it.
+    /// The version of the keyspace's settings at the time of the write. Each `kv keyspace alter`
+    /// increases it.
     pub epoch: u64,
     /// The op id of the write.
     pub op_id: Option<OpId>,
@@ -215,7 +225,8 @@ pub struct Written {
     pub key: Bytes,
     /// The acknowledgement of the write.
     pub receipt: Receipt,
-    /// A causal context that covers the new version and the versions it replaced. Pass it to a later write to replace this one.
+    /// A causal context that covers the new version and the versions it replaced. Pass it to a
+    /// later write to replace this one.
     pub context: Context,
     /// The session token to send with the next request of the session.
     pub session: SessionToken,

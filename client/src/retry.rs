@@ -1,4 +1,5 @@
-//! Retry timing: exponential backoff with jitter, and a budget that limits retries to a fraction of all requests.
+//! Retry timing: exponential backoff with jitter, and a budget that limits retries to a fraction of
+//! all requests.
 //!
 //! This module does no I/O. Randomness and elapsed time are arguments.
 
@@ -8,24 +9,26 @@ use std::time::Duration;
 const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Maximum number of attempts for an administrative call, and for a watch whose errors may be permanent.
+/// Maximum number of attempts for an administrative call, and for a watch whose errors may be
+/// permanent.
 pub(crate) const ATTEMPTS_MAX: u32 = 24;
 
 /// Minimum timeout of one attempt, unless less time is left before the deadline.
 const ATTEMPT_MIN: Duration = Duration::from_millis(250);
 
-/// Returns the delay after a node rejected a request with the retry delay `asked_for`.
+/// Returns the delay before a retry, after a node rejected a request and suggested the delay
+/// `retry_after`.
 ///
-/// The delay grows with `waited`, the time already spent on the operation, up to `ATTEMPT_MIN`. During a long outage the client
-/// thus retries less often, but still notices the recovery quickly. If the delay would pass the deadline, the caller does not
-/// retry.
+/// The delay grows with `waited`, the time already spent on the operation, up to `ATTEMPT_MIN`.
+/// During a long outage the client thus retries less often, but still notices the recovery quickly.
+/// If the delay would pass the deadline, the caller does not retry.
 pub(crate) fn wait_after_refusal(asked_for: Duration, waited: Duration) -> Duration {
     asked_for.max((waited / 8).min(ATTEMPT_MIN))
 }
 
 /// Returns the delay before retry number `retry`, counted from 1.
 ///
-/// `chance`, between 0 and 1, scales the delay to between 50% and 100% of the exponential backoff.
+/// `jitter`, between 0 and 1, scales the delay to between 50% and 100% of the exponential backoff.
 pub(crate) fn backoff(retry: u32, chance: f64) -> Duration {
     let doublings = retry.saturating_sub(1).min(16);
     let full = BACKOFF_FIRST
@@ -34,21 +37,25 @@ pub(crate) fn backoff(retry: u32, chance: f64) -> Duration {
     full.mul_f64(0.5 + 0.5 * chance.clamp(0.0, 1.0))
 }
 
-/// Returns the timeout of one attempt: half of the remaining time, so that another node can be tried if this one hangs.
+/// Returns the timeout of one attempt: half of the remaining time, so that another node can be
+/// tried if this one hangs.
 pub(crate) fn attempt_time(left: Duration) -> Duration {
     (left / 2).max(ATTEMPT_MIN).min(left)
 }
 
-/// A token bucket that limits retries. A retry takes one token, and a success returns a fifth of a token.
+/// A token bucket that limits retries. A retry takes one token, and a success returns a fifth of a
+/// token.
 ///
-/// A failing cluster receives a burst of at most [`Budget::FULL`] retries, and then one retry per five successes.
+/// A failing cluster receives a burst of at most [`RetryBudget::CAPACITY`] retries, and then one
+/// retry per five successes.
 #[derive(Debug)]
 pub(crate) struct Budget {
     fifths: AtomicI64,
 }
 
 impl Budget {
-    /// Capacity of the bucket. It allows all operations in flight to be retried a few times, as during a leader change.
+    /// Capacity of the bucket. It allows all operations in flight to be retried a few times, as
+    /// during a leader change.
     pub(crate) const FULL: i64 = 8_192;
 
     pub(crate) const fn new() -> Self {

@@ -1,7 +1,8 @@
-//! The routing table: the last known topology and the presumed shard leaders in the client's zone.
+//! The routing table: the last known topology and the presumed shard leaders in the client's zone
+//! (the local zone).
 //!
-//! In this crate's internals, the "home zone" is the client's zone. Leader hints may be out of date at any time. This is safe,
-//! because nodes forward requests to the leader and responses correct the hints.
+//! Leader hints may be out of date at any time. This is safe, because nodes forward requests to the
+//! leader and responses correct the hints.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,9 +31,10 @@ pub(crate) struct RouteNode {
 
 struct KeyspaceRoutes {
     shards: u32,
-    /// Whether each shard is one Raft group across zones. If so, no node of a partitioned zone can reach a quorum.
+    /// Whether each shard is one Raft group across zones. If so, no node of a partitioned zone can
+    /// reach a quorum.
     spans_zones: bool,
-    /// For each shard, the index of its leader in `Routes::nodes`, or [`NOBODY`].
+    /// For each shard, the index of its leader in `Routes::nodes`, or [`UNKNOWN_LEADER`].
     leaders: Vec<AtomicUsize>,
 }
 
@@ -57,8 +59,8 @@ pub(crate) enum Reach {
 }
 
 impl Routes {
-    /// Builds the routing table, and fails if `wanted_zone` does not exist. `link_to` must return the same link for the same
-    /// address.
+    /// Builds the routing table, and fails if `requested_zone` does not exist. `link_to` must
+    /// return the same link for the same address.
     pub(crate) fn new(
         topology: &TopologyResponse,
         wanted_zone: Option<&str>,
@@ -71,7 +73,8 @@ impl Routes {
         Self::with_home(topology, home, link_to)
     }
 
-    /// Like [`new`](Self::new), but the home zone need not exist.
+    /// Builds the routing table like [`new`](Self::new), but does not require `local_zone` to
+    /// exist.
     pub(crate) fn with_home(
         topology: &TopologyResponse,
         home: &str,
@@ -153,9 +156,10 @@ impl Routes {
         (leader < self.home_nodes).then_some(leader)
     }
 
-    /// Returns the node to try first, which is the presumed leader unless it failed recently, or `None` if no node is eligible.
+    /// Returns the node to try first, or `None` if no node is eligible. This is the presumed
+    /// leader, unless the leader failed recently.
     ///
-    /// If the leader is unknown, `spread` rotates the choice among the zone's nodes.
+    /// If the leader is unknown, `rotation` selects among the zone's nodes round-robin.
     pub(crate) fn first(
         &self,
         keyspace: &str,
@@ -178,8 +182,8 @@ impl Routes {
 
     /// Returns all eligible nodes in order of preference.
     ///
-    /// The leader comes first, then the other nodes of the client's zone. With [`Reach::Anywhere`], the nodes of other zones
-    /// follow, except witnesses.
+    /// The leader comes first, then the other nodes of the client's zone. With
+    /// [`RoutingScope::AnyZone`], the nodes of other zones follow, except witnesses.
     pub(crate) fn order(
         &self,
         keyspace: &str,
@@ -208,7 +212,7 @@ impl Routes {
     }
 }
 
-/// Returns whether a zone only votes on the catalog and stores no keys.
+/// Returns whether a zone is a witness, which only votes on the catalog and stores no keys.
 pub(crate) fn is_witness(topology: &TopologyResponse, zone: &str) -> bool {
     topology
         .zones
@@ -216,7 +220,8 @@ pub(crate) fn is_witness(topology: &TopologyResponse, zone: &str) -> bool {
         .any(|known| known.witness && known.name == zone)
 }
 
-/// Returns the responding node's zone or, if that is a witness, the first zone that has nodes and stores keys.
+/// Returns the responding node's zone or, if that is a witness, the first zone that has nodes and
+/// stores keys.
 fn default_zone(topology: &TopologyResponse) -> &str {
     if !is_witness(topology, &topology.zone) {
         return &topology.zone;
@@ -250,7 +255,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns a topology from node b1, with nodes a1 and a2 in zone a and b1 and b2 in zone b. Nodes a2 and b2 lead shard 0.
+    /// Returns a topology from node b1, with nodes a1 and a2 in zone a and b1 and b2 in zone b.
+    /// Nodes a2 and b2 lead shard 0.
     fn topology() -> TopologyResponse {
         let node = |id, name: &str| Node {
             id,

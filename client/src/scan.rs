@@ -13,8 +13,8 @@ use crate::streams::Entries;
 
 /// A paginated scan of a key range, returned by [`Client::scan`].
 ///
-/// At the default read level, each page is linearizable per shard, but the scan as a whole is not a snapshot. All pages come from
-/// the zone that served the first page.
+/// At the default read level, each page is linearizable per shard, but the scan as a whole is not a
+/// snapshot. All pages come from the zone that served the first page.
 pub struct Scan {
     client: Client,
     query: ScanQuery,
@@ -28,7 +28,8 @@ pub struct Scan {
 }
 
 impl Client {
-    /// Creates a scan that reads keys in order, one page at a time. No request is sent until the first page is fetched.
+    /// Creates a scan that reads keys in order, one page at a time. No request is sent until the
+    /// first page is fetched.
     pub fn scan(&self, query: ScanQuery) -> Scan {
         Scan::new(self.clone(), query)
     }
@@ -70,7 +71,8 @@ impl Scan {
         &self.session
     }
 
-    /// Fetches the next page, or returns `None` after the last page. After an error, call it again to retry the same page.
+    /// Fetches the next page, or returns `None` after the last page. After an error, call it again
+    /// to retry the same page.
     pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
         let entries = self.next_entries().await?;
         Ok(entries.map(|entries| Page {
@@ -102,12 +104,14 @@ impl Scan {
         Ok(Some(entries))
     }
 
-    /// Converts the scan into a stream of entries that fetches pages on demand. The stream ends after the first error.
+    /// Converts the scan into a stream of entries that fetches pages on demand. The stream ends
+    /// after the first error.
     pub fn entries(self) -> impl Stream<Item = Result<Versions, Error>> + Send + Unpin {
         self.into_entries().map_ok(Versions::from)
     }
 
-    /// Converts the scan into a stream like [`Scan::entries`], but includes expiry times and map fields.
+    /// Converts the scan into a stream like [`Scan::entries`], but includes expiry times and map
+    /// fields.
     pub fn into_entries(self) -> Entries {
         let nothing = Vec::new().into_iter();
         Entries::new(stream::unfold(Some((self, nothing)), |state| async move {

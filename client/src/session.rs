@@ -1,8 +1,9 @@
 //! A session that concurrent tasks can share.
 //!
-//! Session tokens are opaque, so the client cannot merge them. The token in a response covers the token in its request, but the
-//! tokens of concurrent responses do not cover each other. The session therefore keeps all of them and sends them as one bundle
-//! with the next request. The node merges them, and the session drops the tokens that the response covers.
+//! Session tokens are opaque, so the client cannot merge them. The token in a response covers the
+//! token in its request, but the tokens of concurrent responses do not cover each other. The
+//! session therefore keeps all of them and sends them as one bundle with the next request. The node
+//! merges them, and the session drops the tokens that the response covers.
 //!
 //! Invariant: the stored tokens cover every token that any response of the session has returned.
 
@@ -17,8 +18,9 @@ const BUNDLE: u8 = 255;
 
 /// Provides read-your-writes and monotonic reads across zones and processes.
 ///
-/// A session records the versions that it has read and written in one keyspace. Its reads wait until the serving replica has
-/// received those versions. Clones share the same session. Attach it with [`Keyspace::in_session`](crate::Keyspace::in_session).
+/// A session records the versions that it has read and written in one keyspace. Its reads wait
+/// until the serving replica has received those versions. Clones share the same session. Attach it
+/// with [`Keyspace::in_session`](crate::Keyspace::in_session).
 #[derive(Clone, Debug, Default)]
 pub struct Session(Arc<Mutex<Kept>>);
 
@@ -29,11 +31,11 @@ struct Kept {
     next: u64,
 }
 
-/// The session token sent with one request.
+/// The session token to send with one request. It may be a bundle of several stored tokens.
 #[derive(Clone, Debug)]
 pub(crate) struct Borne {
     pub(crate) token: SessionToken,
-    /// The response covers all stored tokens with a sequence number below this one.
+    /// The response to the request covers all stored tokens with a sequence number below this one.
     below: u64,
 }
 
@@ -50,7 +52,8 @@ impl Session {
         Self::default()
     }
 
-    /// Creates a session that continues from the token of another session, which may come from another process or zone.
+    /// Creates a session that continues from the token of another session, which may come from
+    /// another process or zone.
     pub fn from_token(token: SessionToken) -> Self {
         let session = Self::new();
         session.add(token.as_bytes());
@@ -75,7 +78,8 @@ impl Session {
         }
     }
 
-    /// Stores the token from a response, and drops the stored tokens that were sent with its request.
+    /// Stores the token from a response, and drops the stored tokens that were sent with its
+    /// request.
     pub(crate) fn brought(&self, borne: &Borne, token: &SessionToken) {
         if token.is_empty() {
             return;

@@ -53,7 +53,8 @@ streams! {
     /// Returns the next entry, or `None` after the last one.
     Entry;
 
-    /// A stream of the changes that a watch receives. It resumes after outages, and ends after a permanent error.
+    /// A stream of the changes that a watch receives. It resumes after outages, and ends after a
+    /// permanent error.
     Changes:
     /// Waits for the next change. This method is cancel safe: dropping the future loses no change.
     WatchEvent;

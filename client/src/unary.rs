@@ -1,4 +1,5 @@
-//! Unary gRPC calls that are safe to repeat. They are sent round-robin to the nodes of the client's zone.
+//! Unary gRPC calls that are safe to repeat. They are sent round-robin to the nodes of the client's
+//! zone.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,7 +29,8 @@ impl Attempt {
     }
 }
 
-/// Selects the node for an attempt: the node called `name`, or else round-robin by `turn`. Nodes that failed recently come last.
+/// Selects the node for an attempt: the node called `name`, or else round-robin by `rotation`.
+/// Nodes that failed recently come last.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Whom<'a> {
     pub(crate) name: &'a str,
@@ -64,7 +66,8 @@ where
     answer.map(Response::into_inner)
 }
 
-/// Retries until the call succeeds, fails with a final error, or reaches the deadline. The node called `name` is tried first.
+/// Retries until the call succeeds, fails with a final error, or reaches the deadline. The node
+/// called `name` is tried first.
 pub(crate) async fn until_answered<T, F>(
     inner: &Arc<Inner>,
     mut name: &str,
@@ -90,7 +93,8 @@ where
             Some(asked_for) => wait_after_refusal(asked_for, inner.timeout.saturating_sub(left())),
             None => backoff(attempts, rand::random()),
         };
-        // Another node would only pass it on to the one that has no room for it.
+        // `RATE_LIMITED` is final, because any other node would only forward the request to the
+        // node that has no capacity for it.
         let is_final = !error.is_retryable() || error.reason() == crate::reason::RATE_LIMITED;
         if is_final || wait >= left() || !inner.budget.try_retry() {
             return Err(failures.finish(error));

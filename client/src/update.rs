@@ -1,16 +1,19 @@
 //! Read-modify-write of one key, atomic within the zone that accepts the write.
 //!
-//! Although its write is conditional, an update fails over to another zone like a read or a plain write (invariant 17 in
-//! `docs/internals/invariants.md`). This is safe for three reasons:
+//! Although its write is conditional, an update fails over to another zone like a read or a plain
+//! write (invariant 17 in `docs/internals/invariants.md`). This is safe for three reasons:
 //!
-//! * No unread version is replaced. The write succeeds only if its causal context covers all versions of the key, and a context
-//!   has the same meaning in every zone.
-//! * No write is applied twice. All attempts carry the same op id and value. A zone that already has the write returns its
-//!   receipt, and if two zones apply it independently, replication merges them into one version.
-//! * The closure never runs on its own result. After an attempt without a response, a rejection ends the update with
-//!   `OUTCOME_UNKNOWN`. Running `change` again could read the value that this attempt wrote and modify it a second time.
+//! * No unread version is replaced. The write succeeds only if its causal context covers all
+//!   versions of the key, and a context has the same meaning in every zone.
+//! * No write is applied twice. All attempts carry the same op id and value. A zone that already
+//!   has the write returns its receipt, and if two zones apply it independently, replication merges
+//!   them into one version.
+//! * The closure never runs on its own result. After an attempt without a response, a rejection
+//!   ends the update with `OUTCOME_UNKNOWN`. Running `change` again could read the value that this
+//!   attempt wrote and modify it a second time.
 //!
-//! As with any write to an `async` keyspace, unreplicated writes of the unavailable zone later become siblings.
+//! As with any write to an `async` keyspace, unreplicated writes of the unavailable zone later
+//! become siblings.
 
 use std::time::Instant;
 
@@ -27,11 +30,13 @@ use crate::results::Written;
 use crate::retry::backoff;
 
 impl Keyspace {
-    /// Reads a key, passes it to `change`, and writes the result. Use it for keys that other clients may write concurrently.
+    /// Reads a key, passes it to `change`, and writes the result. Use it for keys that other
+    /// clients may write concurrently.
     ///
-    /// `change` receives all siblings, and its result replaces them. If another write reaches the zone first, the key is read
-    /// again and `change` is called again, until the client's timeout. Because the closure can run several times, it must borrow
-    /// or clone its captured values (`|_| &name`). A concurrent write in another zone becomes a sibling, which the next update
+    /// `change` receives all siblings, and its result replaces them. If another write reaches the
+    /// zone first, the key is read again and `change` is called again, until the client's timeout.
+    /// Because the closure can run several times, it must borrow or clone its captured values
+    /// (`|_| &name`). A concurrent write in another zone becomes a sibling, which the next update
     /// receives.
     ///
     /// Returns `None` if `change` returned [`Change::Keep`].
@@ -40,7 +45,7 @@ impl Keyspace {
     /// # async fn example(carts: meridian_client::Keyspace) -> Result<(), meridian_client::Error> {
     /// use std::collections::BTreeSet;
     ///
-    /// // Siblings are carts that were filled apart: together they hold what either holds.
+    /// // Siblings are carts that were filled concurrently. Merge them by taking the union.
     /// carts.update("cart/7", |entry| {
     ///     let items = entry.values().flat_map(|cart| cart.split(|byte| *byte == b'\n'));
     ///     let mut items: BTreeSet<&[u8]> = items.collect();
@@ -71,7 +76,8 @@ impl Keyspace {
                 return Err(error);
             }
             sleep(wait).await;
-            // Whatever the level of the keyspace: an old answer would meet the same refusal.
+            // Retry with a linearizable read, regardless of the keyspace's read level. A stale read
+            // would cause the same version mismatch again.
             read.level = ReadLevel::Linearizable;
         }
     }

@@ -1,4 +1,5 @@
-//! What is amiss with those who answer.
+//! Detects problems on the nodes that responded, such as full disks, clock skew, expiring
+//! certificates and missing replicas.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +10,10 @@ use crate::remedy::RETIRE_NEEDS_QUORUM;
 use crate::survey::Survey;
 use crate::words::{DAY_MS, listed, moment};
 
-/// What has waited for longer is told, whoever hears whom.
+/// Replication lag above this threshold is reported even if the two zones can reach each other.
 const LAG_MS: u64 = 5_000;
 
-/// A certificate that ends so soon is told.
+/// A certificate that expires within this period is reported.
 const CERTIFICATE_MS: u64 = 14 * DAY_MS;
 
 pub(crate) fn findings(survey: &Survey<'_>) -> Vec<Finding> {
@@ -56,7 +57,8 @@ pub(crate) fn findings(survey: &Survey<'_>) -> Vec<Finding> {
     found
 }
 
-/// For where no cause is known.
+/// Reports a node that is rejecting requests, or an unfinished bootstrap. This is the fallback when
+/// no more specific cause was found.
 pub(crate) fn not_serving(survey: &Survey<'_>) -> Option<Finding> {
     let Some(status) = survey.statuses().find(|status| !status.serving) else {
         let waits = || {
@@ -222,7 +224,7 @@ fn behind(survey: &Survey<'_>) -> Option<Finding> {
             .iter()
             .map(move |waiting| (&status.zone, waiting))
     });
-    // A mirror is behind by its interval, and meant to be.
+    // A mirror is expected to lag by its snapshot interval.
     let intervals = survey
         .topology
         .keyspaces
@@ -274,7 +276,7 @@ fn copies(survey: &Survey<'_>) -> Option<Finding> {
     })
 }
 
-/// Before it counts as a refusal.
+/// Reports shards that have no leader but are not yet reported as rejecting requests.
 fn leaderless(survey: &Survey<'_>) -> Option<Finding> {
     let all = survey
         .statuses()

@@ -1,4 +1,5 @@
-//! Zones and nodes that are not heard. What is said of a zone is not said of its nodes again.
+//! Detects unreachable zones and nodes. A problem that is reported for a zone is not reported again
+//! for each of its nodes.
 
 use crate::finding::Finding;
 use crate::remedy::RETIRE_NEEDS_QUORUM;
@@ -17,7 +18,8 @@ pub(crate) fn findings(survey: &Survey<'_>) -> Vec<Finding> {
 
 fn zones(survey: &Survey<'_>) -> Vec<Finding> {
     let zones = survey.zones();
-    // Of two zones neither is the one that is cut off.
+    // If both zones of a two-zone cluster are up, neither is the isolated one, so the link between
+    // them is reported instead.
     let is_named = |zone| {
         if survey.answers(zone) {
             zones.len() > 2
@@ -83,7 +85,8 @@ fn absent<'a>(survey: &Survey<'a>, node: &Node<'a>) -> Option<Finding> {
     Some(found.at(name))
 }
 
-/// Who does not answer, or whose sign of life is overdue, without being missed yet.
+/// Reports nodes whose status request failed or whose heartbeat is overdue, but that do not count
+/// as unreachable yet.
 fn late<'a>(survey: &Survey<'a>) -> Option<Finding> {
     let advice = "The cause may be overload, a network partition or a crash. A node is reported as unreachable after 5 s without \
         contact.";
@@ -119,7 +122,7 @@ fn late<'a>(survey: &Survey<'a>) -> Option<Finding> {
     })
 }
 
-/// Links between single nodes.
+/// Reports broken links between individual nodes.
 fn unheard_by_some<'a>(survey: &Survey<'a>) -> Option<Finding> {
     let there: Vec<&Node<'a>> = survey
         .nodes

@@ -1,4 +1,5 @@
-//! What clients meet: which keyspaces refuse writes where, and how many writes wait.
+//! Describes the impact on clients: which keyspaces reject requests in which zones, and how many
+//! writes await replication.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +9,10 @@ use crate::finding::Finding;
 use crate::survey::{Node, Survey};
 use crate::words::{counted, keyspaces_doing, listed};
 
-/// The rest of the headline, after its first finding.
+/// Returns the part of the summary text that follows the most severe finding, `first`.
 pub(crate) fn of(survey: &Survey<'_>, first: &Finding) -> String {
     let mut clauses = refusals(survey);
-    // A refusal is reported after some seconds.
+    // Nodes report rejected requests only after a few seconds, so check the disks directly.
     let has_no_room = |status: &pb::StatusResponse| matches!(&*status.disk, "low" | "full");
     if clauses.is_empty() && survey.statuses().any(has_no_room) {
         clauses.push("Puts may be rejected".to_owned());
@@ -83,7 +84,8 @@ fn refusals(survey: &Survey<'_>) -> Vec<String> {
     clauses
 }
 
-/// Returns whether a keyspace has mirrors and its home zone rejects nothing. Any rejected request is then a read from a mirror.
+/// Returns whether a keyspace has mirrors and its home zone rejects nothing. Any rejected request
+/// is then a read from a mirror.
 fn is_mirror_outage(survey: &Survey<'_>, keyspace: &pb::Keyspace) -> bool {
     let policy = keyspace.policy.as_ref();
     let Some(policy) = policy.filter(|_| keyspace.mode == "snapshot") else {
@@ -95,7 +97,7 @@ fn is_mirror_outage(survey: &Survey<'_>, keyspace: &pb::Keyspace) -> bool {
         .all(|refusal| refusal.keyspace != keyspace.name)
 }
 
-/// Zones that neither answer nor are heard.
+/// Returns the zones that did not respond and that no other zone can reach.
 fn gone_zones<'a>(survey: &Survey<'a>) -> Vec<&'a str> {
     let is_gone = |zone: &&str| {
         !survey.answers(zone) && survey.isolation(zone).is_some() && !survey.is_seen_from_island()
@@ -103,7 +105,11 @@ fn gone_zones<'a>(survey: &Survey<'a>) -> Vec<&'a str> {
     survey.zones().into_iter().filter(is_gone).collect()
 }
 
-/// Where nodes say so; and a zone that is gone cannot have a majority of zones, whatever it would say.
+/// Returns the zones and nodes that reject requests for `keyspace`, according to the nodes' own
+/// reports.
+///
+/// For a `sync` keyspace, the result also includes `down_zones`. An isolated zone cannot reach a
+/// majority of the zones, so no report from it is needed.
 fn refusing<'a>(survey: &Survey<'a>, keyspace: &pb::Keyspace, gone: &[&str]) -> Vec<&'a str> {
     let says_so = |node: &Node<'_>| {
         node.status.is_some_and(|status| {
@@ -121,7 +127,8 @@ fn refusing<'a>(survey: &Survey<'a>, keyspace: &pb::Keyspace, gone: &[&str]) -> 
             .flat_map(|one| &one.keyspace);
         held.any(|one| one.id == keyspace.id)
     };
-    // Who has no replica, or does not answer, fares as its neighbours do.
+    // A node that has no replica, or did not respond, is assumed to be in the same state as the
+    // other nodes of its zone.
     let follows = |node: &Node<'_>| {
         survey.nodes_of(node.zone).any(says_so) && !node.status.is_some_and(holds)
     };
@@ -130,7 +137,8 @@ fn refusing<'a>(survey: &Survey<'a>, keyspace: &pb::Keyspace, gone: &[&str]) -> 
     })
 }
 
-/// Keyspaces whose home is apart from a mirror.
+/// Describes the snapshot keyspaces whose home zone is down or partitioned from one of their
+/// mirrors.
 fn mirrored(survey: &Survey<'_>, gone: &[&str]) -> impl Iterator<Item = String> {
     let (mut homeless, mut stale) = (Vec::new(), Vec::new());
     let all = survey
@@ -157,7 +165,7 @@ fn mirrored(survey: &Survey<'_>, gone: &[&str]) -> impl Iterator<Item = String> 
     homeless.into_iter().chain(stale)
 }
 
-/// The sentence for snapshot keyspaces whose home zone is unreachable.
+/// Returns the sentence about snapshot keyspaces whose home zone is unreachable.
 fn promotion_needed(survey: &Survey<'_>, names: &[&str]) -> String {
     let subject = keyspaces_doing(
         names,
@@ -171,7 +179,8 @@ fn promotion_needed(survey: &Survey<'_>, names: &[&str]) -> String {
     )
 }
 
-/// Writes that have not crossed a cut, each once.
+/// Describes how many writes a partition keeps from being replicated. A write that several zones
+/// are missing is counted once.
 fn waiting(survey: &Survey<'_>) -> Option<String> {
     let mut is_all = survey.nodes.iter().all(Node::is_known);
     let mut lacking: BTreeMap<&str, BTreeMap<&str, u64>> = BTreeMap::new();

@@ -1,29 +1,29 @@
-//! One thing that is amiss.
+//! The `Finding` type, which describes one problem in a cluster, and its severity.
 
 use serde::Serialize;
 
-/// How bad it is.
+/// The severity of a finding, or of the state of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Nothing is amiss.
+    /// There is no problem.
     Well,
-    /// Somebody should look at it, or it is not known yet.
+    /// An operator should investigate, or the state is not known yet.
     Warn,
-    /// Something is away, or refuses clients.
+    /// A zone or node is unreachable, or client requests are being rejected.
     Bad,
 }
 
-/// See the module.
+/// One detected problem, with the recommended action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// How bad it is.
+    /// The severity of the problem.
     pub severity: Severity,
-    /// What has happened, without a full stop.
+    /// A description of the problem, without a trailing full stop.
     pub what: String,
-    /// What to do.
+    /// The recommended action.
     pub advice: String,
-    /// What to type for it.
+    /// The command that performs the recommended action, if there is one.
     pub command: Option<String>,
     /// The zone or node that the finding is about.
     #[serde(skip)]

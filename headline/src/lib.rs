@@ -1,15 +1,21 @@
-//! How a cluster is, in one sentence: what has happened, since when, and what it means for clients; then what to do. The console and
-//! `kv status` say it in the same words.
+//! Summarizes the health of a cluster: the problem, when it began, its impact on clients, and the
+//! recommended action. The console and `kv status` both display this summary.
 //!
 //! ```text
-//! survey   who has answered, and who hears whom      apart    zones and nodes that are not heard
-//! effect   what is refused where, and what waits     ailing   what else is amiss: disks, clocks, copies
-//! remedy   what a suggested command needs to know
+//! cluster_view    which nodes responded, and which peers each of them reaches
+//! unreachable     findings about unreachable zones and nodes
+//! degraded        findings about other problems: disks, clocks, replicas
+//! client_impact   which requests are rejected where, and how many writes await replication
+//! remedy          the arguments and preconditions of suggested commands
 //! ```
 //!
-//! What it is not: it asks nobody, and has no clock.
+//! This crate performs no I/O and reads no clock. The caller passes in the status responses and the
+//! current time.
 //!
-//! Invariants: "well" and "goes on" are said only where every node that is not named has answered; nothing is "cut off" that is only late.
+//! Invariants:
+//! * The summary calls the cluster healthy, or requests served normally, only if every node that it
+//!   does not name has responded.
+//! * A zone or node that is merely slow is never reported as partitioned.
 
 mod ailing;
 mod apart;
@@ -29,19 +35,20 @@ pub use remedy::{RETIRE_NEEDS_QUORUM, lacks_quorum, mirror_to_promote};
 use survey::Survey;
 use words::counted;
 
-/// See the crate.
+/// A short description of a cluster's health, with the list of problems behind it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Headline {
-    /// Of the worst finding.
+    /// The severity of the most severe finding.
     pub severity: Severity,
-    /// That finding, and what clients meet.
+    /// A description of the most severe finding, followed by the impact on clients.
     pub text: String,
-    /// All that is amiss, the worst first.
+    /// All detected problems, the most severe first.
     pub findings: Vec<Finding>,
 }
 
 impl Headline {
-    /// By the answers of those nodes that have given one, at a time in milliseconds since 1970.
+    /// Builds the summary from the status of each node that responded. `now_ms` is the current time
+    /// in milliseconds since the Unix epoch.
     pub fn of<'a>(
         topology: &'a pb::TopologyResponse,
         answers: impl IntoIterator<Item = &'a pb::StatusResponse>,

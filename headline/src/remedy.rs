@@ -2,14 +2,16 @@
 
 use meridian_proto::admin::v1 as pb;
 
-/// Replaces the advice to retire a zone while [`lacks_quorum`] holds.
+/// The advice that replaces the suggestion to retire a zone while [`is_quorum_lost`] returns
+/// `true`.
 pub const RETIRE_NEEDS_QUORUM: &str = "No zone can be retired now, because the control group (the Raft group that stores the \
     cluster metadata) has no quorum. Restart the unreachable nodes with their existing data, or repair the network. If they are \
     permanently lost, see \"Loss of the control quorum\" in docs/operations/disaster-recovery.md";
 
-/// Whether nodes have reported their state and none of them reaches a leader of the control group.
+/// Returns whether the control group has lost its quorum: at least one node has reported its state,
+/// and none of those nodes reaches a leader of the control group.
 pub fn lacks_quorum(answers: &[&pb::StatusResponse]) -> bool {
-    // A node whose cores did not respond names no leader, even if there is one.
+    // A node whose cores did not respond reports no leader, even if there is one.
     let known = || answers.iter().filter(|status| !status.cores_silent);
     let reaches_leader = |status: &pb::StatusResponse| {
         let leader = &status.control_leader;
@@ -17,7 +19,8 @@ pub fn lacks_quorum(answers: &[&pb::StatusResponse]) -> bool {
             .peers
             .iter()
             .any(|peer| peer.node == *leader && peer.silent_ms > 0);
-        // A learner keeps believing in a leader that has stepped down, so that leader's own state counts.
+        // A learner keeps reporting a leader that has stepped down, so the leader's own status
+        // takes precedence.
         let has_stepped_down =
             known().any(|own| own.node == *leader && own.control_leader != *leader);
         !(leader.is_empty() || is_silent || has_stepped_down)
@@ -25,7 +28,8 @@ pub fn lacks_quorum(answers: &[&pb::StatusResponse]) -> bool {
     known().next().is_some() && !known().copied().any(reaches_leader)
 }
 
-/// The first zone that responds and has an intact mirror of the keyspace. It need not have the newest snapshot.
+/// Returns the first zone that responded and has an intact mirror of `keyspace`. That mirror does
+/// not necessarily have the newest snapshot.
 pub fn mirror_to_promote<'a>(
     topology: &'a pb::TopologyResponse,
     answers: &[&pb::StatusResponse],

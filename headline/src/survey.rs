@@ -1,4 +1,5 @@
-//! Who has answered, and who hears whom.
+//! Combines the topology and the nodes' status responses into a view of which nodes and zones can
+//! reach each other.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use meridian_proto::admin::v1 as pb;
 use crate::remedy;
 use crate::words::moment;
 
-/// A member of the cluster, and what it says if it answers.
+/// A member of the cluster, with its status if it responded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Node<'a> {
     pub(crate) name: &'a str,
@@ -23,7 +24,8 @@ impl<'a> Node<'a> {
             .find(|peer| peer.node == other.name)
     }
 
-    /// For how many milliseconds it has not heard the other.
+    /// Returns for how many milliseconds this node has received nothing from `other`, if it
+    /// considers `other` unreachable.
     pub(crate) fn misses(&self, other: &Self) -> Option<u64> {
         self.view_of(other)
             .map(|peer| peer.silent_ms)
@@ -35,13 +37,15 @@ impl<'a> Node<'a> {
     }
 }
 
-/// See the module.
+/// The members of a cluster, their status responses, and the connectivity between their zones.
 #[derive(Debug)]
 pub(crate) struct Survey<'a> {
     pub(crate) topology: &'a pb::TopologyResponse,
     pub(crate) nodes: Vec<Node<'a>>,
     pub(crate) now_ms: u64,
-    /// For how long no node of the first zone that answers has heard any of the second.
+    /// For each pair of zones (observer, target), the time in milliseconds for which no responding
+    /// node of the observer has received a message from any node of the target. Connected pairs
+    /// have no entry.
     silences: BTreeMap<(&'a str, &'a str), u64>,
 }
 
@@ -67,7 +71,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Those with nodes.
+    /// Returns the zones that have at least one node.
     pub(crate) fn zones(&self) -> Vec<&'a str> {
         let all = self.topology.zones.iter().map(|zone| &*zone.name);
         all.filter(|zone| self.nodes_of(zone).next().is_some())
@@ -87,7 +91,8 @@ impl<'a> Survey<'a> {
         remedy::lacks_quorum(&answers)
     }
 
-    /// The command that promotes a mirror of the keyspace. It has a placeholder if no mirror responds.
+    /// Returns the command that promotes a mirror of `keyspace`. If no mirror responded, the
+    /// command has a placeholder for the zone.
     pub(crate) fn promotion(&self, keyspace: &str) -> String {
         let answers: Vec<_> = self.statuses().collect();
         let zone = remedy::mirror_to_promote(self.topology, &answers, keyspace).unwrap_or("ZONE");
@@ -98,7 +103,8 @@ impl<'a> Survey<'a> {
         self.nodes_of(zone).any(|node| node.status.is_some())
     }
 
-    /// For how long nothing gets through between two zones, one way at least.
+    /// Returns for how many milliseconds two zones have been partitioned in at least one direction,
+    /// or `None` if they are connected.
     pub(crate) fn cut(&self, one: &str, other: &str) -> Option<u64> {
         self.silences
             .get(&(one, other))
@@ -106,14 +112,16 @@ impl<'a> Survey<'a> {
             .copied()
     }
 
-    /// For how long a zone is cut from all others, as far as either side answers.
+    /// Returns for how many milliseconds `zone` has been partitioned from all other zones, or
+    /// `None` if it is not. Only pairs of zones of which at least one responded are considered.
     pub(crate) fn isolation(&self, zone: &str) -> Option<u64> {
         let others = self.zones().into_iter().filter(|other| *other != zone);
         let known = others.filter(|other| self.answers(zone) || self.answers(other));
         known.map(|other| self.cut(zone, other)).min()?
     }
 
-    /// Whether all who answer are of one zone that hears none of several others: those may well hear one another.
+    /// Returns whether all responses come from a single zone that is partitioned from two or more
+    /// other zones. Those other zones may still reach each other.
     pub(crate) fn is_seen_from_island(&self) -> bool {
         let (answering, silent): (Vec<_>, Vec<_>) = self
             .zones()
@@ -122,7 +130,8 @@ impl<'a> Survey<'a> {
         matches!(answering[..], [only] if silent.len() > 1 && self.isolation(only).is_some())
     }
 
-    /// For how long no other node that answers has heard this one.
+    /// Returns for how many milliseconds `node` has been unreachable from all other nodes that
+    /// responded, or `None` if any of them reaches it.
     pub(crate) fn absence(&self, node: &Node<'a>) -> Option<u64> {
         let others = self
             .nodes
@@ -131,7 +140,8 @@ impl<'a> Survey<'a> {
         others.map(|other| other.misses(node)).min()?
     }
 
-    /// The names of some nodes; that of a zone stands for all of its.
+    /// Returns the names of the nodes that match `predicate`. If all nodes of a zone match, the
+    /// name of the zone replaces theirs.
     pub(crate) fn places(&self, is_meant: impl Fn(&Node<'a>) -> bool) -> Vec<&'a str> {
         let of_zone = |zone| {
             if self.nodes_of(zone).all(&is_meant) {

@@ -1,4 +1,5 @@
-//! Headlines of three zones `a`, `b` and `c` with two nodes each, at 14:03.
+//! Tests of the health summary. The cluster has the zones `a`, `b` and `c` with two nodes each, and
+//! the time is 14:03 UTC.
 
 use super::*;
 
@@ -32,7 +33,7 @@ impl Cluster {
         Self(NODES.map(status).into())
     }
 
-    /// Changes all nodes whose names begin so.
+    /// Applies `change` to the status of every node whose name starts with `prefix`.
     fn with(mut self, who: &str, change: impl Fn(&mut pb::StatusResponse)) -> Self {
         self.0
             .iter_mut()

@@ -1,14 +1,14 @@
-//! Lists, counts and times in a sentence.
+//! Formats lists, quantities and times for use in sentences.
 
 use std::fmt::Display;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// More names make a sentence that nobody reads.
+/// Maximum number of names that a list spells out. Longer lists make a sentence hard to read.
 const NAMES_MAX: usize = 4;
 
 pub(crate) const DAY_MS: u64 = 86_400_000;
 
-/// `a`, `a and b`, `a, b, c and 9 more`.
+/// Joins names into a list such as `a`, `a and b` or `a, b, c and 9 more`.
 pub(crate) fn listed(names: &[&str]) -> String {
     if let Some((first, rest @ [_, _, ..])) = names.split_at_checked(NAMES_MAX - 1) {
         return format!("{} and {} more", first.join(", "), rest.len());
@@ -19,7 +19,7 @@ pub(crate) fn listed(names: &[&str]) -> String {
     }
 }
 
-/// Names with the verb that fits their number.
+/// Joins `names` and appends the singular or the plural form of a verb, depending on their number.
 pub(crate) fn doing(names: &[&str], one: &str, several: &str) -> String {
     format!(
         "{} {}",
@@ -28,7 +28,8 @@ pub(crate) fn doing(names: &[&str], one: &str, several: &str) -> String {
     )
 }
 
-/// The start of a sentence about keyspaces: `Keyspace a rejects`, `Keyspaces a and b reject`.
+/// Returns the start of a sentence about keyspaces, such as `Keyspace a rejects` or
+/// `Keyspaces a and b reject`.
 pub(crate) fn keyspaces_doing(names: &[&str], one: &str, several: &str) -> String {
     let noun = if names.len() == 1 {
         "Keyspace"
@@ -49,7 +50,8 @@ pub(crate) fn counted<N: Display + PartialEq + From<u8>>(
     )
 }
 
-/// `14:02 UTC`, with the date unless it is today's. Operators of several sites share no other time zone.
+/// Formats a time as `14:02 UTC`, preceded by the date unless that is today. UTC is the only time
+/// zone that operators at different sites share.
 pub(crate) fn moment(at_ms: u64, now_ms: u64) -> String {
     let whole =
         humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(at_ms)).to_string();

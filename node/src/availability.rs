@@ -1,7 +1,8 @@
 //! Finds unavailable shards from the placement in the catalog and the set of nodes that are down.
 //!
-//! A replica reports the state of its own group, but a shard whose replicas are all down has no replica left to report it, and a
-//! follower does not know which zones its leader reaches. This module covers those cases for the shards that the node's clients use.
+//! A replica reports the state of its own group, but a shard whose replicas are all down has no
+//! replica left to report it, and a follower does not know which zones its leader reaches. This
+//! module covers those cases for the shards that the node's clients use.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ pub(crate) struct UnavailableShard {
     /// The shard's group. For a mirror, `zone` is the mirror's zone.
     pub(crate) group: GroupId,
     pub(crate) refused: Refused,
-    /// Only this zone's mirror of the shard is unavailable.
+    /// Whether only this zone's mirror of the shard is unavailable.
     pub(crate) is_mirror: bool,
 }
 
@@ -32,7 +33,8 @@ pub(crate) struct Liveness {
 }
 
 impl Liveness {
-    /// Returns the shards that reject the clients of this node. `local` has the status of each replica on this node.
+    /// Returns the shards that reject requests from this node's clients. `local` has the status of
+    /// each replica on this node.
     pub(crate) fn unavailable_shards(
         &self,
         catalog: &Catalog,
@@ -80,7 +82,8 @@ impl Placement<'_> {
         })
     }
 
-    /// A zone stores each shard of a mirror on a single node.
+    /// Reports the shard if its mirror in this zone is down. A zone stores each shard of a mirror
+    /// on a single node.
     fn check_mirror(&self, keyspace: &Keyspace, home: GroupId) -> Option<UnavailableShard> {
         let node = mirror_node(self.catalog, (keyspace.id, home.shard), self.zone)?;
         let is_mirrored = keyspace.policy.zones.contains(&self.zone);
@@ -96,14 +99,16 @@ impl Placement<'_> {
 
     fn has_quorum(&self, group: &GroupRecord) -> bool {
         let live = self.live_replicas(group).count();
-        // During a membership change the catalog does not record which replicas vote at the moment.
+        // During a membership change, the catalog does not record which replicas are currently
+        // voters.
         if self.catalog.members.moving.contains_key(&group.id) {
             return live > 0;
         }
         2 * live > group.voters.len()
     }
 
-    /// With `--ack all`, writes need a live replica in every zone of the keyspace.
+    /// Checks that writes can reach enough zones. With `--ack all`, they need a live replica in
+    /// every zone of the keyspace.
     fn check_zones(&self, keyspace: &Keyspace, group: &GroupRecord) -> Refused {
         let policy = &keyspace.policy;
         if policy.ack != Ack::All || policy.on_zone_loss != OnZoneLoss::Refuse {
@@ -178,7 +183,8 @@ pub(crate) mod tests {
         }
     }
 
-    /// Nodes 11, 12 and 13 are in zone 1, nodes 21 to 23 in zone 2, and so on. The keyspace has one group per list of voters.
+    /// Builds a catalog in which nodes 11 to 13 are in zone 1, nodes 21 to 23 in zone 2, and so on.
+    /// The keyspace has one group per list of voters.
     fn catalog(policy: Policy, zone: ZoneId, voters: &[&[u64]]) -> Catalog {
         let group = |(shard, nodes): (u16, &&[u64])| GroupRecord {
             id: group_id(zone, shard),
@@ -227,7 +233,7 @@ pub(crate) mod tests {
         catalog(policy, ZoneId::GLOBAL, &[&[11, 21, 31], &[12, 22, 32]])
     }
 
-    /// Returns the shards that a node of zone 1 reports, with their reasons.
+    /// Returns the shards that a node in zone 1 reports as unavailable, each with its reason.
     fn check(catalog: &Catalog, down: &[u64], local: &[GroupStatus]) -> Vec<(u16, &'static str)> {
         let liveness = Liveness {
             zone: ZONES[0],

@@ -1,4 +1,5 @@
-//! Asking the cores and waiting for all the answers: what unary calls, scans, admin.v1 and metrics do.
+//! Sends requests to the cores and waits for all of their responses. Unary calls, scans, admin.v1
+//! and the metrics endpoint use this module.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,22 +20,23 @@ use crate::cores::{Cores, Done, Kind, Replies, Submission, Ticket};
 use crate::links::Links;
 use crate::shared::Shared;
 
-/// How much longer than its deadline an answer is waited for: the core answers at the deadline, on a tick.
+/// Extra time to wait for a response after its deadline. A core reports an expired deadline only on
+/// its next tick.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// One question.
+/// A request for a core, with the keyspace and shard that it is routed by.
 #[derive(Debug)]
 pub(crate) struct Ask {
     pub(crate) kind: Kind,
     pub(crate) keyspace: KeyspaceId,
     pub(crate) shard: ShardId,
     pub(crate) request: Request,
-    /// That whoever asks may.
+    /// Proof that the caller is authorized to make the request.
     pub(crate) verdict: Verdict,
 }
 
 impl Ask {
-    /// The same, to be forwarded from a mirror zone if the client asks for that.
+    /// If `forward` is set, marks the request so that a mirror zone forwards it to the home zone.
     pub(crate) fn forwardable(self, forward: bool) -> Self {
         let request = if forward {
             Request::AtHome(Box::new(self.request))
@@ -45,18 +47,19 @@ impl Ask {
     }
 }
 
-/// The way from services to cores.
+/// The handle through which services send requests to this node's cores.
 #[derive(Debug)]
 pub(crate) struct Calls {
     pub(crate) shared: Arc<Shared>,
     pub(crate) cores: Arc<Cores>,
     pub(crate) links: Arc<Links>,
-    /// Varies the core that opens a view.
+    /// A round-robin counter that selects the core on which a view is opened.
     pub(crate) turn: AtomicUsize,
 }
 
 impl Calls {
-    /// A ticket with nothing to word an answer from.
+    /// Creates a ticket that routes the response to `replies`. The fields that are only needed to
+    /// encode a client response, such as the key and the session, are left empty.
     pub(crate) fn ticket(
         &self,
         ask: &Ask,
@@ -82,7 +85,7 @@ impl Calls {
         }
     }
 
-    /// Asks everything at once; the answers come in the order of the questions.
+    /// Submits all requests together, and returns their responses in the order of the requests.
     pub(crate) async fn ask(
         &self,
         asks: Vec<Ask>,
@@ -102,7 +105,7 @@ impl Calls {
         in_order(done, count)
     }
 
-    /// Asks one thing.
+    /// Submits one request and returns its response.
     pub(crate) async fn ask_one(&self, ask: Ask, timeout: Duration) -> Result<Response, Error> {
         self.ask(vec![ask], timeout)
             .await
@@ -110,7 +113,7 @@ impl Calls {
             .unwrap_or(Err(LATE))
     }
 
-    /// Asks one core, whatever the shard.
+    /// Sends a request to the core with the given index, regardless of which core owns the shard.
     pub(crate) async fn ask_core(
         &self,
         index: usize,
@@ -126,8 +129,11 @@ impl Calls {
         in_order(done, 1).pop().unwrap_or(Err(LATE))
     }
 
-    /// The generation that this node shows of a keyspace; `None` where it has no mirror of it. Whoever asks several shards
-    /// asks for this first, and then for that generation of each.
+    /// Returns the mirror generation of `keyspace` that this node currently serves, or `None` if
+    /// the node has no mirror of the keyspace.
+    ///
+    /// To read several shards consistently, call this first and then request that generation from
+    /// each shard.
     pub(crate) async fn mirror_shown(
         &self,
         keyspace: &Keyspace,
@@ -154,7 +160,8 @@ impl Calls {
         }
     }
 
-    /// What is known of the mirrors of a keyspace, where its cuts are taken.
+    /// Returns the status of a keyspace's mirrors, as known in the zone that takes the keyspace's
+    /// cuts.
     pub(crate) async fn mirror_status(
         &self,
         keyspace: KeyspaceId,
@@ -177,13 +184,14 @@ impl Calls {
         }
     }
 
-    /// The cores in turn.
+    /// Returns the index of the next core in round-robin order.
     pub(crate) fn next_core(&self) -> usize {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         turn.checked_rem(self.cores.count()).unwrap_or(0)
     }
 
-    /// Waits for `count` answers, a little past their deadline.
+    /// Waits for `count` responses and returns those that arrive. Stops waiting shortly after
+    /// `timeout`.
     pub(crate) async fn gather(
         &self,
         replies: &Replies,
@@ -196,7 +204,7 @@ impl Calls {
         all
     }
 
-    /// The same. Hands over what there is as it comes.
+    /// Like `collect_responses`, but passes each batch of responses to `on_batch` as it arrives.
     pub(crate) async fn gather_each(
         &self,
         replies: &Replies,
@@ -214,11 +222,11 @@ impl Calls {
                 take(done);
             }
         });
-        // What has not come by then is answered as late.
+        // A request that still has no response is reported to the client as timed out.
         drop(gathered.await);
     }
 
-    /// Counts an answer.
+    /// Records a completed request in the metrics and the history.
     pub(crate) fn count(&self, done: &Done) {
         let outcome = done.result.as_ref().map_or_else(Error::reason, |_| "ok");
         self.answered(
@@ -229,7 +237,8 @@ impl Calls {
         );
     }
 
-    /// The same by its parts: `ok`, or a reason.
+    /// Records the outcome and latency of a request in the metrics and the history. `outcome` is
+    /// `ok` or an error reason.
     pub(crate) fn answered(
         &self,
         keyspace: KeyspaceId,
@@ -241,13 +250,13 @@ impl Calls {
         self.shared.history.answered(keyspace, kind, outcome, took);
     }
 
-    /// Tells the cores how this node is.
+    /// Sends the current condition of this node to its cores.
     pub(crate) fn tell_fitness(&self) {
         let shared = &self.shared;
         self.cores.tell_fitness(shared.node, shared.fitness());
     }
 
-    /// Every group of this node; `None` when a core does not answer.
+    /// Returns the status of every group on this node, or `None` if a core does not respond.
     pub(crate) async fn groups(&self, timeout: Duration) -> Option<Vec<GroupStatus>> {
         let mut groups = Vec::new();
         for answer in self.each_core(&Request::Groups, timeout).await {
@@ -259,7 +268,8 @@ impl Calls {
         Some(groups)
     }
 
-    /// What all cores say of copies of shards; `None` where one does not answer.
+    /// Returns the replica health that all cores report, merged into one value, or `None` if a core
+    /// does not respond.
     pub(crate) async fn copies(&self, timeout: Duration) -> Option<Copies> {
         let answers = self.each_core(&Request::Copies, timeout).await;
         let said = answers.into_iter().map(|answer| match answer {
@@ -270,7 +280,7 @@ impl Calls {
         said?.into_iter().reduce(Copies::and)
     }
 
-    /// Asks every core the same.
+    /// Sends `request` to every core, and returns the responses in the order of the cores.
     async fn each_core(
         &self,
         request: &Request,
@@ -299,7 +309,7 @@ impl Calls {
         in_order(self.gather(&replies, cores, timeout).await, cores)
     }
 
-    /// The lag of shards; those that do not answer are left out.
+    /// Returns the replication lag of the given shards. Shards that do not respond are omitted.
     pub(crate) async fn lag_of(
         &self,
         shards: Vec<(KeyspaceId, ShardId)>,
@@ -323,7 +333,7 @@ impl Calls {
     }
 }
 
-/// No answer came, though the core owes one.
+/// The error for a request to which the core did not respond in time.
 const LATE: Error = Error::DeadlineExceeded {
     effect: EffectOf::Unknown,
 };
@@ -339,7 +349,7 @@ fn in_order(done: Vec<Done>, count: usize) -> Vec<Result<Response, Error>> {
         .collect()
 }
 
-/// Whole milliseconds, at least one.
+/// Converts `duration` to milliseconds, rounded down but at least 1.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis())
         .unwrap_or(u64::MAX)

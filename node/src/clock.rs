@@ -1,7 +1,9 @@
-//! The clocks of this node: the monotonic one, the wall clock that the nodes agree on, and the stamps of new op ids.
+//! The clocks of this node: the monotonic clock, the wall clock that the nodes agree on (the
+//! cluster clock), and the clock that timestamps new op ids.
 //!
-//! What is agreed is worked out in `meridian_core::time::clocks` and `stamps`; this lends them the machine's clocks, and lets many threads
-//! read what they say without waiting. Read `docs/internals/leases.md`.
+//! The logic is in `meridian_core::time::cluster_clock` and `op_id_clock`. This module supplies it
+//! with readings of the system clocks, and publishes the results so that many threads can read them
+//! without blocking. See `docs/internals/leases.md`.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,30 +17,31 @@ use meridian_core::time::stamps::Stamps;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 
-/// See the module.
+/// A thread-safe source of monotonic time, cluster time and op id timestamps.
 #[derive(Debug)]
 pub(crate) struct Clock {
     start: Instant,
     clocks: Mutex<Clocks>,
-    /// Of the agreed clock.
+    /// The offset from the monotonic clock to the cluster clock.
     offset_ms: AtomicI64,
     is_certain: watch::Sender<bool>,
-    /// Of the largest stamp seen.
+    /// The offset from the monotonic clock to the largest op id timestamp observed.
     stamps_offset_ms: AtomicU64,
-    /// Stamps are suddenly others.
+    /// Signals that the timestamps for new op ids have jumped.
     jumped: watch::Sender<()>,
 }
 
-/// What a request is judged by.
+/// The current times against which a request is validated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Times {
-    /// The agreed wall clock, in milliseconds since 1970.
+    /// The cluster clock, in milliseconds since the Unix epoch.
     pub(crate) wall_ms: u64,
-    /// The stamp of an op id that is drawn now.
+    /// The timestamp for an op id that is created now.
     pub(crate) stamp_ms: u64,
 }
 
-/// Where no op id was ever stamped beyond the wall clock.
+/// Uses the wall clock for both times, as is the case when no op id has had a timestamp ahead of
+/// the wall clock.
 impl From<u64> for Times {
     fn from(wall_ms: u64) -> Self {
         Self {
@@ -48,16 +51,17 @@ impl From<u64> for Times {
     }
 }
 
-/// What nodes tell one another of their clocks.
+/// The clock state that nodes send to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Said {
     pub(crate) clocks: Telling,
-    /// The largest stamp seen, and the time since.
+    /// The largest op id timestamp that the sender has observed, plus the time elapsed since.
     pub(crate) stamp_ms: u64,
 }
 
 impl Clock {
-    /// Starts at zero, in a cluster of so many nodes, and goes by the machine's wall clock until others are heard.
+    /// Starts the monotonic clock at zero, for a cluster with `nodes` nodes. The cluster clock
+    /// follows the system clock until reports from peers arrive.
     pub(crate) fn start(node: NodeId, nodes: usize) -> Self {
         let clock = Self {
             start: Instant::now(),
@@ -71,13 +75,13 @@ impl Clock {
         clock
     }
 
-    /// The cluster has these nodes.
+    /// Updates the set of nodes that belong to the cluster.
     pub(crate) fn follow(&self, nodes: impl IntoIterator<Item = NodeId>) {
         let mut clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
         clocks.follow(nodes);
     }
 
-    /// Both readings.
+    /// Returns the current monotonic time and cluster time.
     pub(crate) fn now(&self) -> Now {
         let mono_ns = self.mono_ns();
         Now {
@@ -86,26 +90,26 @@ impl Clock {
         }
     }
 
-    /// The agreed wall clock, in microseconds since 1970.
+    /// Returns the cluster time in microseconds since the Unix epoch.
     pub(crate) fn wall_us(&self) -> u64 {
         let now = self.now();
         now.wall_ms * 1000 + now.mono_ns / 1000 % 1000
     }
 
-    /// The monotonic reading.
+    /// Returns the nanoseconds of monotonic time since this clock was started.
     pub(crate) fn mono_ns(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Whether most nodes agree on the wall clock.
+    /// Returns whether a majority of the nodes agree on the wall clock.
     pub(crate) fn is_certain(&self) -> bool {
         *self.is_certain.borrow()
     }
 
-    /// Waits until they do, but not for longer than this.
+    /// Waits until a majority of the nodes agree on the wall clock, or until `timeout` has passed.
     pub(crate) async fn wait_until_certain(&self, timeout: Duration) {
         let mut certain = self.is_certain.subscribe();
-        // Too late or not, the node starts: it may be cut off from the others.
+        // The node starts even after a timeout, because it may be partitioned from the other nodes.
         drop(tokio::time::timeout(timeout, certain.wait_for(|certain| *certain)).await);
     }
 
@@ -117,7 +121,7 @@ impl Clock {
         }
     }
 
-    /// The stamp of an op id that is drawn now.
+    /// Returns the timestamp for an op id that is created now.
     pub(crate) fn stamp_ms(&self) -> u64 {
         self.times().stamp_ms
     }
@@ -128,7 +132,8 @@ impl Clock {
         }
     }
 
-    /// A stamp was applied here, or seen by another node: new ones are larger.
+    /// Records an op id timestamp that this node applied or another node observed, so that new
+    /// timestamps are larger.
     pub(crate) fn saw_stamp(&self, stamp_ms: u64) {
         let (now, before) = (self.now(), self.stamps());
         let Some(after) = before.after(now, stamp_ms) else {
@@ -141,12 +146,13 @@ impl Clock {
         }
     }
 
-    /// For whoever has told a client a stamp.
+    /// Subscribes to jumps of the op id timestamp. Streams that have sent a timestamp to a client
+    /// use this to send an update.
     pub(crate) fn watch_jumps(&self) -> watch::Receiver<()> {
         self.jumped.subscribe()
     }
 
-    /// What this node tells others.
+    /// Returns the clock report that this node sends to its peers.
     pub(crate) fn say(&self) -> Said {
         Said {
             clocks: self.clocks().tell(machine()),
@@ -154,7 +160,7 @@ impl Clock {
         }
     }
 
-    /// Another node has told this.
+    /// Processes a clock report from another node.
     pub(crate) fn hear(&self, from: NodeId, said: Said) {
         self.saw_stamp(said.stamp_ms);
         let is_news = self.clocks().hear(machine().mono_ns, from, said.clocks);
@@ -163,7 +169,8 @@ impl Clock {
         }
     }
 
-    /// Agrees anew: some times a second, and when a node is heard for the first time.
+    /// Recomputes the cluster clock. This runs several times per second, and when the first report
+    /// of a node arrives.
     pub(crate) fn look(&self) {
         let before = self.stamp_ms();
         let mut clocks = self.clocks();
@@ -172,7 +179,8 @@ impl Clock {
         let [since_boot_ms, since_start_ms] =
             [own.mono_ns, self.mono_ns()].map(|ns| (ns / 1_000_000).cast_signed());
         let offset_ms = agreed.offset_ms + since_boot_ms - since_start_ms;
-        // Before it is certain: whoever finds it so goes by what was agreed on.
+        // Store the offset first, so that a thread that observes `is_certain` also reads the agreed
+        // time.
         self.offset_ms.store(offset_ms, Ordering::Relaxed);
         self.is_certain
             .send_if_modified(|is| std::mem::replace(is, agreed.is_certain) != agreed.is_certain);
@@ -182,12 +190,14 @@ impl Clock {
         }
     }
 
-    /// By how many milliseconds the clock of each node that is known is ahead of the agreed one.
+    /// Returns, for each node whose clock is known, by how many milliseconds that clock is ahead of
+    /// the cluster clock.
     pub(crate) fn ahead_ms(&self) -> Vec<(NodeId, i64)> {
         self.clocks().ahead_ms().collect()
     }
 
-    /// The same of those that are to be told to operators.
+    /// Like `ahead_ms`, but returns only the nodes whose skew is large enough to report to
+    /// operators.
     pub(crate) fn apart(&self) -> Vec<(NodeId, i64)> {
         let mut all = self.ahead_ms();
         all.retain(|(_, ahead_ms)| ahead_ms.unsigned_abs() > APART_MS);
@@ -199,8 +209,11 @@ impl Clock {
     }
 }
 
-/// The machine's wall clock, in milliseconds since 1970 (0 on a machine that believes to be before it), and the time since it was
-/// switched on. That counts while it sleeps, which the monotonic clock does not: waking up is no jump.
+/// Reads the system's wall clock, in milliseconds since the Unix epoch (0 if it is set earlier than
+/// that), and the time since boot.
+///
+/// Unlike the monotonic clock, the time since boot advances while the machine is suspended, so
+/// resuming does not look like a clock jump.
 fn machine() -> Now {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let wall_ms = since.map_or(0, |since| since.as_millis());
@@ -217,7 +230,8 @@ mod tests {
 
     const DAY_MS: u64 = 86_400_000;
 
-    /// What a node of the release before says: what its wall clock reads.
+    /// Returns a report as a node of the previous release sends it, with the reading of its wall
+    /// clock and no agreed time.
     fn says(wall_ms: u64, stamp_ms: u64) -> Said {
         let clocks = Telling {
             wall_ms,

@@ -1,14 +1,16 @@
-//! The data directory: whose it is, which format it has, and that nobody else has it open.
+//! Opens and locks the data directory, and checks its format version and the node that it belongs
+//! to.
 //!
 //! ```text
-//! DIR/LOCK      locked for the life of the process
-//! DIR/FORMAT    the version of everything below, one number
-//! DIR/node.toml cluster, node id, node name, random id of the store
-//! DIR/store/    the engine's
+//! DIR/LOCK      locked while the process runs
+//! DIR/FORMAT    the format version of the directory's contents, as one number
+//! DIR/node.toml the cluster, the node's id and name, and a random id of the store
+//! DIR/store/    the files of the storage engine
 //! ```
 //!
-//! FORMAT is written last when a directory is made: one without it is one whose making was interrupted, and is made
-//! again. What the core knows of its identity stands in the store; this is the check before anything is opened.
+//! `FORMAT` is written last. If it is missing, the initialization was interrupted and is repeated.
+//! The core keeps its own record of the node's identity in the store. The check in this module runs
+//! before the store is opened.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write as _};
@@ -20,63 +22,63 @@ use meridian_storage::create_folder;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Version of the data directory that this program writes, and the newest it reads.
+/// The format version that this release writes, which is also the newest that it can read.
 const FORMAT: u32 = 1;
 
-/// How often is looked whether the process that has the directory has ended.
+/// The interval between attempts to lock a directory that another process still holds.
 const LOCK_POLL: Duration = Duration::from_millis(20);
 
-/// Why a data directory was refused.
+/// An error from opening a data directory.
 #[derive(Debug, Error)]
 pub enum DataDirError {
-    /// The operating system failed a call.
+    /// A file system operation failed.
     #[error("cannot {what} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb for the message.
         what: &'static str,
-        /// On what.
+        /// The file or directory that was accessed.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Another process has it.
+    /// Another process holds the lock on the directory.
     #[error("data directory {} is in use by another process", path.display())]
     InUse {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
     },
-    /// A newer program wrote it.
+    /// The directory was written by a newer release.
     #[error("data directory {} has format {found}, but this release supports formats up to {FORMAT}; run a newer release", path.display())]
     NewerFormat {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
-        /// The format found.
+        /// The format version of the directory.
         found: u32,
     },
-    /// A file in it is not what it should be.
+    /// A file in the directory has invalid contents.
     #[error("{} is damaged: {detail}", path.display())]
     Damaged {
-        /// The file.
+        /// The damaged file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         detail: String,
     },
-    /// It belongs to somebody else.
+    /// The directory belongs to another cluster or node.
     #[error("data directory {} belongs to {what} {found}, but the configuration specifies {what} {expected}; use the directory of \
         this node, or an empty one", path.display())]
     Foreign {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
-        /// What differs.
+        /// The part of the identity that differs: the cluster, the node id or the node name.
         what: &'static str,
-        /// What it says.
+        /// The value that is recorded in the directory.
         found: String,
-        /// What this node is.
+        /// The value from this node's configuration.
         expected: String,
     },
 }
 
-/// Whose a directory is.
+/// The contents of `node.toml`, which identify the node that a directory belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Identity {
     cluster: String,
@@ -85,7 +87,7 @@ struct Identity {
     store: String,
 }
 
-/// A data directory that is ours, and locked.
+/// A data directory that belongs to this node and is locked by this process.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
@@ -93,8 +95,8 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Takes the directory for a node, making it when there is none. A process that is just ending may keep it for as
-    /// long as `timeout`.
+    /// Opens and locks the data directory of a node, and creates it if it does not exist. Waits up
+    /// to `timeout` for an exiting process to release the lock.
     pub fn open(
         path: &Path,
         cluster: &str,
@@ -121,7 +123,7 @@ impl DataDir {
         Ok(dir)
     }
 
-    /// Where the engine keeps its files.
+    /// Returns the directory of the storage engine.
     pub fn store(&self) -> PathBuf {
         self.path.join("store")
     }

@@ -1,7 +1,10 @@
-//! How this node is, as its clients meet it: for `grpc.health.v1`, `kv status` and the metrics.
+//! Determines whether this node is rejecting client requests. The result is reported by
+//! `grpc.health.v1`, `kv status` and the metrics.
 //!
-//! It is looked at twice a second. What a shard refuses counts once it has done so for some seconds on end: an election is no
-//! outage. `availability` finds the shards that reject requests, including those without a replica on this node.
+//! The check runs twice per second. A shard counts as unavailable only after it has rejected
+//! requests continuously for several seconds, so that an election is not reported as an outage.
+//! `availability` finds the shards that reject requests, including those without a replica on this
+//! node.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,59 +16,65 @@ use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 
 use crate::availability::{Liveness, UnavailableShard};
 
-/// How often is looked.
+/// The interval between health checks.
 pub(crate) const EVERY: Duration = Duration::from_millis(500);
 
-/// How long one look may take.
+/// The timeout for querying the cores during a health check.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What lasts as long as this is no election: several could have ended.
+/// How long a problem must last before it is reported. Several elections could complete in this
+/// time.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// Why a keyspace refuses writes that other zones could not be given in time.
+/// The error reason with which a keyspace rejects writes when replication to other zones exceeds
+/// its lag limit.
 const BOUND: &str = "RATE_LIMITED";
 
-/// Shards of a keyspace that refuse writes for one reason.
+/// The shards of one keyspace that reject writes for the same reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) keyspace: KeyspaceId,
-    /// As clients are told it.
+    /// The error reason that clients receive.
     pub(crate) reason: &'static str,
-    /// They refuse linearizable reads, too.
+    /// Whether the shards also reject linearizable reads.
     pub(crate) reads: bool,
-    /// Only this zone's mirror of the shards is unavailable.
+    /// Whether only this zone's mirror of the shards is unavailable.
     is_mirror: bool,
     pub(crate) shards: Vec<ShardId>,
 }
 
-/// What clients meet.
+/// The result of a health check: the client requests that this node is rejecting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Health {
     pub(crate) refusals: Vec<Refusal>,
-    /// The disk is full, or a core has not answered for a while.
+    /// Whether the disk is full or a core has been unresponsive for the grace period.
     is_stuck: bool,
 }
 
 impl Health {
-    /// Whether some client is refused something.
+    /// Returns whether the node is rejecting any client requests.
     pub(crate) fn refuses(&self) -> bool {
         self.is_stuck || !self.refusals.is_empty()
     }
 
-    /// The same, but for what a keyspace's own bound on lag refuses: no other node would take it, and a load balancer that leaves this one
-    /// out takes the other keyspaces from its clients. Mirrors are excluded too, or one stopped node would take its whole zone out.
+    /// Returns whether a load balancer should take this node out of service.
+    ///
+    /// This is `is_rejecting` with two exceptions. Rejections due to a keyspace's lag limit are
+    /// ignored, because no other node would accept those writes either, and removing the node would
+    /// deprive its clients of the other keyspaces. Unavailable mirrors are also ignored, because
+    /// one stopped node would otherwise take its entire zone out of service.
     pub(crate) fn refuses_here(&self) -> bool {
         let mut refusals = self.refusals.iter();
         self.is_stuck || refusals.any(|refusal| refusal.reason != BOUND && !refusal.is_mirror)
     }
 
-    /// Whether some client is refused a linearizable read.
+    /// Returns whether the node is rejecting any linearizable reads.
     pub(crate) fn refuses_reads(&self) -> bool {
         let mut refusals = self.refusals.iter();
         refusals.any(|refusal| refusal.reads && !refusal.is_mirror)
     }
 
-    /// The first of what is refused, in words; nothing where all is well.
+    /// Describes the first problem for an operator. Returns an empty string if the node is healthy.
     pub(crate) fn reason(&self, catalog: &Catalog) -> String {
         let Some(refusal) = self.refusals.first() else {
             let stuck = if self.is_stuck {
@@ -83,7 +92,8 @@ impl Health {
     }
 }
 
-/// What was seen so far.
+/// Tracks across health checks since when each group has been rejecting requests, and since when
+/// the cores have been unresponsive.
 #[derive(Debug, Default)]
 pub(crate) struct Looks {
     refused_since: BTreeMap<GroupId, Instant>,
@@ -91,7 +101,8 @@ pub(crate) struct Looks {
 }
 
 impl Looks {
-    /// How the node is, by what its cores say of their groups; `None` where one has not answered.
+    /// Runs one health check on the group statuses that the cores reported. `groups` is `None` if a
+    /// core did not respond.
     pub(crate) fn look(
         &mut self,
         catalog: &Catalog,
@@ -221,7 +232,7 @@ mod tests {
         assert!(health.refuses() && !health.refuses_here() && !health.refuses_reads());
     }
 
-    /// What is said when cores have answered this from the start until after so much time.
+    /// Returns the health after the cores have reported `groups` continuously for `time`.
     fn after(time: Duration, groups: Option<Vec<GroupStatus>>) -> Health {
         let (mut looks, begun) = (Looks::default(), Instant::now());
         looks.judge(begun, refusing(&catalog(), groups.clone()));

@@ -1,9 +1,10 @@
-//! When this node last heard each other one.
+//! Tracks when this node last received a message from each peer.
 //!
-//! Every node says about once a second what its clock reads, whatever else there is to say. Those of the first release do not, and count as
-//! heard for as long as their links stand.
+//! Every node sends a clock report about once per second, in addition to its other traffic, so the
+//! reports serve as heartbeats. Nodes of the first release send no reports, and count as reachable
+//! while their links are connected.
 //!
-//! Bound: one time for each node of the cluster.
+//! Memory is bounded by one timestamp per node of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,26 +13,28 @@ use std::time::{Duration, Instant};
 use meridian_core::catalog::level::Level;
 use meridian_core::ids::NodeId;
 
-/// A node of which nothing was heard for so long is cut off or down: several messages of it are missing.
+/// A peer that sends nothing for this long has missed several heartbeats, and is considered
+/// partitioned or down.
 const SILENT: Duration = Duration::from_secs(5);
 
-/// After so long one of its messages is missing.
+/// A peer that sends nothing for this long has missed one heartbeat.
 const OVERDUE: Duration = Duration::from_millis(1_700);
 
-/// See the module.
+/// The time of the last contact with each node of the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Hearing(Mutex<BTreeMap<NodeId, Contact>>);
 
-/// The last message of a node.
+/// The last contact with one peer.
 #[derive(Clone, Copy, Debug)]
 struct Contact {
-    /// Until there is one, when this node learned of the other.
+    /// When the last message arrived. Before the first message, this is when this node learned of
+    /// the peer.
     at: Instant,
     is_heard: bool,
 }
 
 impl Hearing {
-    /// The cluster has these nodes.
+    /// Updates the set of nodes that belong to the cluster.
     pub(crate) fn follow(&self, nodes: impl IntoIterator<Item = NodeId>) {
         let nodes: BTreeSet<NodeId> = nodes.into_iter().collect();
         let mut contacts = self.contacts();
@@ -45,7 +48,7 @@ impl Hearing {
         }
     }
 
-    /// A message of a node has arrived.
+    /// Records that a message from `node` has arrived.
     pub(crate) fn hear(&self, node: NodeId) {
         if let Some(contact) = self.contacts().get_mut(&node) {
             *contact = Contact {
@@ -55,13 +58,16 @@ impl Hearing {
         }
     }
 
-    /// For how long a node has not been heard, if it is not. `level`: what it has announced on a link that stands.
+    /// Returns the time since the last contact with `node` if it is unreachable, and `None`
+    /// otherwise. `level` is the feature level that the node announced on its link, if that link is
+    /// connected.
     pub(crate) fn silence(&self, node: NodeId, level: Option<Level>) -> Option<Duration> {
         let contact = self.contacts().get(&node).copied()?;
         contact.silence(Instant::now(), level)
     }
 
-    /// Whether a node that was heard has missed its turn, and is not silent yet.
+    /// Returns whether `node` has sent messages before and has now missed a heartbeat, but does not
+    /// count as unreachable yet.
     pub(crate) fn is_overdue(&self, node: NodeId) -> bool {
         let contact = self.contacts().get(&node).copied();
         contact.is_some_and(|contact| {
@@ -69,7 +75,7 @@ impl Hearing {
         })
     }
 
-    /// How long ago each node was heard that ever was.
+    /// Returns the time since the last message of each node that has ever sent one.
     pub(crate) fn heard(&self) -> Vec<(NodeId, Duration)> {
         let (now, contacts) = (Instant::now(), self.contacts());
         let heard = contacts.iter().filter(|(_, contact)| contact.is_heard);
@@ -105,7 +111,7 @@ mod tests {
     fn a_node_that_says_nothing_for_a_while_is_silent_since_its_last_message() {
         let (short, long) = (SILENT / 2, SILENT * 2);
         assert_eq!(silence(true, short, LINKED), None);
-        // A link that swallows everything may stand, from the first message on.
+        // A link can stay connected while it drops all messages, even the first one.
         assert_eq!(silence(true, long, LINKED), Some(long));
         assert_eq!(silence(false, long, LINKED), Some(long));
         assert_eq!(silence(true, long, None), Some(long));

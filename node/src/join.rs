@@ -1,13 +1,18 @@
-//! Joining a cluster that is there: a node without a cluster file asks one of its nodes for what would stand in it.
+//! Joins an existing cluster. A node without a cluster file requests the contents of that file from
+//! a member.
 //!
-//! The answer is kept in the data directory as `cluster.toml`, in the form of a cluster file. A node that has one asks nobody: whatever
-//! has changed since, its own catalog knows.
+//! The response is saved as the cluster file `cluster.toml` in the data directory. A node that
+//! already has this file sends no request, because its own catalog records all later changes.
 //!
-//! What may pass by itself is waited for: that nobody is there yet, or that a machine which has just started knows no names, for half a
-//! minute, since the address may be wrong; that the cluster has no majority, however long it takes. What only an operator can mend ends
-//! the node.
+//! Transient failures are retried:
+//! * If the member is not up yet, or a machine that has just booted cannot resolve names yet, the
+//!   node retries for only 30 seconds, because the address may be wrong.
+//! * If the cluster has no quorum, the node retries indefinitely.
 //!
-//! Invariant: a node that joins never founds a cluster, whoever answers it.
+//! An error that only an operator can fix makes the node exit.
+//!
+//! Invariant: a joining node never bootstraps a cluster, regardless of the response that it
+//! receives.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -26,44 +31,48 @@ use tonic::{Code, Status};
 use crate::config::{Args, Cluster, ConfigError, Joining};
 use crate::links::connect_to;
 
-/// For each question.
+/// The timeout for one join attempt.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long nobody may answer at all. Whoever supervises the node starts it again.
+/// How long to retry while no attempt has been able to connect. The node then exits, and its
+/// supervisor restarts it.
 const UNANSWERED: Duration = Duration::from_secs(30);
 
-/// Pauses between questions, the first and the longest.
+/// The initial and the maximum delay between attempts.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 
-/// Why a node did not join.
+/// An error from joining a cluster.
 #[derive(Debug, Error)]
 pub enum JoinError {
-    /// It is not told what it needs.
+    /// The configuration is incomplete or invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// Nobody let it in.
+    /// The member rejected the request or could not be reached.
     #[error("cannot join the cluster through {address}: {reason}")]
     Refused {
-        /// Who was asked.
+        /// The address of the member that was contacted.
         address: String,
-        /// Why not.
+        /// The reason for the failure.
         reason: String,
     },
-    /// What it was told cannot be kept.
+    /// The cluster file that was received could not be saved.
     #[error("cannot write {}: {source}", path.display())]
     Write {
-        /// Where.
+        /// The path of the cluster file.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// Asks for the cluster, where a node is told to join one and does not know it yet. What it is told from then on: as any node, it has a
-/// cluster file, the one in which the answer stands.
+/// Fetches and saves the cluster file, if the node is configured to join a cluster and has not
+/// saved the file yet.
+///
+/// Returns the arguments with which to start the node. For a joining node, they name the saved
+/// cluster file, so the rest of the startup is the same as for any other node.
 ///
 /// # Errors
-/// Nobody lets this node in, or the answer cannot be kept.
+/// Fails if the cluster does not admit this node, or if the response cannot be saved.
 pub fn join(mut args: Args) -> Result<Args, JoinError> {
     let Some(joining) = Joining::of(&args)? else {
         return Ok(args);
@@ -71,7 +80,7 @@ pub fn join(mut args: Args) -> Result<Args, JoinError> {
     let path = joining.data.join("cluster.toml");
     if !is_kept(&path) {
         let text = written(&answer(&joining)?);
-        // What a stranger says is judged like a file of an operator's.
+        // Validate the response in the same way as a cluster file that an operator wrote.
         Cluster::parse(&text, &path)?;
         keep(&path, &text)?;
     }
@@ -118,7 +127,7 @@ fn may_pass(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
 }
 
-/// `is_reached`: set once somebody is there.
+/// Sends one join request. Sets `has_connected` as soon as a connection is established.
 async fn ask(joining: &Joining, is_reached: &mut bool) -> Result<JoinResponse, Status> {
     let files = joining.tls.files.clone();
     let keeper = files.map(Keeper::open).transpose();
@@ -139,11 +148,11 @@ async fn ask(joining: &Joining, is_reached: &mut bool) -> Result<JoinResponse, S
     Ok(answer.into_inner())
 }
 
-/// As a cluster file.
+/// Formats a join response as a cluster file.
 fn written(cluster: &JoinResponse) -> String {
     let mut text = format!("cluster = {:?}\n", cluster.cluster);
     for (place, zone) in (1..).zip(&cluster.zones) {
-        // Writing to a string does not fail.
+        // Writing to a string cannot fail.
         let _written = write!(text, "\n[[zone]]\nname = {zone:?}\n");
         let id = cluster.zone_ids.get(place - 1).copied();
         if let Some(id) = id.filter(|id| usize::try_from(*id) != Ok(place)) {
@@ -160,13 +169,16 @@ fn written(cluster: &JoinResponse) -> String {
     text
 }
 
-/// Whether there is an answer. Earlier releases did not sync it: a power loss left its name, and nothing or zeros in it.
+/// Returns whether a cluster file has been saved at `path`. A file that is empty or contains only
+/// zeros does not count: earlier releases did not fsync the file, so a power loss could leave it in
+/// that state.
 fn is_kept(path: &Path) -> bool {
     let found = fs::read(path);
     found.map_or(path.exists(), |bytes| bytes.iter().any(|byte| *byte != 0))
 }
 
-/// Whole or not at all, whenever the power goes.
+/// Writes the cluster file atomically and durably, so that a power loss cannot leave a partial
+/// file.
 fn keep(path: &Path, text: &str) -> Result<(), JoinError> {
     let folder = path.parent().unwrap_or(path);
     let write = || {

@@ -1,4 +1,5 @@
-//! `kv-node`: the shell around the core, with sockets, threads, timers and configuration.
+//! `kv-node`: the server around the deterministic core. It provides the sockets, threads, timers
+//! and configuration.
 //!
 //! ```text
 //! client --kv.v1--> service --requests--> core thread --batch--> store
@@ -6,13 +7,19 @@
 //!                      +----- replies -----+      +-- messages -- links --peer.v1-- other nodes
 //! ```
 //!
-//! What it is not: it decides nothing about data. Everything that promises something happens in `meridian_core`; the
-//! shell brings inputs, writes batches, carries messages and words answers.
+//! All decisions about data, and therefore all guarantees, are implemented in `meridian_core`. This
+//! crate passes inputs to the cores, writes their batches, transports their messages and encodes
+//! their responses.
 //!
-//! Invariants: a core is touched by its thread alone; nothing waits unbounded; bytes from a socket end in a typed value
-//! or a typed error; a store that failed a write ends the process.
+//! Invariants:
+//! * A core is accessed only by its own thread.
+//! * Every wait and every queue is bounded.
+//! * Bytes from a socket are decoded into either a typed value or a typed error.
+//! * If the store fails a write, the process exits.
 //!
-//! Read `run` for the order of start and stop, `access` for who may call what, `cores` for the loop, `service` and `links` for the two sides.
+//! `run` defines the order of startup and shutdown, `access` authorizes calls, and `cores` contains
+//! the event loop. `service` handles client requests, and `links` handles the traffic between
+//! nodes.
 
 mod access;
 mod availability;

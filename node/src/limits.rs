@@ -1,231 +1,287 @@
-//! Bounds of the shell, with their reasons; those of the data stand in `meridian_core::limits`.
+//! The limits of the server, each with its reason. The limits on data are in
+//! `meridian_core::limits`.
 
 use std::time::Duration;
 
-/// Time an operation has when its client names none.
+/// The deadline of an operation whose client specifies none.
 pub(crate) const DEADLINE_DEFAULT: Duration = Duration::from_secs(5);
 
-/// Longest time an operation may ask for: whoever waits longer is better served by asking again.
+/// Maximum deadline that an operation may request. A client that can wait longer is better served
+/// by retrying.
 pub(crate) const DEADLINE_MAX: Duration = Duration::from_mins(1);
 
-/// How far an op id's stamp may be ahead of those that nodes issue. They go on from there, so whoever stamps op ids by a clock of
-/// their own would soon be too late.
+/// Maximum amount by which the timestamp of an op id may be ahead of the timestamps that nodes
+/// issue.
+///
+/// Nodes continue from the largest timestamp that they have observed. Without this limit, clients
+/// that stamp op ids with their own clocks would soon have them rejected as too old.
 pub(crate) const OP_ID_AHEAD_MS_MAX: u64 = 600_000;
 
-/// Largest session token, in bytes.
+/// Maximum size of a session token.
 pub(crate) const SESSION_SIZE_BYTES_MAX: usize = 64 << 10;
 
-/// Largest message taken from a client: many times the largest transaction, so that an operation that is too large is refused alone.
+/// Maximum size of a message from a client. This is many times the largest transaction, so that an
+/// oversized operation is rejected individually instead of failing the stream.
 pub(crate) const REQUEST_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes at which a message is closed that gathers answers, entries or changes; one always fits. Libraries of gRPC take 4 MiB
-/// unless they are told otherwise.
+/// Size at which a message that batches responses, entries or changes is considered full. A single
+/// item always fits. gRPC libraries accept 4 MiB by default.
 pub(crate) const PAGE_BYTES_MAX: usize = 3 << 20;
 
-/// Largest answer to a call that does not say what it takes: that was the limit of clients before they could.
+/// Maximum size of a response if the call does not specify a limit. This is the fixed limit of
+/// older clients, which cannot specify one.
 pub(crate) const ANSWER_BYTES_UNSAID: usize = 16 << 20;
 
-/// Largest answer at all: a key with 32 siblings of the largest size from each of seven zones.
+/// Maximum size of any response. It fits a key that has 32 siblings of the maximum size from each
+/// of seven zones.
 pub(crate) const ANSWER_BYTES_MAX: usize = 256 << 20;
 
-/// Largest message between nodes. It holds all that is stored of one key, as an answer does.
+/// Maximum size of a message between nodes. Like a response, it must fit everything that is stored
+/// for one key.
 pub(crate) const LINK_MESSAGE_BYTES_MAX: usize = ANSWER_BYTES_MAX;
 
-/// Largest message that a node takes which does not say: that was the limit before they did.
+/// Maximum size of a message to a peer that does not announce a limit. This is the fixed limit of
+/// older releases, which announce none.
 pub(crate) const LINK_MESSAGE_BYTES_UNSAID: usize = 16 << 20;
 
-/// Operations in one message, and keys in one unary batch.
+/// Maximum number of operations in one message, and of keys in one unary batch.
 pub(crate) const BATCH_OPERATIONS_MAX: usize = 4096;
 
-/// Operations in flight on one stream; past it the stream is not read, which the client feels as back-pressure.
+/// Maximum number of operations in flight on one stream. At the limit the node stops reading the
+/// stream, which applies backpressure to the client.
 pub(crate) const STREAM_IN_FLIGHT_MAX: usize = 8192;
 
-/// Requests that wait in front of one core: a quarter second of work at the highest measured rate.
+/// Maximum number of requests queued for one core. This is a quarter of a second of work at the
+/// highest measured rate.
 pub(crate) const CORE_REQUESTS_MAX: usize = 16_384;
 
-/// Bytes of messages of other nodes that wait in front of one core.
+/// Maximum total size of the peer messages queued for one core.
 pub(crate) const CORE_PEER_BYTES_MAX: usize = 32 << 20;
 
-/// Inputs a core takes before it ends its turn: bounds the time until answers leave.
+/// Maximum number of inputs that a core processes in one turn. This bounds the delay until
+/// responses are sent.
 pub(crate) const TURN_INPUTS_MAX: usize = 2048;
 
-/// Bytes of keys, values and messages a core takes before it ends its turn; one piece of work always fits. A turn is one
-/// write, and the store wants room for a multiple of it.
+/// Maximum total size of the keys, values and messages that a core processes in one turn. A single
+/// input always fits. A turn is written as one batch, and the store requires free disk space of
+/// several times the batch size.
 pub(crate) const TURN_BYTES_MAX: usize = 1 << 20;
 
-/// Messages that wait for one other node.
+/// Maximum number of messages queued for one peer.
 pub(crate) const LINK_MESSAGES_MAX: usize = 65_536;
 
-/// Bytes that wait for one other node: covers the replication windows of sixteen shards.
+/// Maximum total size of the messages queued for one peer. This covers the replication windows of
+/// sixteen shards.
 pub(crate) const LINK_BYTES_MAX: usize = 64 << 20;
 
-/// Messages in one frame of a link.
+/// Maximum number of messages in one frame of a link.
 pub(crate) const FRAME_MESSAGES_MAX: usize = 256;
 
-/// Bytes in one frame of a link; one message always fits.
+/// Maximum size of one frame of a link. A single message always fits.
 pub(crate) const FRAME_BYTES_MAX: usize = 1 << 20;
 
-/// Flow-control window of a connection: 8 MiB cover 60 MB/s over 140 ms.
+/// The flow-control window of a connection. 8 MiB sustains 60 MB/s at a round-trip time of 140 ms.
 pub(crate) const WINDOW_BYTES: u32 = 8 << 20;
 
-/// Largest emulated delay of a link.
+/// Maximum delay that can be injected on a link.
 pub(crate) const DELAY_MS_MAX: u64 = 10_000;
 
-/// Connections of clients at most, however many open files are allowed: each takes some ten kilobytes, and more while it is read.
+/// Maximum number of client connections, even if the open file limit allows more. Each connection
+/// uses about ten kilobytes of memory, and more while it is being read.
 pub(crate) const CONNECTIONS_MAX: usize = 16_384;
 
-/// Connections of clients that are taken however few open files are allowed.
+/// Number of client connections that are accepted even if the open file limit is very low.
 pub(crate) const CONNECTIONS_MIN: usize = 16;
 
-/// Connections beyond the limit that are heard at a time, to be told so.
+/// Maximum number of concurrent connections above the limit. They are accepted only to return an
+/// error that reports the limit.
 pub(crate) const CONNECTIONS_BEYOND_MAX: usize = 64;
 
-/// Commands of one connection of Redis' protocol that are answered together: past some tens, more at a time gain nothing, and their
-/// replies wait in memory.
+/// Maximum number of commands of one Redis connection that are processed as a batch. Batches above
+/// a few dozen commands gain nothing, and their replies are buffered in memory.
 pub(crate) const REDIS_COMMANDS_MAX: usize = 64;
 
-/// Bytes of replies that wait for one client; past it its next commands wait, too.
+/// Maximum total size of the replies buffered for one Redis client. Above it, the client's next
+/// commands wait.
 pub(crate) const REDIS_REPLIES_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes of commands that are read meanwhile: libraries send a whole pipeline before they read its first reply.
+/// Maximum total size of the commands that are read ahead while a Redis client's replies are
+/// blocked. Client libraries send an entire pipeline before they read its first reply.
 pub(crate) const REDIS_READ_AHEAD_BYTES_MAX: usize = 8 << 20;
 
-/// Bytes that wait for all clients together, as one reply may be large. Past it those lose their connections who have stopped reading.
+/// Maximum total size of the replies buffered for all Redis clients, which is needed because a
+/// single reply can be large. Above it, clients that have stopped reading are disconnected.
 pub(crate) const REDIS_UNREAD_BYTES_MAX: usize = 256 << 20;
 
-/// Bytes that wait for a subscriber, as in Redis; past it the connection ends, by which it knows that it has missed something.
+/// Maximum total size of the messages buffered for one subscriber, as in Redis. Above it the
+/// connection is closed, which signals to the subscriber that it has missed messages.
 pub(crate) const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
 
-/// Bytes of the name of a channel, or of a pattern: matching may take the product of both.
+/// Maximum length of a channel name or pattern. Matching can take time proportional to the product
+/// of the two lengths.
 pub(crate) const CHANNEL_BYTES_MAX: usize = 1024;
 
-/// Subscriptions of all clients of a node: Celery has one for each result that it waits for.
+/// Maximum number of subscriptions across all clients of a node. Celery subscribes once for each
+/// result that it waits for.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 131_072;
 
-/// Different patterns among them: each message is held against all.
+/// Maximum number of distinct patterns among a node's subscriptions. Every published message is
+/// matched against all of them.
 pub(crate) const PATTERNS_MAX: usize = 4096;
 
-/// Bytes of what was published that wait for one node. From a quarter on publishers are held back, past it messages are dropped.
+/// Maximum total size of the published messages queued for one node. Publishers are throttled above
+/// a quarter of this limit, and messages are dropped above the limit.
 pub(crate) const PUBLISHED_BYTES_MAX: usize = 32 << 20;
 
-/// Scans of Redis' clients that this node remembers; each names two keys.
+/// Maximum number of Redis scan cursors that a node remembers. Each cursor stores two keys.
 pub(crate) const REDIS_CURSORS_MAX: usize = 4096;
 
-/// Bytes of keys in one reply to `KEYS`.
+/// Maximum total size of the keys in one reply to `KEYS`.
 pub(crate) const REDIS_KEYS_BYTES_MAX: usize = 16 << 20;
 
-/// Changes of keys by Redis' clients that wait for nobody else, at most: keys share a turn by their hash.
+/// Number of key latches, and therefore the maximum number of concurrent read-modify-write commands
+/// from Redis clients. Keys are assigned to latches by hash.
 pub(crate) const REDIS_TURNS: usize = 4096;
 
-/// Scripts on the same keys that go together as one transaction: each may take its time.
+/// Maximum number of queued scripts on the same keys that are batched into one transaction. Each of
+/// them may use its full time limit.
 pub(crate) const REDIS_CROWD_MAX: usize = 63;
 
-/// Scripts that run at once: one that loops leaves others a thread, and the cores most of their time.
+/// Maximum number of scripts that run concurrently. A script that loops leaves threads for other
+/// scripts, and most of the CPU time for the cores.
 pub(crate) const REDIS_SCRIPTS_MAX: usize = 4;
 
-/// Scripts that wait for those: more would not have their turn in time.
+/// Maximum number of scripts that wait for a free script thread. Additional scripts would not start
+/// in time.
 pub(crate) const REDIS_SCRIPTS_WAITING_MAX: usize = 1024;
 
-/// How long a script runs, however it is written: its client gives up after some seconds, and its keys are nobody else's meanwhile.
+/// Maximum wall-clock time of a script, regardless of its code. Clients time out after a few
+/// seconds, and the script blocks other commands on its keys while it runs.
 pub(crate) const REDIS_SCRIPT_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Calls and turns of loops of a script: one that is near the limit of time on this machine fails on every other, too.
+/// Maximum number of function calls and loop iterations of a script. Unlike the time limit, this
+/// limit is deterministic, so a long-running script fails in the same way on every machine.
 pub(crate) const REDIS_SCRIPT_STEPS_MAX: u64 = 10_000_000;
 
-/// Memory of a script: its Lua heap, the values that it reads and writes, and every copy that a library function makes.
+/// Maximum memory of a script. This counts its Lua heap, the values that it reads and writes, and
+/// every copy that a library function makes.
 pub(crate) const REDIS_SCRIPT_MEMORY_MAX: usize = 32 << 20;
 
-/// Arguments and results of one call from Lua into the node, as in Redis. Each is copied before the memory budget can be checked.
+/// Maximum number of arguments and results of one call from Lua into the node, as in Redis. Each is
+/// copied before the memory budget can be checked.
 pub(crate) const REDIS_SCRIPT_ARGUMENTS_MAX: usize = 8000;
 
-/// Byte comparisons of one step of Lua's pattern matching, which cannot be interrupted: about a quarter of a second.
+/// Maximum number of byte comparisons in one step of Lua's pattern matching, which cannot be
+/// interrupted. This takes about a quarter of a second.
 pub(crate) const REDIS_SCRIPT_MATCH_WORK_MAX: usize = 1 << 28;
 
-/// Keys that one `SCAN` in a script examines, whatever its `COUNT`: the script runs again from its start for each page.
+/// Minimum number of keys that one `SCAN` in a script examines, regardless of its `COUNT`. The
+/// script is rerun from the start for each page.
 pub(crate) const REDIS_SCRIPT_SCAN_KEYS_MIN: u32 = 256;
 
-/// Bytes of values or key names that are read for a script at once, before its memory budget is checked.
+/// Maximum total size of the values or key names that are read for a script in one batch, before
+/// its memory budget is checked.
 pub(crate) const REDIS_READ_BATCH_BYTES_MAX: usize = 8 << 20;
 
-/// Length of a glob pattern: enough for the longest key with every byte escaped. Matching takes its length times the key's.
+/// Maximum length of a glob pattern, which fits the longest key with every byte escaped. Matching
+/// takes time proportional to the pattern's length times the key's.
 pub(crate) const REDIS_PATTERN_BYTES_MAX: usize = 8192;
 
-/// The replies of the scripts of one transaction: as much as may wait for a client that reads it.
+/// Maximum total size of the script replies of one transaction. This is as much as may be buffered
+/// for a client that is reading its replies.
 pub(crate) const REDIS_SCRIPT_REPLY_MAX: usize = 16 << 20;
 
-/// How long a script goes on after it has asked for a key that was not read: it may ask for more, which are then read together.
+/// How long a script continues speculatively after it accesses a key that has not been fetched.
+/// Other keys that it accesses in this time are fetched in the same batch.
 pub(crate) const REDIS_SCRIPT_AHEAD: Duration = Duration::from_millis(5);
 
-/// Keys that it may ask for so.
+/// Maximum number of unfetched keys that a script may access while it continues speculatively.
 pub(crate) const REDIS_SCRIPT_AHEAD_KEYS: usize = 256;
 
-/// Bytes of scripts that a node keeps in memory; the others are read from its files.
+/// Maximum total size of the scripts that a node caches in memory. Other scripts are read from the
+/// node's script files.
 pub(crate) const REDIS_SCRIPTS_KNOWN_BYTES_MAX: usize = 16 << 20;
 
-/// Number and total size of a node's script files. Past either, the least recently used are deleted.
+/// Maximum number and total size of a node's script files. Above either limit, the least recently
+/// used files are deleted.
 pub(crate) const REDIS_SCRIPT_FILES_MAX: usize = 10_000;
 pub(crate) const REDIS_SCRIPT_FILES_BYTES_MAX: u64 = 64 << 20;
 
-/// New `EVAL` scripts that a node stores and sends to its peers in an hour: some clients make another text for each call.
+/// Maximum number of new `EVAL` scripts per hour that a node stores and sends to its peers. Some
+/// clients generate a different script for each call.
 pub(crate) const REDIS_SCRIPTS_TOLD_MAX: usize = 1000;
 
-/// Connections for metrics.
+/// Maximum number of connections to the metrics endpoint.
 pub(crate) const SCRAPERS_MAX: usize = 16;
 
-/// Connections of browsers to the console: each holds up to six.
+/// Maximum number of browser connections to the console. Each browser opens up to six.
 pub(crate) const VISITORS_MAX: usize = 64;
 
-/// Sessions of the console, and links that open one: the oldest go.
+/// Maximum number of console sessions, and of login links that open a session. The oldest are
+/// evicted.
 pub(crate) const SESSIONS_MAX: usize = 256;
 
-/// Bytes of the last hour that a node keeps: enough for 256 busy keyspaces. Past it the oldest goes.
+/// Maximum size of the last hour of history that a node keeps, which is enough for 256 busy
+/// keyspaces. Above it, the oldest samples are dropped.
 pub(crate) const HISTORY_BYTES_MAX: usize = 16 << 20;
 
-/// Faults and changes in it: more are not to be told apart in a chart.
+/// Maximum number of fault and change events in the history. A chart could not display more of them
+/// legibly.
 pub(crate) const HISTORY_EVENTS_MAX: usize = 128;
 
-/// Watchers of one node: each holds a few messages, and costs a look at the store when what it watches changes.
+/// Maximum number of watchers on one node. Each buffers a few messages, and causes a read from the
+/// store whenever its shards change.
 pub(crate) const WATCHERS_MAX: usize = 1024;
 
-/// Messages that wait for one watcher; past it no more changes are read for it.
+/// Maximum number of messages queued for one watcher. At the limit, the node stops reading changes
+/// for that watcher.
 pub(crate) const WATCH_MESSAGES_MAX: usize = 8;
 
-/// A watcher that takes no message for this long while more wait is cut off.
+/// A watcher that reads no message for this long while messages are queued for it is disconnected.
 pub(crate) const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A watcher that has not been told anything for this long is told its revision.
+/// If a watcher has been sent nothing for this long, the node sends it the current revision.
 pub(crate) const WATCH_SILENCE: Duration = Duration::from_secs(5);
 
-/// Changes of one shard looked at before a watcher is shown what was found.
+/// Maximum number of changes of one shard that are examined before the matching ones are sent to
+/// the watcher.
 pub(crate) const WATCH_PAGE_CHANGES: u64 = 512;
 
-/// Bytes of changes of one shard and incarnation looked at; one always fits.
+/// Maximum total size of the changes of one shard and incarnation that are examined for one page. A
+/// single change always fits.
 pub(crate) const WATCH_PAGE_BYTES: usize = 256 << 10;
 
-/// A watcher whose keys did not change is told its revision after this many changes of others, so that it may go on
-/// from there.
+/// After this many changes to keys that a watcher does not watch, the node sends it the current
+/// revision, so that the watcher can resume from there.
 pub(crate) const WATCH_SKIPPED_MAX: u64 = 16_384;
 
-/// Entries in a page of a scan whose client does not say.
+/// The number of entries in a page of a scan whose client specifies no limit.
 pub(crate) const SCAN_LIMIT_DEFAULT: u32 = 100;
 
-/// Bytes a second that all readers of parts take of a node whose operator does not say: about half of a processor.
+/// The default rate limit, in bytes per second, for all parallel reads of keyspace parts on one
+/// node. This uses about half of a CPU.
 pub(crate) const PARTS_BYTES_PER_S_DEFAULT: u64 = 32 << 20;
 
-/// What a key counts for beside its bytes, as small ones are no less work.
+/// The bytes that each key is charged against the rate limit in addition to its size, because small
+/// keys take as much work as large ones.
 pub(crate) const PART_ROW_BYTES: usize = 64;
 
-/// Pages of parts that a node reads at a time: one while another waits for the disk, or for another node.
+/// Maximum number of pages of keyspace parts that a node reads concurrently. One page makes
+/// progress while the other waits for the disk or for another node.
 pub(crate) const PART_PAGES_MAX: usize = 2;
 
-/// Longest time that a cache's question waits for a change.
+/// Maximum time for which an invalidation poll from a client cache waits for a change.
 pub(crate) const TOUCHED_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Least time for each shard: however much is written, a cache costs a node a thousand reads a second.
+/// Minimum wait of an invalidation poll, per shard of the keyspace. At any write rate, one cache
+/// then causes at most 1,000 shard reads per second on a node.
 pub(crate) const TOUCHED_PAUSE_PER_SHARD: Duration = Duration::from_millis(1);
 
-/// How long it waits where no change would wake it: the node lacks a shard, or has too many who wait.
+/// How long an invalidation poll waits if it cannot be notified of changes, because the node has no
+/// replica of some shard or has too many watchers.
 pub(crate) const TOUCHED_UNWOKEN: Duration = Duration::from_millis(200);
 
-/// Caches are woken while a node has fewer watchers than this, themselves among them: watchers have no other way.
+/// Invalidation polls register for change notifications only while the node has fewer watchers than
+/// this, counting the polls themselves. The remaining capacity is reserved for watches, which have
+/// no fallback.
 pub(crate) const CACHES_WOKEN_MAX: usize = WATCHERS_MAX / 2;

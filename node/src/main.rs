@@ -1,4 +1,5 @@
-//! The program `kv-node`: hands its arguments to the shell and turns its result into an exit code.
+//! The `kv-node` binary. It parses the arguments, runs the node, and converts the result into an
+//! exit code.
 
 use std::process::ExitCode;
 
@@ -6,7 +7,7 @@ use clap::{CommandFactory as _, Parser as _};
 use meridian_node::config::{Args, ConfigError, ConfigFile, LogFormat, NodeConfig};
 use tracing_subscriber::EnvFilter;
 
-/// Long-running stores fragment the system's allocator.
+/// jemalloc replaces the system allocator, whose heap a long-running store fragments.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -40,7 +41,8 @@ fn manual() -> ExitCode {
     }
 }
 
-/// The log starts before the configuration is judged, so that a refusal is logged in the form asked for.
+/// Returns the log format from the arguments or the configuration file. Logging starts before the
+/// configuration is validated, so that a configuration error is logged in the requested format.
 fn log_format(args: &Args) -> LogFormat {
     let from_file = || -> Result<LogFormat, ConfigError> {
         args.config.as_deref().map_or(Ok(LogFormat::Text), |path| {
@@ -51,7 +53,8 @@ fn log_format(args: &Args) -> LogFormat {
         .unwrap_or_else(|| from_file().unwrap_or_default())
 }
 
-/// Who has changed the cluster is told however quiet the log is to be, unless somebody says otherwise.
+/// Returns the log filter. The `audit` target, which records who changed the cluster, is enabled at
+/// any log level unless `RUST_LOG` configures that target explicitly.
 fn filter() -> EnvFilter {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
     if filter.to_string().contains("audit") {

@@ -1,6 +1,6 @@
-//! How much memory this process takes.
+//! Measures the memory use of this process.
 
-/// Its resident set; nothing on a system that does not tell.
+/// Returns the resident set size of this process, or `None` if the system does not report it.
 pub(crate) fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status

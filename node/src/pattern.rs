@@ -1,7 +1,11 @@
-//! Patterns of keys: `*`, `?`, `[a-z]`, `[^a]`, and a backslash in front of what stands for itself.
+//! Redis-style glob patterns: `*`, `?`, `[a-z]`, `[^a]`, and a backslash that escapes the next
+//! byte.
 
-/// Whether a text is one of those that a pattern means. Where a star has taken too little it takes one more, and the stars before it are
-/// not looked at again: no pattern takes longer than its length times that of the text.
+/// Returns whether `text` matches `pattern`.
+///
+/// On a mismatch, only the most recent `*` backtracks, by consuming one more byte. Earlier stars
+/// are never revisited, so the running time is at most proportional to the pattern's length times
+/// the text's.
 pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut pattern, mut text) = (pattern, text);
     let mut after_star = None;
@@ -27,7 +31,7 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// What all texts of a pattern begin with.
+/// Returns the literal prefix that every text matching `pattern` starts with.
 pub(crate) fn prefix(pattern: &[u8]) -> Vec<u8> {
     let mut prefix = Vec::new();
     let mut rest = pattern;
@@ -47,7 +51,8 @@ pub(crate) fn prefix(pattern: &[u8]) -> Vec<u8> {
     prefix
 }
 
-/// The rest of the pattern, if its first part means this byte.
+/// Matches `byte` against the first element of `pattern`, and returns the rest of the pattern on
+/// success.
 fn step(pattern: &[u8], byte: Option<u8>) -> Option<&[u8]> {
     let byte = byte?;
     let (first, rest) = pattern.split_first()?;
@@ -62,7 +67,8 @@ fn step(pattern: &[u8], byte: Option<u8>) -> Option<&[u8]> {
     }
 }
 
-/// Whether a class of bytes has this one, and what follows the class. One that is not closed ends with the pattern.
+/// Matches `byte` against a character class, and returns the result and the pattern after the
+/// class. An unterminated class extends to the end of the pattern.
 fn class(mut rest: &[u8], byte: u8) -> (bool, &[u8]) {
     let is_negated = rest.first() == Some(&b'^');
     if is_negated {

@@ -1,7 +1,9 @@
-//! The Redis scripts that this node has stored: one file per script in `scripts/`, named by its SHA-1.
+//! The Redis scripts that this node has stored: one file per script in `scripts/`, named by its
+//! SHA-1.
 //!
-//! The files are a cache that survives restarts. They are not fsynced: a file whose content does not match its name counts as missing,
-//! the script is then fetched from a peer, and as a last resort the client receives `NOSCRIPT` and sends it again.
+//! The files are a cache that survives restarts. They are not fsynced: a file whose content does
+//! not match its name counts as missing, the script is then fetched from a peer, and as a last
+//! resort the client receives `NOSCRIPT` and sends it again.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -27,7 +29,8 @@ pub(crate) fn name_of(text: &[u8]) -> String {
     name
 }
 
-/// Whether a text has the form of a script's name, and so is safe as a file name.
+/// Returns whether `name` is a well-formed script name, which also makes it safe to use as a file
+/// name.
 pub(crate) fn is_name(name: &str) -> bool {
     name.len() == 40
         && name
@@ -42,12 +45,13 @@ struct Usage {
     bytes: u64,
 }
 
-/// The directory of scripts.
+/// The directory of stored scripts, with least-recently-used eviction.
 #[derive(Debug)]
 pub(crate) struct ScriptFiles {
     directory: PathBuf,
     limit: Usage,
-    /// `None` until the directory has been listed. The lock also serializes all file operations.
+    /// The current usage, or `None` until the directory has been listed. The lock also serializes
+    /// all file operations.
     usage: Mutex<Option<Usage>>,
     flushes: AtomicU64,
 }
@@ -65,12 +69,13 @@ impl ScriptFiles {
         }
     }
 
-    /// How often all scripts were deleted. A cache of scripts is stale once this changes.
+    /// Returns how many times all scripts have been flushed. An in-memory script cache is stale
+    /// once this number changes.
     pub(crate) fn flushes(&self) -> u64 {
         self.flushes.load(Ordering::Acquire)
     }
 
-    /// Executes an action on a blocking thread, and returns the script that it has fetched.
+    /// Executes `action` on a blocking thread. For a fetch, returns the script if it is stored.
     pub(crate) async fn execute(self: &Arc<Self>, action: Action) -> io::Result<Option<Bytes>> {
         let files = Arc::clone(self);
         tokio::task::spawn_blocking(move || files.execute_blocking(&action)).await?
@@ -121,7 +126,8 @@ impl ScriptFiles {
         Ok(())
     }
 
-    /// Deletes the least recently used files until a tenth of each limit is free, so that the directory is rarely listed.
+    /// Deletes the least recently used files until a tenth of each limit is free, so that the
+    /// directory is rarely listed.
     fn evict(&self) -> io::Result<Usage> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.directory)? {

@@ -1,4 +1,5 @@
-//! What all parts of the shell look at: who this node is, the catalog, where leaders are, how the node is.
+//! The state that all parts of the server share: the node's identity, the catalog, the known
+//! leaders, and the node's health.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -26,14 +27,14 @@ use crate::script_files::ScriptFiles;
 use crate::tls::Tls;
 use crate::watched::Watched;
 
-/// Where the leader of a group is thought to be.
+/// The last known leader of a group, and its term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Leader {
     pub(crate) node: NodeId,
     pub(crate) term: u64,
 }
 
-/// The state of the process that is not a core's.
+/// The process-wide state that does not belong to any core.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) cluster: String,
@@ -42,44 +43,47 @@ pub(crate) struct Shared {
     pub(crate) zone: ZoneId,
     pub(crate) zone_name: String,
     pub(crate) metrics_addrs: BTreeMap<u64, String>,
-    /// Addresses that no other machine reaches, against their names.
+    /// Configured host names that resolve only to loopback addresses, which other machines cannot
+    /// reach.
     pub(crate) only_here: Vec<OnlyHere>,
-    /// By the cluster file, or as this node was told when it joined.
+    /// The zone ids by name, from the cluster file or from the response to this node's join
+    /// request.
     zones: BTreeMap<String, ZoneId>,
-    /// The node was added to a cluster that was there.
+    /// Whether the node joined an existing cluster instead of being an initial member.
     pub(crate) joins: bool,
     pub(crate) clock: Clock,
     pub(crate) hearing: Hearing,
     pub(crate) tls: Arc<Tls>,
     pub(crate) metrics: Metrics,
-    /// What this node tells the others of its release.
+    /// The release information that this node announces to its peers.
     pub(crate) announcement: Announcement,
     catalog: watch::Sender<Arc<Catalog>>,
     users: watch::Sender<Arc<Users>>,
     leaders: RwLock<BTreeMap<GroupId, Leader>>,
     differences: Mutex<BTreeSet<String>>,
-    /// Whether the store may be served from.
+    /// Whether the store is valid, so that the node may serve requests from it.
     clearance: watch::Sender<Clearance>,
-    /// The data directory, for messages.
+    /// The path of the data directory, for error messages.
     data: PathBuf,
-    /// It has begun with an empty store, and `run::founding` has yet to let clients in.
+    /// Whether the node started with an empty store and `run::bootstrap` has not admitted clients
+    /// yet.
     founding: AtomicBool,
     draining: AtomicBool,
-    /// An operator is about to start it anew.
+    /// Whether an operator is about to restart the node.
     resting: AtomicBool,
-    /// Streams are to end once everything on them is answered.
+    /// Whether streams should close once all their requests have received a response.
     closing: watch::Sender<bool>,
-    /// As the watch over free space has found.
+    /// The condition of the disk according to the last check of free space.
     disk: Mutex<Fitness>,
-    /// Core threads that wait for the disk to have room.
+    /// The number of core threads that are waiting for free disk space.
     stalled: AtomicUsize,
-    /// Records that are known to refer to a damaged value.
+    /// The number of records that are known to refer to a damaged value.
     damaged_records: AtomicUsize,
     health: watch::Sender<Arc<Health>>,
-    /// Requests given to cores and not answered.
+    /// The number of requests that were submitted to cores and have no response yet.
     in_flight: AtomicUsize,
     poisoned: watch::Sender<Option<String>>,
-    /// Whom core threads wake.
+    /// The watchers that core threads wake when shards change.
     pub(crate) watched: Arc<Watched>,
     pub(crate) channels: Channels,
     pub(crate) history: History,
@@ -131,24 +135,26 @@ impl Shared {
         })
     }
 
-    /// The catalog as this node knows it; of revision 0 until the cluster is founded or has admitted it.
+    /// Returns this node's copy of the catalog. Its revision is 0 until the cluster has
+    /// bootstrapped or has admitted the node.
     pub(crate) fn catalog(&self) -> Arc<Catalog> {
         Arc::clone(&self.catalog.borrow())
     }
 
-    /// Where other nodes reach this one.
+    /// Returns the address at which other nodes reach this node, or an empty string if the catalog
+    /// has none yet.
     pub(crate) fn peer_addr(&self) -> String {
         let catalog = self.catalog.borrow();
         let own = catalog.nodes.get(&self.node);
         own.map_or_else(String::new, |record| record.peer_addr.clone())
     }
 
-    /// A zone that was there when this node began.
+    /// Looks up a zone by name among the zones in this node's cluster file.
     pub(crate) fn zone_named(&self, name: &str) -> Option<ZoneId> {
         self.zones.get(name).copied()
     }
 
-    /// For whoever waits for a change of the catalog.
+    /// Subscribes to changes of the catalog.
     pub(crate) fn watch_catalog(&self) -> watch::Receiver<Arc<Catalog>> {
         self.catalog.subscribe()
     }
@@ -159,7 +165,7 @@ impl Shared {
         self.catalog.send_replace(catalog);
     }
 
-    /// Users and roles, by which whoever asks for something is judged.
+    /// Subscribes to changes of the users and roles against which requests are authorized.
     pub(crate) fn watch_users(&self) -> watch::Receiver<Arc<Users>> {
         self.users.subscribe()
     }
@@ -176,7 +182,7 @@ impl Shared {
         };
     }
 
-    /// Every leader this node knows of.
+    /// Returns the leader of every group whose leader this node knows.
     pub(crate) fn leaders(&self) -> BTreeMap<GroupId, Leader> {
         self.leaders
             .read()
@@ -184,7 +190,7 @@ impl Shared {
             .clone()
     }
 
-    /// The leader of a shard in this zone.
+    /// Returns the known leader of the group that serves a shard for this zone.
     pub(crate) fn leader_of(&self, keyspace: KeyspaceId, shard: ShardId) -> Option<NodeId> {
         let leaders = self.leaders.read().unwrap_or_else(PoisonError::into_inner);
         let zone = self
@@ -215,7 +221,7 @@ impl Shared {
             .insert(difference);
     }
 
-    /// Differences between the cluster file and the catalog.
+    /// Returns the recorded differences between the cluster file and the catalog.
     pub(crate) fn differences(&self) -> Vec<String> {
         self.differences
             .lock()
@@ -237,7 +243,8 @@ impl Shared {
         self.founding.load(Ordering::Acquire)
     }
 
-    /// Whether it is a node of the cluster, to its clients.
+    /// Returns whether clients should see this node as a member of the cluster: it has a catalog,
+    /// and the bootstrap has finished.
     pub(crate) fn is_member(&self) -> bool {
         !self.is_founding() && self.catalog.borrow().revision > 0
     }
@@ -246,7 +253,7 @@ impl Shared {
         self.draining.store(true, Ordering::Release);
     }
 
-    /// Lets streams end.
+    /// Signals streams to close once their pending requests have completed.
     pub(crate) fn close(&self) {
         self.closing.send_replace(true);
     }
@@ -255,7 +262,7 @@ impl Shared {
         self.closing.subscribe()
     }
 
-    /// From now on the node leads nothing; it serves on.
+    /// Makes the node ineligible to lead until it restarts. The node keeps serving requests.
     pub(crate) fn rest(&self) {
         self.resting.store(true, Ordering::Release);
     }
@@ -268,7 +275,7 @@ impl Shared {
         *self.disk.lock().unwrap_or_else(PoisonError::into_inner) = fitness;
     }
 
-    /// A core thread begins to wait for room on the disk, or has it.
+    /// Records that a core thread started (`true`) or stopped waiting for free disk space.
     pub(crate) fn stalls(&self, begins: bool) {
         if begins {
             self.stalled.fetch_add(1, Ordering::AcqRel);
@@ -277,7 +284,8 @@ impl Shared {
         }
     }
 
-    /// How full the disk is.
+    /// Returns how full the disk is. The disk counts as full while any core thread is waiting for
+    /// space.
     pub(crate) fn disk(&self) -> Fitness {
         if self.stalled.load(Ordering::Acquire) > 0 {
             return Fitness::Full;
@@ -285,12 +293,13 @@ impl Shared {
         *self.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How this node is, for its own cores and for other nodes.
+    /// Returns the condition of this node, which is reported to its own cores and to its peers.
     pub(crate) fn fitness(&self) -> Fitness {
         if self.is_draining() || self.resting.load(Ordering::Acquire) {
             return Fitness::Stopping;
         }
-        // A shortage of space comes first, because the cores reject writes by it. It makes the node ineligible to lead as well.
+        // Low disk space takes precedence over damage, because the cores reject writes based on it.
+        // It also makes the node ineligible to lead.
         let disk = self.disk();
         if disk == Fitness::Fit && self.damaged_records() > 0 {
             Fitness::Damaged
@@ -303,7 +312,7 @@ impl Shared {
         self.damaged_records.store(count, Ordering::Release);
     }
 
-    /// The number of records that are known to refer to a damaged value.
+    /// Returns the number of records that are known to refer to a damaged value.
     pub(crate) fn damaged_records(&self) -> usize {
         self.damaged_records.load(Ordering::Acquire)
     }
@@ -312,7 +321,7 @@ impl Shared {
         self.health.send_replace(Arc::new(health));
     }
 
-    /// What clients met when it was last looked at.
+    /// Returns the result of the latest health check.
     pub(crate) fn health(&self) -> Arc<Health> {
         Arc::clone(&self.health.borrow())
     }
@@ -326,12 +335,13 @@ impl Shared {
         }
     }
 
-    /// For whoever waits until the store may be served from, or may not any more.
+    /// Subscribes to changes of the store's validity.
     pub(crate) fn watch_clearance(&self) -> watch::Receiver<Clearance> {
         self.clearance.subscribe()
     }
 
-    /// Why the store is not served from, if it is not.
+    /// Returns the reason why the node may not serve requests from its store, or `None` if the
+    /// store is valid.
     pub(crate) fn withheld(&self) -> Option<String> {
         let (data, node) = (self.data.display(), &self.node_name);
         match *self.clearance.borrow() {
@@ -351,7 +361,8 @@ impl Shared {
         }
     }
 
-    /// Why the node as a whole does not serve, if it does not.
+    /// Returns the reason why the entire node is not serving, or `None` if there is no node-wide
+    /// problem.
     pub(crate) fn trouble(&self) -> Option<String> {
         if let Some(reason) = self.poisoned.borrow().clone() {
             return Some(reason);
@@ -364,7 +375,8 @@ impl Shared {
         self.withheld().or(full)
     }
 
-    /// The store failed: the node is to stop, with an error.
+    /// Records that the store has failed, which makes the node exit with an error. Only the first
+    /// reason is kept.
     pub(crate) fn poison(&self, reason: String) {
         self.poisoned.send_if_modified(|known| {
             let first = known.is_none();
@@ -375,7 +387,7 @@ impl Shared {
         });
     }
 
-    /// For whoever waits for the store to fail.
+    /// Subscribes to the failure of the store.
     pub(crate) fn watch_poison(&self) -> watch::Receiver<Option<String>> {
         self.poisoned.subscribe()
     }
@@ -392,12 +404,12 @@ impl Shared {
         self.in_flight.fetch_sub(requests, Ordering::Relaxed);
     }
 
-    /// Requests given to cores and not answered.
+    /// Returns the number of requests that were submitted to cores and have no response yet.
     pub(crate) fn in_flight(&self) -> usize {
         self.in_flight.load(Ordering::Relaxed)
     }
 
-    /// This node, as the one who answers.
+    /// Returns the `ServedBy` field for a response that this node served.
     pub(crate) fn served_by(&self) -> kv::ServedBy {
         kv::ServedBy {
             zone: self.zone_name.clone(),
@@ -405,7 +417,8 @@ impl Shared {
         }
     }
 
-    /// Another node, as the one who answers.
+    /// Returns the `ServedBy` field for a response that `node` served, or `None` if the catalog
+    /// does not list that node.
     pub(crate) fn served_by_node(&self, node: NodeId) -> Option<kv::ServedBy> {
         let catalog = self.catalog.borrow();
         let record = catalog.nodes.get(&node)?;

@@ -1,4 +1,4 @@
-//! A spawned task that ends with whoever holds it.
+//! A task handle that aborts the task when the handle is dropped.
 
 use tokio::task::JoinHandle;
 

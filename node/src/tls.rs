@@ -1,4 +1,4 @@
-//! This node's certificate: judged at the start, renewed while it runs.
+//! Manages this node's TLS certificate: validates it at startup, and reloads it when it is renewed.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,25 +12,25 @@ use crate::links::log_limit::LogLimit;
 use crate::metrics::{Refused, Why};
 use crate::task::AbortOnDrop;
 
-/// How often the files are looked at: three small reads.
+/// The interval between checks of the certificate files. Each check reads three small files.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What is spoken, and with which certificate.
+/// The TLS mode and the current certificate of this node.
 #[derive(Debug)]
 pub(crate) struct Tls {
     pub(crate) mode: TlsMode,
     keeper: Option<Arc<Keeper>>,
-    /// Whose certificate it must be.
+    /// The cluster for which the certificate must be issued. It must also name `node`.
     cluster: String,
     node: String,
     pub(crate) refused: Refused,
     troubles: LogLimit,
-    /// What is wrong with the files, while something is.
+    /// The current problem with the certificate files, or an empty string if there is none.
     unused: Mutex<String>,
 }
 
 impl Tls {
-    /// Reads the certificate, where there is to be one.
+    /// Loads and validates the certificate, if one is configured.
     pub(crate) fn open(config: &NodeConfig) -> Result<Arc<Self>, TlsError> {
         let files = config.tls.files.clone();
         let tls = Self {
@@ -44,7 +44,8 @@ impl Tls {
         };
         if let Some(credentials) = tls.credentials() {
             tls.judge(&credentials)?;
-            // There is no other to go on with, and a node alone in its cluster needs nobody to take it.
+            // Only log the error. At startup there is no previous certificate to fall back on, and
+            // a single-node cluster has no peer that would reject this one.
             if let Err(error) = credentials.are_taken_by(&credentials) {
                 tracing::error!("other nodes will reject this node's certificate: {error}");
                 tls.note(error.to_string());
@@ -66,12 +67,12 @@ impl Tls {
         })
     }
 
-    /// What is shown now. None: TLS is not spoken.
+    /// Returns the current credentials, or `None` if TLS is off.
     pub(crate) fn credentials(&self) -> Option<Arc<Credentials>> {
         self.keeper.as_ref().map(|keeper| keeper.current())
     }
 
-    /// How another node is called, if by TLS.
+    /// Returns a dialer for TLS connections to the peer named `node`, or `None` if TLS is off.
     pub(crate) fn dial(&self, node: &str) -> Option<Dial> {
         let keeper = self.keeper.as_ref()?;
         Some(Dial {
@@ -80,14 +81,15 @@ impl Tls {
         })
     }
 
-    /// When the certificate ends, in milliseconds since 1970.
+    /// Returns the expiry time of the certificate, in milliseconds since the Unix epoch.
     pub(crate) fn ends_ms(&self) -> Option<u64> {
         let ends = self.credentials()?.own.as_ref()?.ends;
         let since = ends.duration_since(SystemTime::UNIX_EPOCH).ok()?;
         u64::try_from(since.as_millis()).ok()
     }
 
-    /// Why the certificate that lies in the files is not used, or serves nobody. Empty: all is well.
+    /// Returns why the certificate on disk is not in use or would be rejected by peers. Returns an
+    /// empty string if there is no problem.
     pub(crate) fn trouble(&self) -> String {
         let unused = self.unused.lock().unwrap_or_else(PoisonError::into_inner);
         unused.clone()
@@ -97,7 +99,7 @@ impl Tls {
         *self.unused.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
     }
 
-    /// Counts a connection that was not made, and says so.
+    /// Counts a failed handshake in the metrics and logs it, subject to a rate limit.
     pub(crate) fn failed(&self, port: &str, remote: SocketAddr, trouble: Trouble) {
         let why = trouble.word();
         self.refused.handshakes.get_or_create(&Why { why }).inc();
@@ -106,12 +108,13 @@ impl Tls {
         }
     }
 
-    /// Takes new certificates for as long as it is held.
+    /// Reloads renewed certificates in the background until the returned handle is dropped.
     pub(crate) fn watch(self: &Arc<Self>) -> AbortOnDrop {
         AbortOnDrop(tokio::spawn(look(Arc::clone(self))))
     }
 
-    /// A certificate that no other node would take is worse than the one before.
+    /// Checks that the certificate was issued to this node and has not expired. Peers would reject
+    /// any other certificate, so it must not replace the current one.
     fn judge(&self, credentials: &Credentials) -> Result<(), TlsError> {
         let Some(own) = &credentials.own else {
             return Err(TlsError::Refused("the node has no certificate".to_owned()));
@@ -132,8 +135,10 @@ impl Tls {
 }
 
 impl Tls {
-    /// A certificate that is to follow the one in use. Other nodes trust the CAs that are trusted here now, and not yet what has just
-    /// been put into this node's file.
+    /// Checks that `renewed` can replace the current certificate.
+    ///
+    /// Peers are assumed to trust the CAs that this node currently trusts, but not yet a CA that
+    /// was just added to this node's file.
     fn may_follow(&self, renewed: &Credentials) -> Result<(), TlsError> {
         self.judge(renewed)?;
         renewed.are_taken_by(renewed)?;

@@ -1,10 +1,11 @@
-//! Who is to be woken when shards change.
+//! Wakes watchers when their shards change.
 //!
-//! Core threads say which groups changed, after each turn that is written; watchers look at what is stored. A turn that
-//! nobody watches costs a fence and a load.
+//! After each turn is written, the core thread reports the groups that changed. The woken watchers
+//! then read the changes from the store. Without any watchers, a turn costs one memory fence and
+//! one atomic load.
 //!
-//! Invariant: a watcher that is registered and then looks at the store misses nothing: either it sees a change there, or
-//! it is woken.
+//! Invariant: a watcher that registers before it reads the store misses no change. Either the read
+//! returns the change, or the watcher is woken.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering, fence};
@@ -13,14 +14,14 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use meridian_core::ids::{GroupId, KeyspaceId, ShardId};
 use tokio::sync::Notify;
 
-/// See the module.
+/// The registry of watchers, through which core threads signal changed shards.
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
     count: AtomicUsize,
     wakers: RwLock<BTreeMap<KeyspaceId, Vec<Arc<Waker>>>>,
 }
 
-/// What one watcher is told.
+/// The state of one watcher: the shards that it watches, and those that have changed.
 #[derive(Debug)]
 struct Waker {
     shards: BTreeSet<ShardId>,
@@ -28,7 +29,7 @@ struct Waker {
     notify: Notify,
 }
 
-/// A watcher, as long as it is held.
+/// A registered watcher. Dropping this value unregisters it.
 #[derive(Debug)]
 pub(crate) struct Registration {
     watched: Arc<Watched>,
@@ -37,7 +38,8 @@ pub(crate) struct Registration {
 }
 
 impl Watched {
-    /// A watcher of some shards; `None` when there are `max` already. All of them count as changed.
+    /// Registers a watcher for `shards`, or returns `None` if there are already `max` watchers. All
+    /// of the shards are initially marked as changed.
     pub(crate) fn register(
         self: &Arc<Self>,
         keyspace: KeyspaceId,
@@ -62,9 +64,10 @@ impl Watched {
         })
     }
 
-    /// These groups have changed, and what changed is in the store.
+    /// Wakes the watchers of `groups`. The changes must already be in the store.
     pub(crate) fn changed(&self, groups: &[GroupId]) {
-        // Against the store's last write: without it the count could be read before a watcher can see the change.
+        // Orders the store's last write before the load of `count`. Without the fence, `count`
+        // could be read before the change is visible to a new watcher.
         fence(Ordering::SeqCst);
         if groups.is_empty() || self.count.load(Ordering::SeqCst) == 0 {
             return;
@@ -90,13 +93,14 @@ impl Waker {
 }
 
 impl Registration {
-    /// The shards that have changed since they were last taken.
+    /// Returns and clears the set of changed shards, without waiting.
     pub(crate) fn taken(&self) -> BTreeSet<ShardId> {
         let changed = &self.waker.changed;
         std::mem::take(&mut *changed.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The same, once there is one.
+    /// Waits until at least one shard has changed, then returns and clears the set of changed
+    /// shards.
     pub(crate) async fn take(&self) -> BTreeSet<ShardId> {
         loop {
             let notified = self.waker.notify.notified();

@@ -1,7 +1,8 @@
 //! Meridian's gRPC API: kv.v1 (clients), admin.v1 (operators) and peer.v1 (between nodes).
 //!
-//! The messages are generated from `proto/**/*.proto`. The hand-written modules [`retry`] and [`routing`] hold the logic on which clients
-//! and nodes must also agree. Field numbers are never reused, and fields are never renamed.
+//! The messages are generated from `proto/**/*.proto`. The hand-written modules [`retry`] and
+//! [`routing`] hold the logic on which clients and nodes must also agree. Field numbers are never
+//! reused, and fields are never renamed.
 
 /// The API for reading and writing data.
 pub mod kv {
@@ -30,11 +31,13 @@ pub mod peer {
 pub mod retry;
 pub mod routing;
 
-/// The metadata key with which a kv.v1 call specifies the largest response that the client accepts, as a decimal number of bytes. The node
-/// returns an error instead of a larger response. The default is 16 MiB.
+/// The metadata key with which a kv.v1 call specifies the largest response that the client accepts,
+/// as a decimal number of bytes. The node returns an error instead of a larger response. The
+/// default is 16 MiB.
 pub const MESSAGE_BYTES_MAX_KEY: &str = "message-bytes-max";
 
-/// The metadata key with which an admin.v1 call that injects a fault specifies the fault's duration, as a decimal number of milliseconds.
+/// The metadata key with which an admin.v1 call that injects a fault specifies the fault's
+/// duration, as a decimal number of milliseconds.
 pub const FAULT_FOR_MS_KEY: &str = "fault-for-ms";
 
 /// The encoded descriptors of all services, for reflection.

@@ -1,14 +1,17 @@
-//! Retry decisions for one operation, shared by the Rust client and the Redis front end. Free of I/O.
+//! Retry decisions for one operation, shared by the Rust client and the Redis front end. This
+//! module performs no I/O.
 //!
-//! Invariant: once an attempt may have taken effect, no later failure shows that the operation had none. The earlier attempt may still
-//! be in flight, or a rejection may be caused by its own locks. Only a success under the same op id resolves the outcome.
+//! Invariant: once an attempt may have taken effect, no later failure proves that the operation had
+//! no effect. The earlier attempt may still be in flight, or its own locks may have caused the
+//! later rejection. Only a success under the same op id resolves the outcome.
 
 use crate::kv::v1::Effect;
 
-/// The reason of a transaction that met another one's locks or changes.
+/// The error reason of a transaction that conflicted with the locks or writes of another
+/// transaction.
 const CONFLICT: &str = "CONFLICT";
 
-/// The failed attempts of one operation.
+/// The combined outcome of the failed attempts of one operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempts {
     effect: Effect,
@@ -23,7 +26,7 @@ impl Default for Attempts {
 }
 
 impl Attempts {
-    /// Records the effect that a failed attempt has reported.
+    /// Records the effect that a failed attempt reported.
     pub const fn record(&mut self, effect: Effect) {
         self.effect = match (self.effect, effect) {
             (Effect::Applied, _) | (_, Effect::Applied) => Effect::Applied,
@@ -32,12 +35,14 @@ impl Attempts {
         };
     }
 
-    /// The effect of all recorded attempts together. Only after [`Effect::None`] may the operation be run again under a new op id.
+    /// Returns the combined effect of all recorded attempts. The operation may be run again under a
+    /// new op id only if this is [`Effect::None`].
     pub const fn effect(self) -> Effect {
         self.effect
     }
 
-    /// Whether the operation should be sent again under the same op id, given the last recorded failure.
+    /// Returns whether the operation should be sent again under the same op id, given the reason
+    /// and retryability of the last recorded failure.
     pub fn should_resend(self, reason: &str, is_retryable: bool) -> bool {
         match self.effect {
             Effect::None => is_retryable,
@@ -61,7 +66,7 @@ mod tests {
         IsAppliedSilently,
         /// The attempt times out, and is applied after the client has finished.
         IsDelayed,
-        /// It is applied, but not replicated as far as was requested.
+        /// The request is applied, but does not reach the requested write level.
         MissesLevel,
         FindsNoQuorum,
         Conflicts,
@@ -81,8 +86,9 @@ mod tests {
 
     const SEQUENCE_LENGTH: u32 = 6;
 
-    /// Plays a transaction that starts again under a new op id after a conflict. Returns the reported effect, and the number of op ids
-    /// that took effect. `is_forgetful` injects the bug of judging by the last attempt alone.
+    /// Simulates a transaction that restarts under a new op id after a conflict. Returns the
+    /// reported effect and the number of op ids that took effect. `last_attempt_only` injects the
+    /// bug of ignoring all attempts but the last.
     fn play(events: &[Event], is_forgetful: bool) -> (Effect, u32) {
         let mut attempts = Attempts::default();
         let (mut op_id, mut applied) = (0, 0_u32);
@@ -114,7 +120,8 @@ mod tests {
         (attempts.effect(), applied.count_ones())
     }
 
-    /// The first sequence in which the operation takes effect twice, or its reported effect is wrong.
+    /// Returns the first sequence of events in which the operation takes effect twice or reports
+    /// the wrong effect.
     fn counterexample(is_forgetful: bool) -> Option<Vec<Event>> {
         let base = EVENTS.len();
         let sequences = (1..=SEQUENCE_LENGTH).flat_map(|length| {

@@ -1,7 +1,8 @@
 //! The mapping from keys to shards, which clients and nodes must compute identically.
 //!
-//! A key's shard is its 64-bit FNV-1a hash modulo the keyspace's number of shards. The hash spreads ordinary keys evenly, but does not
-//! resist keys that are chosen to collide. It must never change for an existing keyspace, because stored keys would become unreachable.
+//! A key's shard is its 64-bit FNV-1a hash modulo the keyspace's number of shards. The hash spreads
+//! ordinary keys evenly, but does not resist keys that are chosen to collide. It must never change
+//! for an existing keyspace, because stored keys would become unreachable.
 
 const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const PRIME: u64 = 0x0000_0100_0000_01b3;
@@ -18,7 +19,8 @@ pub const fn fnv1a_64(bytes: &[u8]) -> u64 {
     hash
 }
 
-/// Returns the shard of `key` in a keyspace of `shards` shards. Every keyspace has at least one shard, so 0 is treated as 1.
+/// Returns the shard of `key` in a keyspace of `shards` shards. Every keyspace has at least one
+/// shard, so 0 is treated as 1.
 #[must_use]
 pub fn shard_of(key: &[u8], shards: u32) -> u32 {
     let shard = fnv1a_64(key) % u64::from(shards.max(1));

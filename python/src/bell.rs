@@ -1,7 +1,8 @@
-//! Wakes the tasks of event loops.
+//! Wakes Python event loop tasks from Rust.
 //!
-//! A thread of its own calls them. Whoever wakes a call may hold a lock of its connection, and must not wait for the interpreter
-//! with it: the thread that has the interpreter may be waiting for that lock.
+//! A dedicated thread calls the Python wake callbacks. The thread that triggers a wake-up may hold
+//! a lock of its connection, so it must not wait for the GIL: the thread that holds the GIL may be
+//! waiting for that lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,14 +14,15 @@ use pyo3::prelude::*;
 
 use crate::runtime::PerProcess;
 
-/// Calls a function of Python's, once.
+/// A waker that schedules a Python callback on the waker thread, at most once.
 struct Alarm {
     wake: Py<PyAny>,
     has_rung: AtomicBool,
     bell: Sender<Arc<Self>>,
 }
 
-/// The waker of a task that is woken by calling `wake`, on whatever thread.
+/// Returns a `Waker` that wakes a task by calling the Python callback `wake`, which must be
+/// callable from any thread.
 pub(crate) fn waker(py: Python<'_>, wake: Py<PyAny>) -> PyResult<Waker> {
     static BELL: PerProcess<Sender<Arc<Alarm>>> = PerProcess::new();
     let bell = BELL.get(py, || {
@@ -42,13 +44,14 @@ impl Wake for Alarm {
 
     fn wake_by_ref(self: &Arc<Self>) {
         if !self.has_rung.swap(true, Ordering::AcqRel) {
-            // The thread hears as long as the process lives.
+            // The waker thread keeps receiving for the lifetime of the process.
             drop(self.bell.send(Arc::clone(self)));
         }
     }
 }
 
-/// All who have rung meanwhile are woken at once. When the interpreter ends there is nobody left to wake.
+/// Runs the waker thread, which calls all queued callbacks in one acquisition of the GIL. Once the
+/// interpreter is shutting down, callbacks are skipped.
 fn answer(rung: &Receiver<Arc<Alarm>>) {
     while let Ok(first) = rung.recv() {
         Python::try_attach(|py| {

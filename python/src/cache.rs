@@ -1,4 +1,4 @@
-//! A cache of a keyspace. A forked process begins one of its own, at its first read.
+//! The client-side cache of a keyspace. A forked process creates its own cache on its first read.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use crate::pending::{Pending, locked};
 use crate::results::EntryFacts;
 use crate::runtime::{Own, runtime};
 
-/// See the module.
+/// The Python handle to the client-side cache of one keyspace.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct Cache {
     keyspace: Py<Keyspace>,
     options: CacheOptions,
-    /// Locked only with the interpreter. `None`: it is closed.
+    /// The cache, or `None` after it is closed. This mutex is locked only while the GIL is held.
     open: Mutex<Option<Own<meridian_client::Cache>>>,
 }
 
@@ -90,7 +90,8 @@ impl Cache {
         }))
     }
 
-    /// Hits, misses, bytes, and why it does not learn of changes.
+    /// Returns the hits, the misses, the size in bytes, and the error (if any) that prevents the
+    /// cache from receiving invalidations.
     fn stats(&self, py: Python<'_>) -> PyResult<(u64, u64, usize, Option<Told>)> {
         let cache = self.ours(py)?;
         let stats = cache.stats();

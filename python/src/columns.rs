@@ -1,14 +1,19 @@
-//! Rows of a part, laid out as Arrow has columns: Python makes no object for any of them.
+//! Builds batches of rows in Arrow's columnar layout, so that Python does not have to create an
+//! object for each row.
 
 use bytes::Bytes;
 use meridian_client::proto::kv::v1::Row;
 use pyo3::IntoPyObject;
 
-/// A batch is closed at so many rows, or bytes: few calls of Python, little memory, and offsets of 32 bits.
+/// A batch is complete at `ROWS_MAX` rows or `BYTES_MAX` bytes. The limits keep the number of
+/// Python calls and the memory use low, and the offsets within 32 bits.
 const ROWS_MAX: usize = 16_384;
 const BYTES_MAX: usize = 8 << 20;
 
-/// Numbers are little-endian. Ends are of 32 bits and begin with a 0; times are of 64.
+/// A batch of rows as Arrow column buffers.
+///
+/// All numbers are little-endian. The offset buffers (`key_ends` and `value_ends`) contain 32-bit
+/// integers and start with 0. Times are 64-bit integers.
 #[derive(IntoPyObject)]
 pub(crate) struct Columns {
     rows: usize,
@@ -19,7 +24,7 @@ pub(crate) struct Columns {
     written_at_ms: Vec<u8>,
     expires_at_ms: Vec<u8>,
     versions: Vec<u8>,
-    /// The first key that has several versions.
+    /// The first key in the batch that has several versions.
     in_conflict: Option<Bytes>,
     pub(crate) is_of_moment: bool,
 }

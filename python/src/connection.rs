@@ -1,4 +1,5 @@
-//! What all keyspaces of a client share. A forked process connects again, at its first call.
+//! The connection that all keyspaces of a client share. A forked process reconnects on its first
+//! call.
 
 use std::sync::Mutex;
 
@@ -12,9 +13,10 @@ use crate::pending::{locked, wait_for};
 use crate::runtime::Own;
 
 pub(crate) struct Connection {
-    /// With the zone that was found, so that all processes of a program write in one.
+    /// The settings for reconnecting. They include the zone that the first connection selected, so
+    /// that all processes of a program write to the same zone.
     pub(crate) again: Settings,
-    /// Locked only with the interpreter.
+    /// The connection state. This mutex is locked only while the GIL is held.
     state: Mutex<State>,
 }
 
@@ -47,7 +49,7 @@ impl Connection {
         }
         let connected = wait_for(py, self.again.clone().builder().connect())?;
         let client = connected.map_err(|error| Failure::from(error).raise(py))?;
-        // Another thread may have been faster, or have closed it.
+        // Another thread may have connected, or closed the connection, in the meantime.
         if let Some(client) = self.ours()? {
             return Ok(client);
         }

@@ -1,4 +1,5 @@
-//! Errors of the client as exceptions. Their classes are Python's: `meridian/errors.py`.
+//! Converts client errors to Python exceptions. The exception classes are defined in
+//! `meridian/errors.py`.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +7,11 @@ use meridian_client::{Error, ErrorKind};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
-/// Why a call has no answer.
+/// The reason why a call failed.
 pub(crate) enum Failure {
-    /// The client says so.
+    /// The Rust client returned an error.
     Client(Error),
-    /// A function that Python gave has raised, or Python was misused.
+    /// A Python callback raised an exception, or the Python API was misused.
     Python(PyErr),
 }
 
@@ -26,7 +27,7 @@ impl From<PyErr> for Failure {
     }
 }
 
-/// What an exception is made of.
+/// The keyword arguments from which `meridian.errors.error_of` builds an exception.
 #[derive(IntoPyObject)]
 struct Facts {
     kind: &'static str,
@@ -40,7 +41,7 @@ struct Facts {
 }
 
 impl Failure {
-    /// The exception to be raised.
+    /// Converts the failure to the Python exception to raise.
     pub(crate) fn raise(self, py: Python<'_>) -> PyErr {
         match self {
             Self::Python(error) => error,
@@ -51,7 +52,8 @@ impl Failure {
     }
 }
 
-/// An error that is handed over, not raised: one of many writes.
+/// An error that is returned to Python as an exception object instead of being raised, such as the
+/// error of one write in a batch.
 pub(crate) struct Told(pub(crate) Error);
 
 impl<'py> IntoPyObject<'py> for Told {

@@ -1,7 +1,8 @@
-//! What comes piece by piece: the entries of a scan, the changes of a watch, and one after the other.
+//! Streams of results: the entries of a scan, the changes of a watch, or a scan followed by its
+//! changes.
 //!
-//! Invariant: what was received and not taken yet stays here. So a call that is given up, by Ctrl-C or because its task was
-//! cancelled, loses nothing.
+//! Invariant: items that were received but not yet taken stay queued in the feed. A call that is
+//! abandoned, by Ctrl-C or by the cancellation of its task, therefore loses nothing.
 
 use std::collections::VecDeque;
 use std::iter;
@@ -23,9 +24,9 @@ use crate::pending::{Pending, locked};
 use crate::results::{ChangeFacts, EntryFacts};
 use crate::runtime::Own;
 
-/// A watch that its zone has not served for so long says why, and waits on.
+/// If its zone is unavailable for this long, a watch reports the error and then continues to wait.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Pieces that are handed over at once, when they are here.
+/// Maximum number of immediately available items that are queued along with the first one.
 const TOGETHER_MAX: usize = 1024;
 
 enum Source {
@@ -38,20 +39,20 @@ enum Source {
 enum Item {
     Entry(EntryFacts),
     Change(ChangeFacts),
-    /// A word about those that come next.
+    /// A marker (`ready` or `reset`) that describes the items after it.
     Mark(&'static str),
 }
 
 struct Shared {
     source: tokio::sync::Mutex<Source>,
-    /// In the order in which they are taken, an error among them.
+    /// The received items and errors, in the order in which Python takes them.
     items: Mutex<VecDeque<Result<Item, Error>>>,
-    /// Where a watch stands after all of the items.
+    /// The revision of a watch after all queued items.
     revision: Mutex<Option<String>>,
     closed: watch::Sender<bool>,
 }
 
-/// What comes piece by piece.
+/// The Python handle to a stream of scan entries or watch events.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct Feed(Own<Arc<Shared>>);
 
@@ -72,13 +73,14 @@ impl Feed {
 
 #[pymethods]
 impl Feed {
-    /// The entries of keys, in order.
+    /// Returns a feed of the entries of a scan, in key order.
     #[staticmethod]
     fn entries(keyspace: &Keyspace, scanning: Scanning) -> PyResult<Self> {
         Ok(Self::of_scan(keyspace.client()?.scan(scanning.query()?)))
     }
 
-    /// The changes of a key or of a prefix, from now on or after a revision.
+    /// Returns a feed of the changes to a key or a prefix, starting now or after the revision
+    /// `after`.
     #[staticmethod]
     fn changes(
         keyspace: &Keyspace,
@@ -99,21 +101,21 @@ impl Feed {
         Ok(Self::new(Source::Changes(watch.patience(SILENCE_MAX))))
     }
 
-    /// All entries whose keys begin so, then their changes.
+    /// Returns a feed of all entries whose keys start with `prefix`, followed by their changes.
     #[staticmethod]
     fn follow(keyspace: &Keyspace, prefix: Vec<u8>) -> PyResult<Self> {
         let keyspace = Open::from(keyspace.client()?);
         Ok(Self::new(Source::Both(keyspace.follow(prefix))))
     }
 
-    /// The next piece, if it is here.
+    /// Removes and returns the next queued item, or returns `None` if the queue is empty.
     fn take(&self, py: Python<'_>) -> PyResult<Option<Item>> {
         let next = locked(&self.0.get()?.items).pop_front();
         next.transpose()
             .map_err(|error| Failure::from(error).raise(py))
     }
 
-    /// Waits for more. The answer is whether more may come.
+    /// Waits for more items. The call resolves to `false` if the feed has ended or was closed.
     fn more(&self) -> PyResult<Pending> {
         let shared = Arc::clone(self.0.get()?);
         Ok(Pending::new(async move {
@@ -126,13 +128,14 @@ impl Feed {
         }))
     }
 
-    /// Where a watch stands after all that has come; `None` before it has begun.
+    /// Returns the revision of a watch after all received items, or `None` if the watch has not
+    /// started yet.
     #[getter]
     fn revision(&self) -> PyResult<Option<String>> {
         Ok(locked(&self.0.get()?.revision).clone())
     }
 
-    /// Ends it, also for those who wait.
+    /// Closes the feed, which also ends any calls that are waiting on it.
     fn close(&self) -> PyResult<()> {
         let shared = self.0.get()?;
         shared.closed.send_replace(true);
@@ -142,7 +145,10 @@ impl Feed {
 }
 
 impl Shared {
-    /// Between the answer and its place in the queue nothing is waited for, so it cannot be lost there.
+    /// Receives the next batch and queues its items. Returns `false` at the end of the stream.
+    ///
+    /// There is no `await` between receiving a response and queueing it, so cancellation cannot
+    /// lose items.
     async fn receive(&self) -> Result<bool, Error> {
         let mut source = self.source.lock().await;
         match &mut *source {
@@ -164,7 +170,7 @@ impl Shared {
                 let Some(first) = follow.next().await else {
                     return Ok(false);
                 };
-                // What is here already comes along.
+                // Also take the items that are available without waiting.
                 let here = iter::from_fn(|| follow.next().now_or_never().flatten());
                 let shown = iter::once(first).chain(here.take(TOGETHER_MAX));
                 let items: Vec<_> = shown.filter_map(item_of).collect();

@@ -1,4 +1,4 @@
-//! A keyspace of a client, and its calls for single keys.
+//! The Python handle to a keyspace, and its operations on individual keys.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::results::{EntryFacts, WrittenFacts};
 use crate::runtime::Own;
 use crate::update::update;
 
-/// A keyspace, perhaps in a session.
+/// A keyspace of a client, optionally bound to a session.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct Keyspace {
     connection: Arc<Connection>,
@@ -22,7 +22,7 @@ pub(crate) struct Keyspace {
     session: Option<Own<Session>>,
 }
 
-/// Finds the cluster; the answer is the keyspace that the settings name.
+/// Connects to the cluster. The call resolves to the keyspace named in `settings`.
 #[pyfunction]
 pub(crate) fn connect(settings: Settings) -> Pending {
     let name = settings.keyspace.clone();
@@ -35,7 +35,7 @@ pub(crate) fn connect(settings: Settings) -> Pending {
     })
 }
 
-/// The same, which finds the cluster at its first call.
+/// Returns the keyspace named in `settings` without connecting. The first call on it connects.
 #[pyfunction]
 pub(crate) fn unconnected(settings: Settings) -> Keyspace {
     Keyspace {
@@ -46,7 +46,7 @@ pub(crate) fn unconnected(settings: Settings) -> Keyspace {
 }
 
 impl Keyspace {
-    /// The Rust client of this keyspace and session.
+    /// Returns the Rust client for this keyspace and session.
     pub(crate) fn client(&self) -> PyResult<Client> {
         let client = Python::attach(|py| self.connection.client(py))?.keyspace(&self.name);
         Ok(match &self.session {
@@ -55,7 +55,7 @@ impl Keyspace {
         })
     }
 
-    /// Fails once its client is closed.
+    /// Returns an error if the client has been closed.
     pub(crate) fn check_open(&self) -> PyResult<()> {
         self.connection.ours().map(drop)
     }
@@ -83,13 +83,14 @@ impl Keyspace {
         &self.name
     }
 
-    /// The zone whose nodes are asked first.
+    /// Returns the zone whose nodes are tried first.
     #[getter]
     fn zone(&self) -> PyResult<String> {
         Ok(self.client()?.zone())
     }
 
-    /// By which another process connects to this keyspace, in this zone.
+    /// Returns the settings with which another process can connect to this keyspace in the same
+    /// zone.
     #[getter]
     fn settings(&self) -> PyResult<Settings> {
         let mut settings = self.connection.again.clone();
@@ -97,12 +98,12 @@ impl Keyspace {
         Ok(settings)
     }
 
-    /// Another keyspace of the same client.
+    /// Returns a handle to another keyspace of the same client.
     fn keyspace(&self, name: String) -> Self {
         self.with(name, None)
     }
 
-    /// The same keyspace in a session: a new one, or that of a token.
+    /// Returns this keyspace bound to a session, which continues from `token` or else is new.
     fn session(&self, token: Option<&str>) -> PyResult<Self> {
         let session = match token {
             Some(token) => Session::from_token(token.parse::<SessionToken>().map_err(refused)?),
@@ -111,14 +112,14 @@ impl Keyspace {
         Ok(self.with(self.name.clone(), Some(session)))
     }
 
-    /// Where the session stands; `None` without one.
+    /// Returns the current session token, or `None` if there is no session.
     #[getter]
     fn token(&self) -> PyResult<Option<String>> {
         let session = self.session.as_ref().map(Own::get).transpose()?;
         Ok(session.map(|session| session.token().to_string()))
     }
 
-    /// Ends the client for all of its keyspaces.
+    /// Closes the client, which affects all of its keyspaces.
     fn close(&self) {
         self.connection.close();
     }
@@ -130,7 +131,7 @@ impl Keyspace {
         }))
     }
 
-    /// The entries, in the order of the keys.
+    /// Reads several keys. The call resolves to their entries, in the order of `keys`.
     fn get_many(&self, keys: Vec<Vec<u8>>, level: Option<Level>) -> PyResult<Pending> {
         let (client, read) = (self.client()?, reading(level.as_ref())?);
         let keys = keys.into_iter().map(Bytes::from).collect();
@@ -149,7 +150,8 @@ impl Keyspace {
         }))
     }
 
-    /// Keys without a value are deleted. The answer has the keys that were not written, each with its error.
+    /// Writes several keys, and deletes those whose value is `None`. The call resolves to the keys
+    /// that were not written, each with its error.
     fn write_many(
         &self,
         values: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -172,7 +174,7 @@ impl Keyspace {
         }))
     }
 
-    /// The answer is the sum.
+    /// Adds `by` to a counter. The call resolves to the new value.
     fn add(&self, key: Vec<u8>, by: i64, writing: Writing) -> PyResult<Pending> {
         let (client, options) = (self.client()?, writing.options()?);
         Ok(Pending::new(async move {
@@ -185,7 +187,7 @@ impl Keyspace {
         Ok(Pending::new(async move { Ok(keyspace.count(key).await?) }))
     }
 
-    /// The answer is whether the key was there.
+    /// Sets or removes the TTL of a key. The call resolves to whether the key exists.
     fn expire(&self, key: Vec<u8>, writing: Writing) -> PyResult<Pending> {
         let (client, options) = (self.client()?, writing.options()?);
         Ok(Pending::new(async move {
@@ -197,7 +199,7 @@ impl Keyspace {
         }))
     }
 
-    /// Names and values of a map.
+    /// Reads a map. The call resolves to the names and values of its fields.
     fn fields(&self, key: Vec<u8>, level: Option<Level>) -> PyResult<Pending> {
         let (client, read) = (self.client()?, reading(level.as_ref())?);
         Ok(Pending::new(async move {
@@ -210,7 +212,7 @@ impl Keyspace {
         }))
     }
 
-    /// Fields get their values; those without one go.
+    /// Sets fields of a map, and deletes those whose value is `None`.
     fn write_fields(
         &self,
         key: Vec<u8>,
@@ -236,7 +238,8 @@ impl Keyspace {
         self.change_fields(key, Fields::new().add(name, by), writing)
     }
 
-    /// Asks `change` what a key is to hold, until no other write came between. See `update`.
+    /// Updates a key with the result of the callback `change`, and retries until no other write
+    /// intervenes. The `update` module implements the callback protocol.
     fn update(&self, key: Vec<u8>, change: Py<PyAny>) -> PyResult<Pending> {
         Ok(update(self.client()?.into(), key, change))
     }

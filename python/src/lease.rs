@@ -1,4 +1,4 @@
-//! A lease that this process holds: what `meridian.Lock` takes and gives back.
+//! A lease that this process holds. `meridian.Lock` acquires and releases it.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -19,11 +19,11 @@ struct Held {
     runtime: Handle,
 }
 
-/// A lease that is held, and renewed in the background. Whoever drops it gives it up.
+/// A held lease, which is renewed in the background. Dropping it releases the lease.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct Lease(Mutex<Option<Own<Held>>>);
 
-/// Takes a lease, waiting while another holds it.
+/// Acquires a lease, waiting for up to `wait_ms` while another client holds it.
 #[pyfunction]
 pub(crate) fn acquire(
     keyspace: &Keyspace,
@@ -58,19 +58,19 @@ impl Lease {
 
 #[pymethods]
 impl Lease {
-    /// The fencing token: greater than that of every earlier holder.
+    /// Returns the fencing token, which is greater than that of every earlier holder.
     #[getter]
     fn token(&self) -> PyResult<u64> {
         self.held(|held| held.lease.token())
     }
 
-    /// Whether another may hold it by now.
+    /// Returns whether the lease is lost, so that another client may hold it by now.
     #[getter]
     fn lost(&self) -> PyResult<bool> {
         self.held(|held| held.lease.is_lost())
     }
 
-    /// Gives it up. The answer is whether it was lost before.
+    /// Releases the lease. The call resolves to whether the lease had already been lost.
     fn end(&self) -> PyResult<Pending> {
         let held = locked(&self.0).take().ok_or_else(given_up)?.into_inner()?;
         Ok(Pending::new(held.end()))
@@ -80,7 +80,7 @@ impl Lease {
 impl Held {
     async fn end(self) -> Result<bool, Failure> {
         let (named, lost) = (self.lease.named(), self.lease.is_lost());
-        // It is no longer renewed.
+        // Dropping the handle stops the renewals.
         drop(self.lease);
         match self.client.lease_end(&named).await {
             Ok(()) => Ok(lost),
@@ -91,7 +91,8 @@ impl Held {
 }
 
 impl Drop for Lease {
-    /// In the background: the next holder need not wait until its time is over.
+    /// Releases the lease in the background, so that the next holder does not have to wait for it
+    /// to expire.
     fn drop(&mut self) {
         let held = locked(&self.0).take().map(Own::into_inner);
         if let Some(Ok(held)) = held {

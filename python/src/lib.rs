@@ -1,17 +1,26 @@
-//! `meridian._native`: the Rust client as the Python package `meridian` uses it.
+//! `meridian._native`: the bindings through which the Python package `meridian` uses the Rust
+//! client.
 //!
-//! **What this is.** A thin layer: each call makes a [`Pending`](pending::Pending), for which a thread waits, or a task of an
-//! event loop. Errors become exceptions in `meridian/errors.py`; times are whole milliseconds, tokens are text.
+//! This layer is thin. Each request returns a [`Pending`](pending::Pending), which either a thread
+//! or an event loop task waits for. Errors become the exceptions in `meridian/errors.py`. Times are
+//! passed as integer milliseconds, and tokens as strings.
 //!
-//! **What this is not.** What people use: names, defaults, types and documentation are Python's, in `meridian/`.
+//! The public API, with its names, defaults, types and documentation, is written in Python in
+//! `meridian/`.
 //!
-//! **Invariants.**
-//! * Nobody waits for the cluster while he holds the interpreter, nor for the interpreter while he holds a lock.
-//! * What an answer brings is in somebody's hands, or given up: a call that is cancelled leaves no lease and no view behind, and an
-//!   iteration goes on where it was.
-//! * A forked process touches nothing that its parent has made, and connects again.
+//! # Invariants
 //!
-//! **What to read.** `pending`, then `keyspace`.
+//! * A thread never waits for the cluster while it holds the GIL, and never waits for the GIL while
+//!   it holds a lock.
+//! * Every resource in a response is either handed to an owner or released. A cancelled call leaks
+//!   no lease and no view, and a cancelled iteration resumes where it stopped.
+//! * A forked process does not touch any object that its parent created. It opens its own
+//!   connections.
+//!
+//! # Layout
+//!
+//! `pending` drives calls from blocking and asynchronous Python, and `keyspace` defines the
+//! single-key operations.
 
 mod bell;
 mod cache;

@@ -1,4 +1,5 @@
-//! What a caller asks for beside key and value. `meridian/options.py` makes these from arguments, and names what is wrong with them.
+//! Converts the options of a Python call to those of the Rust client. `meridian/options.py` builds
+//! these values from the caller's arguments and reports invalid ones.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use meridian_client::{
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
-/// How a client is connected.
+/// The connection settings of a client.
 #[derive(Clone, FromPyObject, IntoPyObject)]
 pub(crate) struct Settings {
     endpoints: Vec<String>,
@@ -24,7 +25,8 @@ pub(crate) struct Settings {
     login: Option<(String, String)>,
 }
 
-/// A level of reads or writes: its kind, and of how many zones or how old.
+/// A read or write level: its kind, and the number of zones or the maximum age for the kinds that
+/// have one.
 #[derive(FromPyObject)]
 pub(crate) struct Level {
     kind: String,
@@ -32,7 +34,7 @@ pub(crate) struct Level {
     age_ms: u64,
 }
 
-/// How a key is written.
+/// The options of a write.
 #[derive(FromPyObject)]
 pub(crate) struct Writing {
     replaces: String,
@@ -44,7 +46,7 @@ pub(crate) struct Writing {
     op_id: Option<String>,
 }
 
-/// Which keys are read in order.
+/// The range of keys that a scan reads.
 #[derive(FromPyObject)]
 pub(crate) struct Range {
     prefix: Vec<u8>,
@@ -52,7 +54,7 @@ pub(crate) struct Range {
     end: Vec<u8>,
 }
 
-/// What is read of them.
+/// The options of a scan: its range, its read level, and which data it returns.
 #[derive(FromPyObject)]
 pub(crate) struct Scanning {
     range: Range,
@@ -175,7 +177,7 @@ impl Scanning {
     }
 }
 
-/// For a token or an id that is none.
+/// Converts the error from parsing a token or an id to a Python `ValueError`.
 pub(crate) fn refused(error: impl ToString) -> PyErr {
     PyValueError::new_err(error.to_string())
 }

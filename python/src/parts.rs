@@ -1,4 +1,4 @@
-//! The parts of a keyspace, and reading one.
+//! Splits a keyspace into parts that can be read in parallel, and reads the rows of one part.
 
 use std::sync::{Arc, Mutex};
 
@@ -14,10 +14,10 @@ use crate::options::Range;
 use crate::pending::{Pending, locked};
 use crate::runtime::{Own, runtime};
 
-/// Keeps the point in time of parts for as long as somebody has it.
+/// The parts of a keyspace. Their shared snapshot is retained for as long as this object exists.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct Parts {
-    /// Of each: its bytes, its shard, its node.
+    /// The serialized form, the shard and the node of each part.
     #[pyo3(get)]
     all: Vec<(Bytes, u32, String)>,
     #[pyo3(get)]
@@ -61,7 +61,8 @@ pub(crate) fn open_parts(
 
 #[pymethods]
 impl Parts {
-    /// A view that cannot be closed ends by itself, and one of the parent process is that one's.
+    /// Closes the snapshot of the parts. Errors are ignored, because an unclosed view expires by
+    /// itself. A forked process does not close its parent's view.
     fn close(&self) -> Pending {
         let open = locked(&self.open)
             .take()
@@ -75,7 +76,7 @@ impl Parts {
     }
 }
 
-/// A part that is being read. Whoever drops it ends that.
+/// A reader for the rows of one part. Dropping it ends the read.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct PartRows {
     rows: Own<Arc<tokio::sync::Mutex<meridian_client::PartRows>>>,
@@ -93,7 +94,10 @@ impl PartRows {
         Ok(Self { rows, newest_only })
     }
 
-    /// The next rows, perhaps none; `None` at the end. Nobody goes on after a call that was not answered.
+    /// Reads the next batch of rows, which may be empty. The call resolves to `None` at the end of
+    /// the part.
+    ///
+    /// The reader must not be used again after a call that failed or was cancelled.
     fn next(&self) -> PyResult<Pending> {
         let (rows, newest_only) = (Arc::clone(self.rows.get()?), self.newest_only);
         Ok(Pending::new(async move {

@@ -1,8 +1,12 @@
-//! A call that has not been answered yet: the one thing that blocking and asynchronous Python do differently.
+//! Drives an unfinished call to completion. This is the only difference between the blocking and
+//! asynchronous Python APIs.
 //!
-//! Blocking Python calls [`Pending::wait`]. A task of an event loop calls [`Pending::step`] until there is an answer: the call is worked
-//! on where the task runs, so whatever it asks of Python is asked there, and a task that is cancelled is not handed what it no longer
-//! waits for. Connections and timers are the runtime's either way. Nothing is done before the first of these calls.
+//! Blocking code calls [`Pending::wait`]. An event loop task calls [`Pending::step`] until the
+//! result is ready. The future is polled on the task's own thread, so any Python callbacks run
+//! there, and a cancelled task is never handed a result that it no longer awaits.
+//!
+//! In both cases, connections and timers run on the Tokio runtime. The call does nothing until the
+//! first `wait` or `step`.
 
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -18,13 +22,13 @@ use crate::bell::waker;
 use crate::errors::Failure;
 use crate::runtime::{Own, runtime};
 
-/// How long Ctrl-C may be waited for.
+/// Interval at which a blocking call checks for signals. It bounds the time to react to Ctrl-C.
 const SIGNALS_INTERVAL: Duration = Duration::from_millis(50);
 
 type Answer = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
 type Work = Pin<Box<dyn Future<Output = Result<Answer, Failure>> + Send>>;
 
-/// A call that has not been answered yet.
+/// A call that has not completed yet.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct Pending(Mutex<Option<Own<Work>>>);
 
@@ -41,7 +45,7 @@ impl Pending {
         Self(Mutex::new(Some(Own::new(work))))
     }
 
-    /// A call that is answered by `None`.
+    /// Creates a call that resolves to `None`.
     pub(crate) fn without_answer(
         work: impl Future<Output = Result<(), Failure>> + Send + 'static,
     ) -> Self {
@@ -65,13 +69,15 @@ impl Pending {
 
 #[pymethods]
 impl Pending {
-    /// Waits for the answer, or for Ctrl-C.
+    /// Blocks until the call completes, and returns its result. Ctrl-C interrupts the wait.
     fn wait(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         answer(py, wait_for(py, self.take()?)?)
     }
 
-    /// Does what can be done at once. The answer, in a tuple; or `None`, and then `wake` is called when there is more to be done, on
-    /// whatever thread.
+    /// Polls the call once. If it is complete, returns its result in a 1-tuple.
+    ///
+    /// Otherwise returns `None`, and `wake` is called from an arbitrary thread when the call can
+    /// make progress.
     fn step(&self, py: Python<'_>, wake: Py<PyAny>) -> PyResult<Option<(Py<PyAny>,)>> {
         let _context = runtime(py)?.enter();
         let mut work = self.take()?;
@@ -85,7 +91,7 @@ impl Pending {
         }
     }
 
-    /// Nobody waits for the answer any more.
+    /// Cancels the call by dropping its future.
     fn cancel(&self, py: Python<'_>) -> PyResult<()> {
         let _context = runtime(py)?.enter();
         let work = locked(&self.0).take();
@@ -94,7 +100,7 @@ impl Pending {
     }
 }
 
-/// Waits until it is done, or for Ctrl-C.
+/// Blocks on `future` with the GIL released, until it completes or Ctrl-C interrupts the wait.
 pub(crate) fn wait_for<T: Send>(
     py: Python<'_>,
     work: impl Future<Output = T> + Send,

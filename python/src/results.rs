@@ -1,4 +1,5 @@
-//! What the client answers, as dictionaries of which `meridian/results.py` makes its classes.
+//! Converts the client's results to dictionaries, from which `meridian/results.py` builds its
+//! result classes.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use bytes::Bytes;
 use meridian_client::{Entry, Expiry, Sibling, WatchEvent, WriteLevel, Written};
 use pyo3::IntoPyObject;
 
-/// All versions of a key.
+/// The result of a read: all versions of a key.
 #[derive(IntoPyObject)]
 pub(crate) struct EntryFacts {
     key: Bytes,
@@ -17,7 +18,7 @@ pub(crate) struct EntryFacts {
     zones: Vec<String>,
 }
 
-/// One version.
+/// One version of a key.
 #[derive(IntoPyObject)]
 struct SiblingFacts {
     value: Option<Bytes>,
@@ -28,7 +29,7 @@ struct SiblingFacts {
     held_by: Vec<String>,
 }
 
-/// The acknowledgement of a write.
+/// The receipt and causal context of a successful write.
 #[derive(IntoPyObject)]
 pub(crate) struct WrittenFacts {
     dot: String,
@@ -40,7 +41,7 @@ pub(crate) struct WrittenFacts {
     context: String,
 }
 
-/// One change that a watch has shown.
+/// One change reported by a watch.
 #[derive(IntoPyObject)]
 pub(crate) struct ChangeFacts {
     key: Bytes,

@@ -1,6 +1,8 @@
-//! The runtime on which all clients of the process work, and what a forked process has of its parent's: nothing.
+//! The Tokio runtime that all clients in a process share, and wrappers that keep a forked process
+//! from using its parent's objects.
 //!
-//! A fork copies neither the runtime's threads nor the state of the connections. So it makes its own, and leaves the copies alone.
+//! A fork copies neither the runtime's threads nor the state of the connections. A forked process
+//! therefore creates its own runtime and connections, and never touches the inherited copies.
 
 use std::mem;
 use std::process;
@@ -10,10 +12,12 @@ use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use tokio::runtime::{Builder, Runtime};
 
-/// They carry messages; the work is Python's.
+/// Number of runtime worker threads. Few are needed, because they only transfer messages and
+/// Python's threads do the remaining work.
 const THREADS: usize = 2;
 
-/// What belongs to the process that made it: a forked one neither uses nor drops it.
+/// A value that belongs to the process that created it. A forked process neither uses nor drops the
+/// value.
 pub(crate) struct Own<T> {
     value: Option<T>,
     process: u32,
@@ -52,7 +56,7 @@ impl<T> Own<T> {
 impl<T> Drop for Own<T> {
     fn drop(&mut self) {
         if !self.is_ours() {
-            // Its drop may wait for a thread that is not here.
+            // Dropping the value could wait for a thread that does not exist in this process.
             mem::forget(self.value.take());
         }
     }
@@ -65,7 +69,10 @@ fn forked() -> PyErr {
     )
 }
 
-/// One for each process, made by the first who asks. It is locked only with the interpreter, which a fork has, too: so no fork finds it locked.
+/// A value that is created lazily, once in each process.
+///
+/// The mutex is locked only while the GIL is held. A thread that forks also holds the GIL, so a
+/// forked process never inherits a locked mutex.
 pub(crate) struct PerProcess<T>(Mutex<Option<Own<T>>>);
 
 impl<T: Clone> PerProcess<T> {
@@ -82,7 +89,7 @@ impl<T: Clone> PerProcess<T> {
     }
 }
 
-/// It lives as long as the process.
+/// Returns the runtime of this process, creating it on first use. It is never shut down.
 pub(crate) fn runtime(py: Python<'_>) -> PyResult<&'static Runtime> {
     static RUNTIME: PerProcess<&Runtime> = PerProcess::new();
     RUNTIME.get(py, || {

@@ -1,4 +1,5 @@
-//! One attempt of a transaction. Beginning anew after a conflict is `meridian/transaction.py`'s part.
+//! One attempt of an interactive transaction. `meridian/transaction.py` retries the transaction
+//! after a conflict.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::pending::Pending;
 use crate::results::EntryFacts;
 use crate::runtime::Own;
 
-/// One attempt of a transaction.
+/// The Python handle to one attempt of a transaction.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct Transaction(Own<Txn>);
 
@@ -35,7 +36,7 @@ impl Transaction {
         }))
     }
 
-    /// All entries of a range, at once.
+    /// Reads a range. The call resolves to a list of all its entries.
     fn scan(&self, range: Range) -> PyResult<Pending> {
         let (txn, range) = (self.0.get()?.clone(), KeyRange::from(range));
         Ok(Pending::new(async move {

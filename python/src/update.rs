@@ -1,6 +1,7 @@
-//! Read, change, write, with a function of Python's that says what is to be there.
+//! Read-modify-write of a key, with a Python callback that computes the new value.
 //!
-//! The function is called where the caller waits, on his thread or in his task. It may take its time, and make calls of its own.
+//! The callback runs in the caller's thread or task. It may take a long time and may make its own
+//! client calls.
 
 use std::time::Duration;
 
@@ -13,11 +14,12 @@ use crate::errors::Failure;
 use crate::pending::Pending;
 use crate::results::{EntryFacts, WrittenFacts};
 
-/// What a function of Python's has said: nothing, to leave the key as it is; else its value, and for how many milliseconds. Without
-/// a value the key is deleted.
+/// The return value of the callback. `None` leaves the key unchanged. Otherwise it is the new value
+/// and its TTL in milliseconds, where a missing value deletes the key.
 type Said = Option<(Option<Vec<u8>>, Option<u64>)>;
 
-/// The answer is `None` when the key was left as it is.
+/// Updates `key` with the callback `change`. The call resolves to `None` if the key was left
+/// unchanged.
 pub(crate) fn update(keyspace: Keyspace, key: Vec<u8>, change: Py<PyAny>) -> Pending {
     Pending::new(async move {
         let mut raised = None;
@@ -43,7 +45,7 @@ fn ask(change: &Py<PyAny>, entry: &Entry) -> PyResult<Change> {
             said.extract::<Said>(py)
         })
     });
-    // When the interpreter ends there is nobody left to ask.
+    // If the interpreter is shutting down, the callback cannot run, so leave the key unchanged.
     Ok(said.transpose()?.flatten().map_or(Change::Keep, change_of))
 }
 

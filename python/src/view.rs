@@ -1,4 +1,4 @@
-//! A keyspace as it was at one point in time.
+//! Views: read-only snapshots of a keyspace at one point in time.
 
 use std::sync::{Arc, Mutex};
 
@@ -15,7 +15,7 @@ use crate::runtime::Own;
 
 type Open = Arc<meridian_client::View>;
 
-/// A view that is open. Whoever drops it closes it.
+/// The Python handle to an open view. Dropping it closes the view.
 #[pyclass(frozen, module = "meridian._native")]
 pub(crate) struct View {
     open: Mutex<Option<Own<Open>>>,
@@ -56,7 +56,8 @@ impl View {
         Ok(Feed::of_scan(self.open()?.scan(scanning.query()?)))
     }
 
-    /// Closes it in the background: its nodes would do so after its time.
+    /// Closes the view in the background. Without this, the nodes would keep the view until it
+    /// times out.
     fn close(&self) {
         let open = locked(&self.open).take().map(Own::into_inner);
         if let Some(Ok(open)) = open {

@@ -1,4 +1,5 @@
-//! The side that is called: shows its certificate, and learns whose the other one is.
+//! The server side of a TLS connection. It presents this node's certificate and determines the
+//! client's identity.
 
 use std::io;
 use std::sync::Arc;
@@ -18,14 +19,14 @@ use crate::identity::{self, Identity};
 use crate::provider;
 use crate::trouble::Trouble;
 
-/// What is spoken inside TLS.
+/// The application protocol that a listener negotiates through ALPN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Application {
-    /// gRPC.
+    /// HTTP/2, for gRPC.
     Http2,
-    /// Metrics.
+    /// HTTP/1.1, as used by the metrics endpoint.
     Http1,
-    /// What says nothing of itself, as Redis' protocol.
+    /// A protocol without an ALPN identifier, such as the Redis protocol.
     Unnamed,
 }
 
@@ -39,32 +40,33 @@ impl Application {
     }
 }
 
-/// What the other end has shown.
+/// The certificate that a client presented in the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shown {
-    /// No certificate.
+    /// The client presented no certificate.
     Nothing,
-    /// One of our CA that is nobody's.
+    /// The certificate was issued by a trusted CA, but contains no Meridian identity.
     Stranger,
-    /// Whose it is.
+    /// The certificate identifies this holder.
     Identity(Identity),
 }
 
-/// A connection that was taken.
+/// An incoming connection whose handshake has completed.
 #[derive(Debug)]
 pub struct Accepted<S> {
-    /// What is said on it.
+    /// The encrypted stream.
     pub stream: TlsStream<S>,
-    /// Who is at the other end.
+    /// The certificate that the client presented.
     pub shown: Shown,
-    /// When the first of the two certificates ends, and the connection with it.
+    /// The earlier of the expiry times of the two certificates. The connection must be closed at
+    /// this time.
     pub ends: SystemTime,
 }
 
-/// Takes a connection.
+/// Performs the server side of a TLS handshake on `stream`.
 ///
 /// # Errors
-/// The handshake failed: [`Trouble::of`] says at what.
+/// Fails if the handshake fails. [`HandshakeError::from_io`] extracts the cause.
 pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     credentials: &Credentials,
@@ -108,7 +110,7 @@ fn config(
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own.key))));
     let protocol = application.protocol();
     config.alpn_protocols = protocol.into_iter().map(<[u8]>::to_vec).collect();
-    // A resumed session would outlive its certificate.
+    // Disable resumption, because a resumed session could outlive its certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)

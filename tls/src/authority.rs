@@ -1,4 +1,5 @@
-//! Makes certificates: the CA's own, and those that it signs.
+//! The certificate authority. It creates its own certificate and issues the certificates of nodes
+//! and users.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -20,13 +21,15 @@ pub use crate::host::host;
 use crate::identity::{self, Identity, Role};
 use crate::pem::{certificates, keys};
 
-/// Clocks of machines that are set up together differ a little.
+/// How far the start of a certificate's validity is backdated, because the clocks of machines that
+/// are set up together differ slightly.
 const BEGINS_EARLIER: Duration = Duration::from_hours(1);
 
-/// The last second of the year 9999: a certificate can name no later one.
+/// The latest expiry time that a certificate can have, relative to the Unix epoch: the last second
+/// of the year 9999.
 pub const LAST_END: Duration = Duration::from_secs(253_402_300_799);
 
-/// The CA of a cluster, with its key.
+/// The CA of a cluster, including its private key.
 #[derive(Debug)]
 pub struct Authority {
     cluster: String,
@@ -35,12 +38,12 @@ pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// A certificate and its key, as text.
+/// A newly issued certificate and its private key.
 #[derive(Clone)]
 pub struct Made {
-    /// The certificate.
+    /// The certificate in PEM format.
     pub cert: String,
-    /// Its key.
+    /// The private key in PEM format.
     pub key: String,
 }
 
@@ -49,11 +52,12 @@ fn failed(error: rcgen::Error) -> TlsError {
 }
 
 impl Authority {
-    /// Makes the CA of a cluster, and writes `ca.crt` and `ca.key` into a folder that has none.
+    /// Creates the CA of a cluster, and writes `ca.crt` and `ca.key` to `dir`. Fails if those files
+    /// already exist.
     pub fn create(folder: &Path, cluster: &str, ends: SystemTime) -> Result<Self, TlsError> {
         let key = KeyPair::generate().map_err(failed)?;
         let mut params = params(&format!("Meridian CA of {cluster}"), ends)?;
-        // The cluster's name, for whoever signs later.
+        // Store the cluster's name, which is needed later to issue certificates.
         let organization = DnType::OrganizationName;
         params.distinguished_name.push(organization, cluster);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -72,7 +76,7 @@ impl Authority {
         })
     }
 
-    /// The CA that lies in a folder.
+    /// Loads the CA from `ca.crt` and `ca.key` in `dir`.
     pub fn open(folder: &Path) -> Result<Self, TlsError> {
         let (cert_path, key_path) = (folder.join("ca.crt"), folder.join("ca.key"));
         let (pem, key) = (read(&cert_path, |_| true)?, read(&key_path, |_| true)?);
@@ -100,22 +104,23 @@ impl Authority {
         })
     }
 
-    /// The cluster whose CA it is.
+    /// Returns the name of the cluster that this CA belongs to.
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
 
-    /// When it ends.
+    /// Returns the expiry time of the CA's certificate.
     pub const fn ends(&self) -> SystemTime {
         self.ends
     }
 
-    /// Its certificate.
+    /// Returns the CA's certificate in PEM format.
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
-    /// Makes a certificate. `hosts`: where other programs than ours reach a node, which go by the address.
+    /// Issues a certificate for `identity`. `hosts` lists the DNS names and IP addresses of a node,
+    /// for third-party clients that verify the address.
     pub fn sign(
         &self,
         identity: &Identity,
@@ -152,7 +157,7 @@ impl Authority {
     }
 }
 
-/// The key of a CA.
+/// Parses the CA's signing key.
 fn signing(path: &Path, text: &[u8]) -> Result<KeyPair, TlsError> {
     let key = keys(path, text)?.swap_remove(0);
     KeyPair::try_from(&key).map_err(|_other| {
@@ -176,7 +181,8 @@ fn params(name: &str, ends: SystemTime) -> Result<CertificateParams, TlsError> {
     Ok(params)
 }
 
-/// Writes `NAME.crt` and `NAME.key`, which its owner alone can read. Each file is whole at any time.
+/// Writes `NAME.crt` and `NAME.key` to `dir`, and returns the path of the certificate. Only the
+/// owner can read the key. Each file is written atomically.
 pub fn write(folder: &Path, name: &str, made: &Made, replace: bool) -> Result<PathBuf, TlsError> {
     let cert = folder.join(format!("{name}.crt"));
     let key = folder.join(format!("{name}.key"));

@@ -1,4 +1,4 @@
-//! What the files of one end hold, found to make sense.
+//! Parses and validates the certificate files of one side of a connection.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,26 +16,27 @@ use crate::provider;
 const DAMAGED: &str =
     "is damaged and cannot be parsed as an X.509 certificate: replace it with an intact copy";
 
-/// One's own certificate.
+/// The local certificate, together with its private key.
 #[derive(Clone, Debug)]
 pub struct Own {
-    /// Whose it is.
+    /// The identity that the certificate was issued to.
     pub identity: Identity,
-    /// When it ends.
+    /// The expiry time of the certificate.
     pub ends: SystemTime,
     pub(crate) key: Arc<CertifiedKey>,
 }
 
-/// Whom one end trusts, and what it shows.
+/// The CAs that one side of a connection trusts, and the certificate that it presents.
 #[derive(Clone, Debug)]
 pub struct Credentials {
     pub(crate) roots: Arc<RootCertStore>,
-    /// Nothing where nobody is to know who we are.
+    /// The certificate to present, or `None` for an anonymous client.
     pub own: Option<Own>,
 }
 
 impl Credentials {
-    /// Reads the files. Whether a certificate has ended, the other end says.
+    /// Reads and parses the files. Expiry is not checked here, because the peer rejects an expired
+    /// certificate.
     pub fn load(files: &Files) -> Result<Self, TlsError> {
         Self::parse(files, &files.read()?)
     }
@@ -80,7 +81,7 @@ fn own(path: &Path, cert: &[u8], key: &[u8]) -> Result<Own, TlsError> {
     })
 }
 
-/// The certificate with its key: of several, only one can fit.
+/// Pairs the certificate chain with the one key in `keys` that matches it.
 fn fitting(
     path: &Path,
     chain: &[CertificateDer<'static>],

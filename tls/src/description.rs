@@ -1,4 +1,4 @@
-//! What a certificate says of itself, for people.
+//! Extracts the fields of a certificate that are displayed to operators.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -12,26 +12,27 @@ use crate::files::{self, TlsError};
 use crate::identity::{self, Identity};
 use crate::pem::certificates;
 
-/// What a certificate is.
+/// The holder, cluster, hosts and expiry time of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
-    /// Whose it is; nobody's where it is a CA's.
+    /// The holder of the certificate, or `None` for a CA certificate.
     pub identity: Option<Identity>,
-    /// Of which cluster. Empty: a CA of somebody else's making does not have to say.
+    /// The name of the cluster. It is empty for a third-party CA that does not name a cluster.
     pub cluster: String,
-    /// Names and addresses by which other programs than ours know it.
+    /// The DNS names and IP addresses against which third-party clients verify the certificate.
     pub hosts: Vec<String>,
-    /// When it ends.
+    /// The expiry time of the certificate.
     pub ends: SystemTime,
 }
 
 impl Description {
-    /// Reads the first certificate of a file.
+    /// Reads the first certificate in a file.
     pub fn read(path: &Path) -> Result<Self, TlsError> {
         Ok(Self::read_all(path)?.swap_remove(0))
     }
 
-    /// Reads all certificates of a file that are not intermediate: one, but where a CA follows another.
+    /// Reads all certificates in a file, except for intermediate ones. There is only one, unless
+    /// the file lists several CAs during a CA rotation.
     pub fn read_all(path: &Path) -> Result<Vec<Self>, TlsError> {
         let certificates = certificates(path, &files::read(path, |_| true)?)?;
         let described = certificates.iter().map(Self::of);

@@ -1,4 +1,5 @@
-//! The side that calls: makes sure that a node of the cluster answers, and the one that is meant.
+//! The client side of a TLS connection. It verifies that the server is the expected node of the
+//! cluster.
 
 use std::error::Error;
 use std::future::Future;
@@ -36,30 +37,34 @@ use crate::keeper::Keeper;
 use crate::provider;
 use crate::trouble::Trouble;
 
-/// A machine that is on takes a connection within a round trip, and one packet may be lost on the way. As long as for plain text.
+/// The timeout for the TCP connection, which is the same as for plaintext connections. A running
+/// machine accepts within one round trip, and the timeout allows for one lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A node answers a handshake within a few round trips.
+/// The timeout for the TLS handshake, which a node completes within a few round trips.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A node's first word, settings of HTTP/2, comes within a round trip.
+/// How long to wait for the server's first bytes. A node sends its HTTP/2 settings within one round
+/// trip.
 const FIRST_TIMEOUT: Duration = Duration::from_millis(800);
 const FIRST_BYTES_MAX: usize = 1024;
 
-/// How a node is called.
+/// Opens TLS connections to a node.
 #[derive(Clone, Debug)]
 pub struct Dial {
-    /// Whom we trust, and what we show.
+    /// The source of the trusted CAs and of the certificate to present.
     pub keeper: Arc<Keeper>,
-    /// The node that must answer. Without it any node of the cluster may.
+    /// The name of the node that the server must identify as. If `None`, any node of the cluster is
+    /// accepted.
     pub node: Option<String>,
 }
 
 impl Dial {
-    /// Calls `authority` (HOST:PORT).
+    /// Connects to `authority` (`HOST:PORT`) and performs the TLS handshake.
     ///
     /// # Errors
-    /// Nobody answers, or not who should: [`Trouble::of`] tells them apart.
+    /// Fails if the server is unreachable or is not the expected node. [`HandshakeError::from_io`]
+    /// distinguishes these cases.
     pub async fn connect(&self, authority: &str) -> io::Result<Explained<TlsStream<TcpStream>>> {
         let stream = connect_plain(authority).await?;
         let config = config(&self.keeper.current(), self.node.clone());
@@ -73,10 +78,11 @@ impl Dial {
     }
 }
 
-/// Connects as gRPC does by plain text: within a time limit, which the addresses of a name share.
+/// Opens a TCP connection in the same way as a plaintext gRPC channel: with one timeout that is
+/// shared by all addresses of the host name.
 ///
 /// # Errors
-/// The name does not resolve, or no address accepts the connection in time.
+/// Fails if the name does not resolve, or if no address accepts the connection in time.
 pub async fn connect_plain(authority: &str) -> io::Result<TcpStream> {
     let uri: Uri = format!("http://{authority}")
         .parse()
@@ -96,8 +102,11 @@ pub async fn connect_plain(authority: &str) -> io::Result<TcpStream> {
     })
 }
 
-/// Waits for the first word. Our certificate is judged after the handshake, as far as we can tell: a refusal would else break the first
-/// call, and not say why. A node speaks first; one that does not is taken as it is.
+/// Waits for the server's first bytes, to detect a rejection of the client certificate.
+///
+/// In TLS 1.3 the server verifies that certificate after the client considers the handshake
+/// complete. Without this wait, a rejection would fail the first call without a reason. A node
+/// always sends first. If the server sends nothing, the stream is returned anyway.
 async fn heard(mut stream: TlsStream<TcpStream>) -> io::Result<Explained<TlsStream<TcpStream>>> {
     let mut first = vec![0; FIRST_BYTES_MAX];
     let read = match timeout(FIRST_TIMEOUT, stream.read(&mut first)).await {
@@ -109,7 +118,8 @@ async fn heard(mut stream: TlsStream<TcpStream>) -> io::Result<Explained<TlsStre
     Ok(Explained::after(first, stream))
 }
 
-/// What a transport of gRPC asks for connections.
+/// Wraps a `connect` function in the connector service that a gRPC transport uses to open
+/// connections.
 pub fn connector<U, F, S>(
     connect: impl Fn(String) -> F + Clone + Send + Sync + 'static,
 ) -> impl Service<U, Response = TokioIo<S>, Error = io::Error, Future: Send> + Send + 'static
@@ -126,7 +136,8 @@ where
     }))
 }
 
-/// For whoever stands between and goes by names; we do not.
+/// Returns the server name to send as SNI, for proxies that route by name. This crate does not
+/// verify it.
 fn name(authority: &str) -> ServerName<'static> {
     let host = authority
         .rsplit_once(':')
@@ -160,7 +171,8 @@ fn config(credentials: &Credentials, node: Option<String>) -> Result<ClientConfi
     Ok(config)
 }
 
-/// Judges a node by the name in its certificate. The address is no matter: published ports and moved nodes have another.
+/// Verifies a node by the identity in its certificate. The address is ignored, because it differs
+/// for published ports and for nodes that have moved.
 #[derive(Debug)]
 struct NodeVerifier {
     roots: Arc<RootCertStore>,

@@ -1,4 +1,5 @@
-//! A stream whose errors say what to mend, and of which something was read already.
+//! A stream wrapper that translates TLS read errors into actionable messages, and replays bytes
+//! that were read ahead.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -8,10 +9,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::trouble::Trouble;
 
-/// See the module.
+/// A stream that first returns the bytes that were read ahead, and that converts TLS read errors
+/// into a `HandshakeError`.
 #[derive(Debug)]
 pub struct Explained<S> {
-    /// Read before, and not yet handed on; the next byte last.
+    /// The bytes that were read ahead and not yet returned, in reverse order.
     first: Vec<u8>,
     stream: S,
 }

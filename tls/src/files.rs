@@ -1,4 +1,4 @@
-//! Where certificates lie, and that nobody else can read the key.
+//! Locates and reads certificate files, and checks that other users cannot read the private key.
 
 use std::fs::{self, Metadata};
 use std::io::{self, Read as _};
@@ -9,53 +9,54 @@ use thiserror::Error;
 
 use crate::flaw;
 
-/// Largest file that is read: a bundle of many CAs has a few hundred kilobytes.
+/// Maximum number of bytes that are read from a file. A bundle of many CAs has a few hundred
+/// kilobytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Why certificates are not used.
+/// An error from loading, validating or writing certificates.
 #[derive(Debug, Error)]
 pub enum TlsError {
-    /// A file cannot be read.
+    /// A file could not be read.
     #[error("cannot read {}: {source}", path.display())]
     Read {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A file cannot be written.
+    /// A file could not be written.
     #[error("cannot write {}: {source}", path.display())]
     Write {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A file does not hold what it should.
+    /// A file has invalid contents.
     #[error("{} {what}", path.display())]
     Damaged {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the problem, worded to follow the path.
         what: String,
     },
-    /// Others can read the key.
+    /// The private key is accessible to other users.
     #[error(
         "private key {} is accessible to other users: run `chmod 0600 {}` (mode 0640 is allowed if root owns the file)",
         path.display(),
         path.display()
     )]
     Exposed {
-        /// The key.
+        /// The path of the key.
         path: PathBuf,
     },
-    /// A key or certificate itself was given.
+    /// The contents of a key or certificate were given instead of a path.
     #[error(
         "expected the path of a certificate file, but got the contents of a certificate or key: save the certificate and its key in \
          one directory as NAME.crt and NAME.key, then pass the path of the .crt file"
     )]
     NoPath,
-    /// TLS does not take what the files hold.
+    /// The files could be parsed, but the certificate is not acceptable.
     #[error("invalid TLS certificate: {0}")]
     Refused(String),
 }
@@ -68,7 +69,8 @@ impl TlsError {
         }
     }
 
-    /// What was meant to be a path may be a private key, which is never to be shown.
+    /// Returns the error for a failed read. If the supposed path is actually a private key or
+    /// certificate, the error omits it so that no key is disclosed.
     fn unreadable(path: &Path, source: io::Error) -> Self {
         if flaw::is_content(&path.to_string_lossy()) {
             return Self::NoPath;
@@ -80,16 +82,17 @@ impl TlsError {
     }
 }
 
-/// The files of one end: the CA's certificate, and with it one's own certificate and key, or none.
+/// The paths of the TLS files of one side of a connection: the CA certificate and, optionally, the
+/// local certificate with its key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Files {
-    /// The CA's certificate.
+    /// The path of the CA certificate.
     pub ca: PathBuf,
-    /// Whose certificate is shown.
+    /// The path of the certificate to present, if any.
     pub cert: Option<PathBuf>,
 }
 
-/// What files held.
+/// The unparsed contents of the TLS files.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Contents {
     pub(crate) ca: Vec<u8>,
@@ -97,7 +100,8 @@ pub(crate) struct Contents {
 }
 
 impl Files {
-    /// A certificate, with its key and the CA's certificate beside it: `alice.crt`, `alice.key`, `ca.crt`.
+    /// Uses the certificate `cert`, with its key and the CA certificate in the same directory: for
+    /// example `alice.crt`, `alice.key` and `ca.crt`.
     pub fn beside(cert: impl Into<PathBuf>) -> Self {
         let cert = cert.into();
         Self {
@@ -106,7 +110,7 @@ impl Files {
         }
     }
 
-    /// The CA's certificate alone: the other end is known, and does not know who we are.
+    /// Uses only a CA certificate. The server is verified, and the client stays anonymous.
     pub fn ca_only(ca: impl Into<PathBuf>) -> Self {
         Self {
             ca: ca.into(),
@@ -119,7 +123,8 @@ impl Files {
             let key = cert.with_extension("key");
             Ok((read(cert, |_| true)?, read(&key, is_ours_alone)?))
         };
-        // The CA's name is made of the certificate's, where there is one.
+        // Read the certificate first, if there is one, because the CA's path is derived from its
+        // path.
         let own = self.cert.as_ref().map(own).transpose()?;
         let ca = read(&self.ca, |_| true)?;
         Ok(Contents { ca, own })
@@ -140,7 +145,8 @@ pub(crate) fn read(path: &Path, may_be_read: fn(&Metadata) -> bool) -> Result<Ve
     Ok(bytes)
 }
 
-/// Root may let a group read what it gives to a service.
+/// Returns whether no other user can access the key file. A file that root owns may be
+/// group-readable, so that root can provide it to a service.
 fn is_ours_alone(key: &Metadata) -> bool {
     let others = if key.uid() == 0 { 0o037 } else { 0o077 };
     key.mode() & others == 0

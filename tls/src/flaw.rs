@@ -1,54 +1,58 @@
-//! What is wrong with a file that is to hold a key or certificates, and the command that mends it.
+//! Diagnoses a file that should contain a key or certificates, and suggests a command that fixes
+//! it.
 //!
-//! Invariant: all that is said is fixed words and the file's path. The errors of libraries may hold the file itself, a private key too,
-//! and are never passed on.
+//! Invariant: a message consists only of fixed text and the file's path. Library errors can contain
+//! the file's contents, including a private key, so they are never passed on.
 
 use std::path::Path;
 
-/// What a file is to hold.
+/// The kind of content that a file should have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
     /// A private key.
     Key,
-    /// One certificate or several.
+    /// One or more certificates.
     Certificates,
 }
 
-/// Sets the lines that begin and end a part on lines of their own, and breaks lines where that was written out.
+/// A command that moves the PEM `BEGIN` and `END` markers onto their own lines, and converts
+/// escaped line breaks into real ones.
 const LINES: &str = r"sed -E 's/\\r|\\n/\n/g; s/-{5}(BEGIN|END) [A-Z0-9 ]+-{5}/\n&\n/g'";
 
-/// Shorter texts are words rather than keys.
+/// Minimum length of a text that is treated as a base64 key. Shorter texts are more likely ordinary
+/// words.
 const BASE64_CHARS_MIN: usize = 64;
 
-/// See the module.
+/// The reason why a file contains no usable key or certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
     Empty,
     ByteOrderMark,
     Utf16,
     Der,
-    /// PKCS #12.
+    /// The file is a PKCS #12 bundle.
     Bundle,
-    /// Line breaks are missing, or written as `\n`, or lines are indented.
+    /// Line breaks are missing or escaped as `\n`, or lines are indented.
     Lines,
-    /// A whole file in base64, as secrets stand in YAML.
+    /// The entire PEM file is encoded in base64, like a secret in a YAML manifest.
     Base64,
-    /// The lines that say what it is are missing.
+    /// The `BEGIN` and `END` lines are missing.
     Frame,
     Encrypted,
-    /// A key as ssh keeps them.
+    /// The key is in OpenSSH format.
     Ssh,
-    /// A key in a form that TLS takes, and that signs no certificates here.
+    /// The key is not in PKCS #8 format. TLS accepts such a key, but the CA cannot sign
+    /// certificates with it.
     #[cfg_attr(not(feature = "authority"), expect(dead_code, reason = "for CAs"))]
     Form,
     CutOff,
     Damaged,
-    /// It holds this instead.
+    /// The file has the described content instead of the expected one.
     Holds(&'static str),
 }
 
 impl Flaw {
-    /// What is wrong with a file in which nothing was found that is wanted.
+    /// Diagnoses a file in which the PEM parser did not find the `expected` content.
     pub(crate) fn of(bytes: &[u8], wanted: Wanted) -> Self {
         if bytes.trim_ascii().is_empty() {
             return Self::Empty;
@@ -103,13 +107,14 @@ impl Flaw {
     fn of_words(text: &str) -> Self {
         match text.trim_start() {
             text if !is_base64(text) => Self::Holds("unrecognized data"),
-            // "-----" in base64.
+            // This prefix is "-----" in base64.
             text if text.starts_with("LS0tLS") => Self::Base64,
             _ => Self::Frame,
         }
     }
 
-    /// For after the file's path.
+    /// Returns the description of the problem and its remedy, worded to follow the file's path in
+    /// an error message.
     pub(crate) fn told(self, path: &Path, wanted: Wanted) -> String {
         let what = self.words(wanted);
         match self.mended(&quoted(path), wanted) {
@@ -147,7 +152,8 @@ impl Flaw {
         what.to_owned()
     }
 
-    /// A command that leaves the file's owner and mode as they are.
+    /// Returns a shell command that fixes the file, if there is one. The command preserves the
+    /// file's owner and mode.
     pub(crate) fn mended(self, path: &str, wanted: Wanted) -> Option<String> {
         let (kind, of_bundle) = match wanted {
             Wanted::Key => ("pkey", "-nodes -nocerts"),
@@ -169,16 +175,18 @@ impl Flaw {
     }
 }
 
-/// Whether a text is as long as a key, and begins as one: keys and certificates are sequences, which begin with M; `LS0` are dashes.
+/// Returns whether `text` looks like a key or certificate in base64, by its length and its first
+/// characters. DER sequences start with `M` in base64, and the dashes of a PEM file start with
+/// `LS0`.
 fn is_base64(text: &str) -> bool {
     let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/= \r\n".contains(&byte);
     let begins = text.starts_with('M') || text.starts_with("LS0");
     begins && text.len() >= BASE64_CHARS_MIN && text.bytes().all(is_base64)
 }
 
-/// Whether a text that was given for a path is what stands in a file of keys.
+/// Returns whether a supposed path is actually the content of a key or certificate file.
 pub(crate) fn is_content(path: &str) -> bool {
-    // A folder may have been put in front of it.
+    // A directory may have been prepended to the content.
     let parts = path
         .char_indices()
         .filter(|(_, character)| *character == '/');
@@ -186,13 +194,13 @@ pub(crate) fn is_content(path: &str) -> bool {
     path.contains("-----BEGIN") || std::iter::once(path).chain(ends).any(is_base64)
 }
 
-/// Whether there is anything that text does not have.
+/// Returns whether `bytes` contains control characters other than whitespace, or invalid UTF-8.
 fn is_binary(bytes: &[u8]) -> bool {
     let is_text = |byte: &u8| !byte.is_ascii_control() || byte.is_ascii_whitespace();
     !bytes.iter().all(is_text) || std::str::from_utf8(bytes).is_err()
 }
 
-/// Whether a line that begins or ends a part holds nothing else.
+/// Returns `false` if `line` contains a `BEGIN` or `END` marker together with other text.
 fn is_whole(line: &str) -> bool {
     let has_mark = line.contains("-----BEGIN ") || line.contains("-----END ");
     let line = line.trim_end();
@@ -202,7 +210,7 @@ fn is_whole(line: &str) -> bool {
             && line.matches("-----").count() == 2)
 }
 
-/// As a shell takes it.
+/// Quotes `path` as a single shell argument.
 fn quoted(path: &Path) -> String {
     let path = path.display().to_string();
     let is_plain = |character: char| character.is_alphanumeric() || "/._-+,:@".contains(character);

@@ -1,4 +1,4 @@
-//! Names and addresses of machines, as programs other than ours look for them in a certificate.
+//! Validates the DNS names and IP addresses that third-party clients expect in a certificate.
 
 use std::net::IpAddr;
 
@@ -6,7 +6,8 @@ use rcgen::SanType;
 use rcgen::string::Ia5String;
 use rustls_pki_types::DnsName;
 
-/// Nothing where it is neither a name nor an address.
+/// Converts `host` into a subject alternative name. Returns `None` if it is neither a DNS name nor
+/// an IP address.
 pub(crate) fn alternative(host: &str) -> Option<SanType> {
     if let Ok(address) = host.parse::<IpAddr>() {
         return Some(SanType::IpAddress(address));
@@ -17,10 +18,11 @@ pub(crate) fn alternative(host: &str) -> Option<SanType> {
     Some(SanType::DnsName(name))
 }
 
-/// A host as it may stand in a certificate.
+/// Checks that `text` is a DNS name or IP address that can be put in a certificate, and returns it.
 ///
 /// # Errors
-/// It is something else, as an address with a port: then the message says what to write.
+/// Fails for any other text, such as an address with a port. The message suggests the correct
+/// value.
 pub fn host(text: &str) -> Result<String, String> {
     if alternative(text).is_some() {
         return Ok(text.to_owned());

@@ -1,4 +1,5 @@
-//! Who holds a certificate: a name of the form `meridian://CLUSTER/ROLE/NAME` in it.
+//! The identity of a certificate's holder, which is stored in the certificate as the URI
+//! `meridian://CLUSTER/ROLE/NAME`.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -9,20 +10,21 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 const SCHEME: &str = "meridian://";
 
-/// A second name of a certificate, from the holder's second life on. Releases that know of no lives pass over it.
+/// The prefix of a second URI that carries the holder's revocation number, if that number is not 0.
+/// Releases without revocation ignore this URI.
 const LIFE: &str = "urn:meridian:life:";
 
-/// Longest name of a cluster or of who holds a certificate.
+/// Maximum length of the name of a cluster or of a certificate's holder.
 const NAME_BYTES_MAX: usize = 63;
 
-/// What a certificate is for.
+/// The role that a certificate grants to its holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// A node of the cluster.
     Node,
-    /// Whoever reads and writes.
+    /// A client that reads and writes data.
     User,
-    /// Whoever changes the cluster, too.
+    /// A client that may also administer the cluster.
     Operator,
 }
 
@@ -38,20 +40,23 @@ impl Role {
     }
 }
 
-/// Who holds a certificate.
+/// The holder of a certificate: a name and a role in a cluster.
 ///
-/// Invariant: cluster and name are 1 to 63 letters, digits, `-`, `_` or `.`.
+/// Invariant: `cluster` and `name` each consist of 1 to 63 letters, digits, `-`, `_` or `.`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Identity {
     cluster: String,
     role: Role,
     name: String,
-    /// How often the name was taken back before: what an earlier bearer was given opens nothing.
+    /// The revocation number (`--life` on the command line): how many times the name had been
+    /// revoked when the certificate was issued. Certificates with an earlier number grant no
+    /// access.
     life: u32,
 }
 
 impl Identity {
-    /// Nothing where a name holds other characters.
+    /// Creates an identity with the revocation number 0. Returns `None` if `cluster` or `name` is
+    /// not a valid name.
     pub fn new(cluster: &str, role: Role, name: &str) -> Option<Self> {
         let all_plain = is_plain(cluster) && is_plain(name);
         all_plain.then(|| Self {
@@ -62,43 +67,45 @@ impl Identity {
         })
     }
 
-    /// The same in a later life.
+    /// Returns this identity with the revocation number `life`.
     #[must_use]
     pub fn of_life(self, life: u32) -> Self {
         Self { life, ..self }
     }
 
-    /// Which life of the name it is of; 0 is the first.
+    /// Returns the revocation number, which is 0 for a name that has never been revoked.
     pub const fn life(&self) -> u32 {
         self.life
     }
 
-    /// Whether it is the same one, in whatever life.
+    /// Returns whether both identities have the same cluster, role and name, regardless of their
+    /// revocation numbers.
     pub fn is_of(&self, other: &Self) -> bool {
         self.clone().of_life(other.life) == *other
     }
 
-    /// How its life stands in a certificate; the first one is not told.
+    /// Returns the URI that carries the revocation number in a certificate, or `None` for the
+    /// number 0, which is omitted.
     pub fn life_uri(&self) -> Option<String> {
         (self.life > 0).then(|| format!("{LIFE}{}", self.life))
     }
 
-    /// The cluster.
+    /// Returns the name of the cluster.
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
 
-    /// What the certificate is for.
+    /// Returns the role of the holder.
     pub const fn role(&self) -> Role {
         self.role
     }
 
-    /// The node's or person's name.
+    /// Returns the name of the node or user.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// As it stands in a certificate.
+    /// Returns the URI that represents this identity in a certificate.
     pub fn uri(&self) -> String {
         let (cluster, role, name) = (&self.cluster, self.role.word(), &self.name);
         format!("{SCHEME}{cluster}/{role}/{name}")
@@ -121,13 +128,15 @@ impl fmt::Display for Identity {
     }
 }
 
-/// Names stand in paths, log lines and tables.
+/// Returns whether `name` is valid. The characters are restricted because names appear in paths,
+/// log lines and tables.
 fn is_plain(name: &str) -> bool {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(plain)
 }
 
-/// Who holds a certificate, if it is one of a cluster, and when it ends. `None`: it is no certificate at all.
+/// Returns the Meridian identity in a certificate, if it has one, and its expiry time. Returns
+/// `None` if the certificate cannot be parsed.
 pub(crate) fn read(certificate: &CertificateDer<'_>) -> Option<(Option<Identity>, SystemTime)> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let ends = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
@@ -144,7 +153,8 @@ pub(crate) fn read(certificate: &CertificateDer<'_>) -> Option<(Option<Identity>
     Some((identity, SystemTime::UNIX_EPOCH + Duration::from_secs(ends)))
 }
 
-/// One certificate is for one, in one life.
+/// Returns the identity that a certificate's URIs specify. There must be exactly one identity, and
+/// at most one revocation number.
 fn named(uris: &[&str]) -> Option<Identity> {
     let mut found = uris.iter().filter_map(|uri| Identity::parse(uri));
     let identity = found.next().filter(|_| found.next().is_none())?;
@@ -156,7 +166,7 @@ fn named(uris: &[&str]) -> Option<Identity> {
     }
 }
 
-/// The public key of a certificate.
+/// Returns the public key of a certificate.
 #[cfg(feature = "authority")]
 pub(crate) fn public_key(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;

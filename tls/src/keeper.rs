@@ -1,20 +1,21 @@
-//! Certificates that are renewed while they are used.
+//! Reloads renewed certificates without a restart.
 
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use crate::credentials::Credentials;
 use crate::files::{Contents, Files, TlsError};
 
-/// What a look at the files found.
+/// The result of polling the certificate files.
 #[derive(Debug)]
 pub enum Look {
-    /// What is used already, or what may be half written.
+    /// The current credentials stay in use. The files are unchanged, or may still be partially
+    /// written.
     Same,
-    /// New certificates, used from now on.
+    /// New credentials were loaded and are used from now on.
     Renewed(Arc<Credentials>),
 }
 
-/// The certificates of one end, and the files they came from.
+/// Holds the current credentials, and reloads them when their files change.
 #[derive(Debug)]
 pub struct Keeper {
     files: Files,
@@ -22,21 +23,21 @@ pub struct Keeper {
     seen: Mutex<Seen>,
 }
 
-/// What files held at the last look, and whether it has been judged.
+/// The contents of the files at the last poll, and whether those contents have been validated.
 struct Seen {
     contents: Option<Contents>,
     judged: bool,
 }
 
 impl std::fmt::Debug for Seen {
-    /// There are keys in it.
+    /// Omits the contents, because they include a private key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Seen")
     }
 }
 
 impl Keeper {
-    /// Reads the files.
+    /// Loads the initial credentials from `files`.
     pub fn open(files: Files) -> Result<Self, TlsError> {
         let contents = files.read()?;
         let credentials = Credentials::parse(&files, &contents)?;
@@ -50,12 +51,13 @@ impl Keeper {
         })
     }
 
-    /// What is used now.
+    /// Returns the credentials that are currently in use.
     pub fn current(&self) -> Arc<Credentials> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Takes what lies in the files now, if it makes sense: for whoever connects seldom.
+    /// Reloads the files immediately if they have changed and are valid. This suits clients that
+    /// connect rarely and do not poll.
     pub fn refresh(&self) {
         let Ok(found) = self.files.read() else {
             return;
@@ -69,10 +71,14 @@ impl Keeper {
         }
     }
 
-    /// Looks at the files again. New ones are taken once two looks have found the same: a certificate is written before its key.
+    /// Reads the files again, and switches to new contents if `validate` accepts them.
+    ///
+    /// New contents are used only after two consecutive polls have read the same bytes, because the
+    /// certificate and its key are not written at the same time.
     ///
     /// # Errors
-    /// New files make no sense, said once; what was used before is used on.
+    /// Fails if the new files are invalid. The error is returned only once, and the previous
+    /// credentials stay in use.
     pub fn look(
         &self,
         fits: impl Fn(&Credentials) -> Result<(), TlsError>,

@@ -1,17 +1,20 @@
-//! Who is at the other end: the certificates of a cluster, and connections that know them.
+//! Mutual TLS for a cluster: certificates, the client and server sides of a connection, and
+//! reloading of renewed certificates.
 //!
-//! **What this is.** One CA belongs to one cluster. A certificate says who holds it: a node, a user or an operator, by name. Both ends
-//! of a connection are judged by that, never by the address that was dialled.
+//! Each cluster has its own CA. A certificate identifies its holder by name as a node, a user or an
+//! operator. Both sides of a connection are verified by that identity, never by the address that
+//! was dialed. Authorization is in the node's `access` module.
 //!
-//! **What this is not.** It does not decide who may do what: the node does, in `access`.
+//! Invariants:
+//! * Only TLS 1.3 is used, and sessions are never resumed, so every connection presents its
+//!   certificates again.
+//! * A private key that other users can read is rejected.
+//! * Invalid files never replace valid certificates that are in use.
+//! * No error message contains any byte of a key: `file_error` has a fixed message for each problem
+//!   that a file can have.
 //!
-//! **Invariants.**
-//! * TLS 1.3 only, and no session is resumed: each connection shows its certificates anew.
-//! * A private key that others can read is refused.
-//! * Files that make no sense never replace certificates that do.
-//! * No byte of a key is part of a message: `flaw` has fixed words for whatever may be wrong with a file.
-//!
-//! **What to read.** `identity`, then `credentials` (what lies in the files), `keeper` (files that change), `dial` and `accept`.
+//! `identity` defines the names in certificates, `credentials` parses the files, and `reload` picks
+//! up changed files. `dial` is the client side of a connection, and `accept` is the server side.
 
 mod accept;
 #[cfg(feature = "authority")]

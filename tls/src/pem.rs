@@ -1,4 +1,4 @@
-//! Keys and certificates as text.
+//! Parses keys and certificates in PEM format.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use crate::files::TlsError;
 use crate::flaw::{Flaw, Wanted};
 
-/// All certificates of a file: one at least.
+/// Parses all certificates in a file. Fails if there is none.
 pub(crate) fn certificates(
     path: &Path,
     bytes: &[u8],
@@ -20,7 +20,7 @@ pub(crate) fn certificates(
     }
 }
 
-/// All private keys of a file: one at least.
+/// Parses all private keys in a file. Fails if there is none.
 pub(crate) fn keys(path: &Path, bytes: &[u8]) -> Result<Vec<PrivateKeyDer<'static>>, TlsError> {
     let found = PrivateKeyDer::pem_slice_iter(bytes).filter_map(Result::ok);
     let found: Vec<_> = found.collect();

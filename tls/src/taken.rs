@@ -1,4 +1,5 @@
-//! Whether another node would take a certificate: looked at before it is used, as nobody can say so afterwards.
+//! Checks whether other nodes would accept a certificate. The check runs before the certificate is
+//! used, because afterwards no peer could connect to report the problem.
 
 use std::sync::Arc;
 
@@ -13,10 +14,11 @@ use crate::provider;
 use crate::trouble::unfit;
 
 impl Credentials {
-    /// Whether a node with these CAs takes this certificate, from who calls it as from who is called.
+    /// Checks that a node that trusts the CAs of `other` would accept this certificate, both as a
+    /// server and as a client certificate.
     ///
     /// # Errors
-    /// It does not: why.
+    /// Returns the reason why the certificate would be rejected.
     pub fn are_taken_by(&self, other: &Self) -> Result<(), TlsError> {
         let Some(own) = &self.own else {
             return Err(TlsError::Refused("no certificate is configured".to_owned()));

@@ -1,37 +1,37 @@
-//! Why a connection by TLS was not made, in words that say what to mend.
+//! Classifies failed TLS handshakes, and provides error messages that explain the fix.
 
 use std::fmt;
 use std::io;
 
 use rustls::{AlertDescription, CertificateError, Error};
 
-/// What did not fit.
+/// The cause of a failed TLS handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Trouble {
-    /// Its certificate was made by another CA.
+    /// The peer's certificate was issued by an untrusted CA.
     OtherCa,
-    /// Its certificate has ended, or has not begun.
+    /// The peer's certificate has expired or is not valid yet.
     Expired,
-    /// Its certificate is somebody else's.
+    /// The peer's certificate does not belong to the expected node.
     OtherName,
-    /// It does not speak TLS.
+    /// The peer uses plaintext, but this side expects TLS.
     PlainText,
-    /// It speaks TLS.
+    /// The peer uses TLS, but this side expects plaintext.
     Tls,
-    /// It does not take our certificate, which another CA made.
+    /// The peer rejected the local certificate because it does not trust the issuing CA.
     OtherCaHere,
-    /// It does not take our certificate, which has ended.
+    /// The peer rejected the local certificate as expired.
     ExpiredHere,
-    /// It does not take our certificate, for another reason.
+    /// The peer rejected the local certificate for another reason.
     RefusedHere,
-    /// It said nothing in time.
+    /// The peer did not respond in time.
     Late,
-    /// Something else.
+    /// The handshake failed for any other reason.
     Other,
 }
 
 impl Trouble {
-    /// One word, for metrics.
+    /// Returns the label value that identifies this cause in metrics.
     pub const fn word(self) -> &'static str {
         match self {
             Self::OtherCa => "other_ca",
@@ -47,7 +47,7 @@ impl Trouble {
         }
     }
 
-    /// Whether the same call may succeed a moment later, with no certificate changed.
+    /// Returns whether a retry may succeed without any change to the certificates.
     pub const fn may_pass(self) -> bool {
         matches!(self, Self::Late | Self::Other)
     }
@@ -75,7 +75,8 @@ impl Trouble {
         }
     }
 
-    /// What an error of a connection says, if it is one of TLS.
+    /// Extracts the cause from a connection error. Returns `None` if the error did not come from
+    /// TLS.
     pub fn of(error: &io::Error) -> Option<Self> {
         let inner = error.get_ref()?;
         if let Some(known) = inner.downcast_ref::<Self>() {
@@ -119,7 +120,8 @@ impl Trouble {
         }
     }
 
-    /// The same error in our words; other errors as they are.
+    /// Replaces the message of a TLS error with that of its `HandshakeError`. Other errors are
+    /// returned unchanged.
     pub(crate) fn explain(error: io::Error) -> io::Error {
         match Self::of(&error) {
             Some(trouble) => io::Error::new(error.kind(), trouble),
@@ -128,7 +130,8 @@ impl Trouble {
     }
 }
 
-/// Why other nodes would not take one's own certificate.
+/// Returns the reason why other nodes would reject the local certificate, given the error from
+/// verifying it.
 pub(crate) fn unfit(error: &Error) -> &'static str {
     let Error::InvalidCertificate(error) = error else {
         return "the certificate failed verification, so other nodes would reject it";

@@ -1,9 +1,10 @@
-//! What a parser says of a configuration file, without what stands in the file: somebody may have put a key there.
+//! Removes file contents from the error messages of a configuration parser, because a private key
+//! may have been pasted into the file.
 
-/// Longest name of a field that is repeated; keys are longer.
+/// Maximum length of a field name that may appear in a message. Private keys are longer.
 const NAME_BYTES_MAX: usize = 32;
 
-/// How the messages begin that repeat what was found.
+/// The prefixes of the parser messages that quote their input.
 const REPEATING: [&str; 4] = [
     "invalid type: ",
     "invalid value: ",
@@ -11,14 +12,15 @@ const REPEATING: [&str; 4] = [
     "unknown ",
 ];
 
-/// The line at which a parser stumbled, after so many bytes, and what it said.
+/// Formats a parse error as a line number followed by the redacted `message`. `offset` is the byte
+/// offset of the error in `text`.
 pub fn at_line(text: &str, at: Option<usize>, message: &str) -> String {
     let before = text.get(..at.unwrap_or(0)).unwrap_or(text);
     let line = before.matches('\n').count() + 1;
     format!("line {line}: {}", without_content(message))
 }
 
-/// The message of a parser, without what it has found.
+/// Returns a parser's error message without the input that it quotes.
 pub fn without_content(message: &str) -> String {
     let message = message.trim_end();
     if !REPEATING.iter().any(|begin| message.starts_with(begin)) {

@@ -1,6 +1,7 @@
-//! The two calls of etcd's gRPC API that the comparison needs.
+//! A client for the two calls of etcd's gRPC API that the comparison needs.
 //!
-//! The messages declare only the fields in use. This avoids compiling etcd's whole schema in every build of the workspace.
+//! The messages declare only the fields in use. This avoids compiling etcd's complete schema in
+//! every build of the workspace.
 
 use bytes::Bytes;
 use tonic::Request;

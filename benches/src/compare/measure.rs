@@ -1,4 +1,5 @@
-//! One measurement: a closed loop of requests against one store, and the resources that its servers use meanwhile.
+//! One measurement: a closed loop of requests against one store, and the resources that its servers
+//! use meanwhile.
 
 use std::cell::RefCell;
 use std::fs;
@@ -17,7 +18,7 @@ use crate::cpu::Cpu;
 use crate::latency::{self, Latencies};
 use crate::values::Values;
 
-/// Concurrent puts while the keys are written before a measurement of gets.
+/// Number of concurrent puts that preload the keys before gets are measured.
 const FILL_IN_FLIGHT: usize = 64;
 
 /// The operation to measure.
@@ -44,9 +45,10 @@ pub(super) struct Case {
 pub(super) struct Measurement {
     pub(super) per_second: f64,
     pub(super) latencies: Latencies,
-    /// `None` if the store's processes are not known.
+    /// The servers' resource usage per operation, or `None` if the store's process ids are not
+    /// known.
     pub(super) cost: Option<CostPerOperation>,
-    /// Failed operations, including those of the warm-up.
+    /// Number of failed operations, including those during the warm-up.
     pub(super) failed: u64,
     pub(super) first_error: Option<String>,
 }
@@ -60,7 +62,7 @@ pub(super) struct CostPerOperation {
 
 /// The state that the concurrent clients of a measurement share.
 struct Recorder {
-    /// Operations count if they complete within this time.
+    /// The measurement window. Only operations that complete within it are counted.
     window: Range<Instant>,
     values: Values,
     latencies: RefCell<Histogram<u64>>,
@@ -85,7 +87,7 @@ impl Case {
         Ok(())
     }
 
-    /// Runs the load for the warm-up and the measured time.
+    /// Runs the load for the warm-up and the measurement window, and returns the measurement.
     pub(super) async fn measure(&self, store: &Store) -> Result<Measurement, String> {
         let clients = store.connect(self.in_flight).await?;
         let values = Values::new(self.value_bytes);

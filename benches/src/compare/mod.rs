@@ -1,7 +1,9 @@
-//! `kv-bench compare`: runs one closed-loop load against Meridian, etcd and Redis, and prints a table.
+//! `kv-bench compare`: runs one closed-loop load against Meridian, etcd and Redis, and prints a
+//! table.
 //!
-//! Every store gets the same keys, values, concurrency and clock. The stores take turns within each round, so that a change in the
-//! machine's speed affects all of them. The scripts in `benches/` start the servers.
+//! Every store gets the same keys, values, concurrency and clock. The stores take turns within each
+//! round, so that a change in the machine's speed affects all of them. The scripts in `benches/`
+//! start the servers.
 
 mod etcd;
 mod measure;

@@ -1,4 +1,5 @@
-//! A Redis client for `SET`, `WAIT` and `GET`, which adds as little CPU time to a measurement as possible.
+//! A Redis client for `SET`, `WAIT` and `GET`, which adds as little CPU time to a measurement as
+//! possible.
 
 use std::io::Write as _;
 
@@ -12,7 +13,8 @@ use super::store::StoreError;
 /// How long `WAIT` waits for the replicas, in milliseconds.
 const WAIT_TIMEOUT_MS: &[u8] = b"2000";
 
-/// One connection. It must not be used after an error, because replies may be left unread.
+/// A connection to a Redis server. It must not be used after an error, because replies may be left
+/// unread.
 pub(super) struct RedisClient<S = TcpStream> {
     stream: BufReader<S>,
     /// The number of replicas that must acknowledge each `SET`.
@@ -104,7 +106,7 @@ mod tests {
 
     use super::*;
 
-    /// A client that reads `replies` and records its requests.
+    /// Returns a client that reads `replies` as its input and records its requests.
     fn client(replies: &'static str) -> RedisClient<Join<&'static [u8], Vec<u8>>> {
         RedisClient::new(join(replies.as_bytes(), Vec::new()), 2)
     }

@@ -14,7 +14,8 @@ use super::redis::RedisClient;
 /// Deadline of one operation, and of opening a store's connections.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// HTTP/2 connections that the etcd clients share. A single connection limits etcd's throughput.
+/// Number of HTTP/2 connections that the etcd clients share. A single connection would limit etcd's
+/// throughput.
 const ETCD_CONNECTIONS: usize = 16;
 
 /// The error of any store's client.
@@ -30,9 +31,9 @@ enum StoreKind {
 /// The settings of one `--store` flag.
 #[derive(Clone, Debug)]
 pub(super) struct Store {
-    /// The label in the table.
+    /// The store's label in the result table.
     pub(super) name: String,
-    /// The server processes.
+    /// The process ids of the store's servers.
     pub(super) pids: Vec<u32>,
     kind: StoreKind,
     addrs: Vec<String>,
@@ -90,7 +91,8 @@ impl FromStr for Store {
 }
 
 impl Store {
-    /// Opens one client for each of `count` concurrent requests. Clients share connections where the protocol multiplexes requests.
+    /// Opens one client for each of `count` concurrent requests. Clients share connections where
+    /// the protocol multiplexes requests.
     pub(super) async fn connect(&self, count: usize) -> Result<Vec<StoreClient>, String> {
         let clients = timeout(TIMEOUT, self.open_clients(count)).await;
         let clients = clients.unwrap_or_else(|elapsed| Err(elapsed.into()));
@@ -140,7 +142,7 @@ impl Store {
     }
 }
 
-/// A client with one request in flight.
+/// A client of one store that has at most one request in flight.
 pub(super) enum StoreClient {
     Meridian(Client),
     Etcd(EtcdClient),
@@ -160,7 +162,8 @@ impl StoreClient {
         }
     }
 
-    /// Reads a key that must exist. A miss is an error, because it is cheaper than the read that the table claims to measure.
+    /// Reads a key that must exist. A miss is an error, because it is cheaper than the read that
+    /// the table claims to measure.
     pub(super) async fn get(&mut self, key: Bytes) -> Result<(), StoreError> {
         let found = match self {
             Self::Meridian(client) => client.get(key, &ReadOptions::default()).await?.found,

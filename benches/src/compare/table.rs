@@ -7,8 +7,8 @@ pub(super) const HEADER: &str = "\
 |---|--:|--:|---|--:|--:|--:|--:|--:|--:|--:|
 ";
 
-/// Formats the rounds of one store. The ratio compares its rate with `baseline` within each round, which cancels changes in the
-/// machine's speed between rounds.
+/// Formats the rounds of one store as a table row. The ratio compares the store's rate with
+/// `baseline` within each round, which cancels changes in the machine's speed between rounds.
 pub(super) fn row(
     case: &Case,
     store: &str,

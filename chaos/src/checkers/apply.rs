@@ -1,6 +1,7 @@
-//! Invariant 10: `apply` is a function of (state, entry). Every replica that applies an entry writes the same.
+//! Checks invariant 10: `apply` is a function of (state, entry), so every replica that applies an
+//! entry makes the same writes.
 //!
-//! And the ground under it: at most one leader per group and term.
+//! Also checks the Raft property that this depends on: a group has at most one leader per term.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +9,19 @@ use meridian_core::ids::GroupId;
 
 use crate::sim::violation::{Checked, Violation};
 
-/// An entry of a group's log.
+/// Identifies an entry in a group's Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Entry {
-    /// The group.
+    /// The group whose log contains the entry.
     pub(super) group: GroupId,
-    /// The index.
+    /// The entry's log index.
     pub(super) index: u64,
 }
 
-/// What was applied, and who led.
+/// Records the writes of each applied entry and the leader of each term, and detects disagreements.
 #[derive(Debug, Default)]
 pub(super) struct Apply {
-    /// Hash, and the node that was first.
+    /// For each entry, the hash of its writes and the node that applied it first.
     writes: BTreeMap<Entry, (u64, usize)>,
     leaders: BTreeMap<(GroupId, u64), usize>,
 }

@@ -1,12 +1,16 @@
-//! A backup is one cut, whole; and what is restored of it is the same in every zone.
+//! Checks that a backup contains exactly one complete cut, and that every zone returns the same
+//! data after a restore.
 //!
-//! * *One cut.* Each shard of it holds, key by key, what its group held at the index at which the view took its part; and the shard says
-//!   that it stood there, as the next backup reads on from that place.
-//! * *Restored.* Every zone shows what is in the backup: of each key its versions with content, zone and time of writing, and nothing else.
-//!   Where the newest version counts, each shows that one, as the keyspace did that was backed up.
+//! * *One cut.* Each shard of the backup contains, key by key, the state of its group at the log
+//!   index at which the backup's view was pinned. The shard also records that index, because the
+//!   next backup continues from it.
+//! * *Restore.* Every zone returns the contents of the backup and nothing else: for each key, its
+//!   versions with their content, zone and write time. Under last-writer-wins, each zone returns
+//!   the newest version, as the source keyspace did.
 //!
-//! What it is not: keys of transactions are judged in the first as what a transaction has read that reads all of them (`serial`), and
-//! versions that expire may have done so before the second is looked at.
+//! The first check skips transactional keys. For those, `serializability` treats the backup as a
+//! transaction that reads all of them. The second check skips versions with a TTL, which may expire
+//! before it runs.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +25,7 @@ use crate::sim::backup::{Part, Whole};
 use crate::sim::keys::{COUNTED_FOR_A_TIME, EXPIRING};
 use crate::sim::violation::{Checked, Violation};
 
-/// A backup has what the groups held at the point in time of its view.
+/// Checks that a backup contains the state of every group at the time of the backup's view.
 pub(super) fn check_cut(cuts: &Cuts, now: u64, whole: &Whole) -> Checked {
     for (shard, part) in &whole.parts {
         if let Some(wrong) = wrong_part(cuts, whole, *shard, part) {
@@ -49,7 +53,8 @@ fn wrong_part(cuts: &Cuts, whole: &Whole, shard: ShardId, part: &Part) -> Option
     })
 }
 
-/// A zone shows what is in the backup that was restored, each as its keyspace shows conflicts.
+/// Checks that a zone returns the contents of the restored backup. The backup and the zone's data
+/// are each filtered by the conflict policy of their own keyspace.
 pub fn check_restored(
     now: u64,
     whole: &Whole,
@@ -82,7 +87,7 @@ fn contents<'k>(
         .filter(|(key, _)| !key.starts_with(EXPIRING) && !key.starts_with(COUNTED_FOR_A_TIME));
     let shown = keys.map(|(key, set)| {
         let mut versions = shown(&shows.shown(set));
-        // Beside the newest version, what was deleted before tells a reader nothing.
+        // Under last-writer-wins, tombstones of earlier deletes make no difference to a reader.
         versions.retain(|(content, ..)| !shows.shows_newest() || content.is_live());
         (key, versions)
     });
@@ -99,7 +104,7 @@ mod tests {
     use meridian_core::api::output::Observation;
     use meridian_core::ids::GroupId;
 
-    /// A set with the writes of these zones.
+    /// Returns a sibling set with one write from each of `zones`.
     fn set(zones: &[u16]) -> SiblingSet {
         let mut set = SiblingSet::new();
         for zone in zones {
@@ -120,7 +125,8 @@ mod tests {
         Bytes::from_static(name.as_bytes())
     }
 
-    /// Key `k` was written at index 3, and `gone` deleted at 4; the view was taken at 5, and `k` written again at 6.
+    /// Returns a history in which `k` is written at index 3, `gone` is deleted at 4, the view is
+    /// pinned at 5, and `k` is written again at 6.
     fn seen() -> Cuts {
         let mut cuts = Cuts::default();
         let stored = [

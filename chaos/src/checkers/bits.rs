@@ -1,44 +1,44 @@
-//! Sets of small numbers: which of a key's writes a context covers.
+//! A bit set for subsets of a key's writes, such as the writes that a context covers.
 
-/// A set of numbers below a bound that is fixed when the set is made.
+/// A set of integers below a bound that is fixed at creation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Bits(Vec<u64>);
 
 impl Bits {
-    /// The empty set of numbers below `len`.
+    /// Creates an empty set that can contain the integers below `len`.
     pub(super) fn new(len: usize) -> Self {
         Self(vec![0; len.div_ceil(64)])
     }
 
-    /// Adds a number.
+    /// Adds `number` to the set.
     pub(super) fn insert(&mut self, number: usize) {
         if let Some(word) = self.0.get_mut(number / 64) {
             *word |= 1 << (number % 64);
         }
     }
 
-    /// Takes a number out.
+    /// Removes `number` from the set.
     pub(super) fn remove(&mut self, number: usize) {
         if let Some(word) = self.0.get_mut(number / 64) {
             *word &= !(1 << (number % 64));
         }
     }
 
-    /// Whether a number is in it.
+    /// Returns whether the set contains `number`.
     pub(super) fn has(&self, number: usize) -> bool {
         self.0
             .get(number / 64)
             .is_some_and(|word| word & (1 << (number % 64)) != 0)
     }
 
-    /// Adds all of `other`.
+    /// Adds every element of `other` to the set.
     pub(super) fn add(&mut self, other: &Self) {
         for (word, theirs) in self.0.iter_mut().zip(&other.0) {
             *word |= theirs;
         }
     }
 
-    /// What is here and not in `other`.
+    /// Returns the elements of this set that are not in `other`.
     pub(super) fn minus(&self, other: &Self) -> Self {
         Self(
             self.0
@@ -49,7 +49,7 @@ impl Bits {
         )
     }
 
-    /// What is in both.
+    /// Returns the intersection of this set and `other`.
     pub(super) fn and(&self, other: &Self) -> Self {
         Self(
             self.0
@@ -60,17 +60,17 @@ impl Bits {
         )
     }
 
-    /// The least number in it.
+    /// Returns the smallest element.
     pub(super) fn first(&self) -> Option<usize> {
         self.iter().next()
     }
 
-    /// How many are in it.
+    /// Returns the number of elements.
     pub(super) fn len(&self) -> u32 {
         self.0.iter().map(|word| word.count_ones()).sum()
     }
 
-    /// The numbers in it, ascending.
+    /// Iterates over the elements in ascending order.
     pub(super) fn iter(&self) -> impl Iterator<Item = usize> + '_ {
         self.0.iter().enumerate().flat_map(|(index, word)| {
             let mut rest = *word;

@@ -1,24 +1,30 @@
-//! A cache is told of every change: where two reads of a key differ, it is named between the first and the first telling after the second.
+//! Checks that a client cache receives an invalidation for every change.
 //!
-//! Expiry is not a write, and is not judged: a cache expires entries by itself. A replica hides a version from its expiry time on, by its
-//! own view of the agreed clock. A replica whose view is behind, or that has just started and has none, can return the version again.
+//! If two reads of a key differ, an invalidation must name the key after the first read, and no
+//! later than the first batch of invalidations after the second read.
+//!
+//! Expiry is not a write and is not checked, because a cache expires entries by itself. A replica
+//! hides a version from its expiry time on, according to its own estimate of the cluster clock. A
+//! replica whose estimate is behind, or that has just started and has none, can return the version
+//! again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
 
-/// Of each version: its value, and when it ends.
+/// The value and the expiry time of each version of a key.
 type Shown = Vec<(Option<Bytes>, Option<u64>)>;
 
-/// What one client has read of one shard, and what it was told since. It asks one thing at a time.
+/// Tracks one client's reads of one shard and the invalidations that it has received since. The
+/// client sends one request at a time.
 #[derive(Debug, Default)]
 pub struct Cached {
     read: Option<BTreeMap<Bytes, Shown>>,
-    /// The latest time that any node's clock showed during that read.
+    /// The latest time on any node's clock during the most recent read.
     read_by_ms: u64,
     named: BTreeSet<Bytes>,
-    /// Found changed, with from what to what.
+    /// Keys that differed between two reads, each with a description of the old and new versions.
     changed: BTreeMap<Bytes, String>,
     named_before: BTreeSet<Bytes>,
 }
@@ -32,7 +38,8 @@ fn shown(set: &SiblingSet) -> Shown {
 }
 
 impl Cached {
-    /// All live keys of the shard, by a linearizable read during which no node's clock was past `read_by_ms`.
+    /// Records the result of a linearizable read of all live keys of the shard. No node's clock was
+    /// past `read_by_ms` during the read.
     pub fn read(&mut self, keys: Vec<(Bytes, SiblingSet)>, read_by_ms: u64) {
         let previous_ms = std::mem::replace(&mut self.read_by_ms, read_by_ms);
         let was_hidden = |set: &SiblingSet| {
@@ -60,7 +67,10 @@ impl Cached {
         self.read = Some(now);
     }
 
-    /// These keys may have changed; `None`: any. Returns how many had to be named, or says which was not.
+    /// Records an invalidation of `keys`, or of all keys if `None`.
+    ///
+    /// Returns the number of changed keys that required an invalidation, or an error message that
+    /// names a changed key that did not get one.
     pub fn told(&mut self, keys: Option<Vec<Bytes>>) -> Result<u64, String> {
         let Some(keys) = keys else {
             *self = Self::default();
@@ -86,7 +96,8 @@ mod tests {
 
     use super::*;
 
-    /// Reads nothing at 1,000 ms, then a key that expires at `expires_at_ms`, which no invalidation names.
+    /// Reads an empty shard at 1,000 ms, then reads a key that expires at `expires_at_ms` and that
+    /// no invalidation names.
     fn unnamed_key_appears(expires_at_ms: Option<u64>) -> Result<u64, String> {
         let sibling = Sibling {
             dot: Dot::new(Incarnation::new(ZoneId(1), 1), 1),

@@ -1,7 +1,8 @@
-//! Invariant 2: zones that have replicated everything hold identical sibling sets, key by key; so do the replicas of a
-//! zone; and their digests are equal.
+//! Checks invariant 2: zones that have replicated everything store identical sibling sets for every
+//! key and have equal digests. The same holds for the replicas within a zone.
 //!
-//! A key without a live version may be a tombstone here and forgotten there: both are "absent".
+//! A key without a live version may be a tombstone on one replica and garbage-collected on another.
+//! Both count as absent.
 
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
@@ -21,7 +22,7 @@ pub(super) fn check(state: &FinalState) -> Checked {
     Ok(())
 }
 
-/// A scan shows exactly the keys that a get finds.
+/// Checks that a scan returns exactly the keys that a get finds.
 fn check_scan(replica: &ReplicaState, at_ns: u64) -> Checked {
     let found = replica
         .sets

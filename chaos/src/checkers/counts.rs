@@ -1,6 +1,9 @@
-//! Counts: in the end every zone shows what was added and not ended: at least what was acknowledged, at most what was sent.
+//! Checks that, at the end of a run, every zone's counters equal the sum of the increments that no
+//! reset has removed.
 //!
-//! Where it is not sure what a reset had seen (`sight`), either is right.
+//! The sum must include every such increment that was acknowledged, and may include only increments
+//! that were sent. If it is uncertain whether a reset had seen an increment (see `visibility`),
+//! both outcomes are accepted. Violations are reported under the name `counts`.
 
 use std::collections::BTreeMap;
 
@@ -13,20 +16,20 @@ use super::state::FinalState;
 use crate::sim::keys::COUNTED_FOR_A_TIME;
 use crate::sim::violation::{Checked, Violation};
 
-/// What a client did to a count.
+/// An increment or a reset that a client sent to a counter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Act {
-    /// The key.
+    /// The counter's key.
     pub key: Bytes,
-    /// How much it adds; `None`: it begins from 0 again.
+    /// The amount to add, or `None` to reset the counter to 0.
     pub by: Option<i64>,
-    /// It was acknowledged.
+    /// Whether the update was acknowledged.
     pub acked: bool,
-    /// It was sent more than once.
+    /// Whether the update was sent more than once.
     pub repeated: bool,
 }
 
-/// What is known of all acts.
+/// Records all counter updates and checks the final values against them.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     acts: BTreeMap<u128, Act>,
@@ -52,7 +55,8 @@ impl Counts {
         }
     }
 
-    /// A replica of a group has applied an effect. `era` is the number of promotions before the group's keyspace.
+    /// Records that a replica of a group has applied an effect. `era` is the number of promotions
+    /// before the group's keyspace.
     pub(super) fn effect(&mut self, seen: &Seen, era: usize) {
         let Some(id) = seen.op_id.map(|op_id| op_id.id) else {
             return;
@@ -64,7 +68,8 @@ impl Counts {
         if act.by.is_some() {
             return;
         }
-        // A write that the old home ran after the promoted cut runs again when it is retried (`docs/internals/snapshot-mirroring.md`).
+        // A write that the old home zone executed after the promoted cut is executed again when it
+        // is retried (`docs/internals/snapshot-mirroring.md`).
         let dots = self.resets.entry(id).or_default();
         if !dots.contains_key(&seen.dot) {
             if dots.values().any(|first| *first != era) {
@@ -74,7 +79,7 @@ impl Counts {
         }
     }
 
-    /// What one add may be worth in the end: the least and the most.
+    /// Returns the minimum and maximum that one increment can contribute to the final value.
     fn worth(&self, id: u128, act: &Act) -> (i64, i64) {
         let by = act.by.unwrap_or(0);
         let resets = self.acts.iter();
@@ -107,7 +112,8 @@ impl Counts {
         for (id, act) in judged {
             let (mut least, mut most) = self.worth(*id, act);
             if promoted && act.repeated {
-                // A deposed home may have taken it, too, where clocks do not tell that it was sent before. A reset there ends that one alone.
+                // A deposed home zone may also have applied the update, if the clocks do not reveal
+                // that it was sent earlier. A reset in that zone removes only that copy.
                 let by = act.by.unwrap_or(0);
                 (least, most) = (least + by.min(0), most + by.max(0));
             }

@@ -1,9 +1,10 @@
-//! What every group held after each entry of its log, and where each part of each view was taken: what mirrors and backups are held
-//! against.
+//! Records the state of every group after each log entry, and the log index at which each shard
+//! pinned each view. Mirrors and backups are checked against this record.
 //!
-//! Told by replicas, whichever shows an entry first.
+//! The data for an entry comes from the first replica that reports it.
 //!
-//! What it is not: what a transaction left is not judged here. A view shows what was prepared when it was taken and committed later.
+//! Keys written by transactions are not checked here, because a view also returns writes that were
+//! prepared when it was pinned and committed later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +17,15 @@ use super::state::Cut;
 use crate::sim::keys::{COUNTED_FOR_A_TIME, EXPIRING};
 use crate::sim::transact::program::is_transactional;
 
-/// Digest of what a key holds live, by the log index that made it so.
+/// The digest of a key's live versions, by the index of the log entry that produced them.
 type Past = BTreeMap<u64, Option<[u8; 16]>>;
 
-/// What was seen of groups and views.
+/// The past states of all groups, and the log indexes at which views were pinned.
 #[derive(Debug, Default)]
 pub(super) struct Cuts {
     stored: BTreeMap<GroupId, BTreeMap<Bytes, Past>>,
-    /// Indexes at which a part of a view was taken: more than one if it was taken again.
+    /// For each view and shard, the log indexes at which the view was pinned. There are several if
+    /// the shard pinned the view again.
     pins: BTreeMap<(u64, ShardId), BTreeSet<(GroupId, u64)>>,
 }
 
@@ -54,7 +56,7 @@ impl Cuts {
         }
     }
 
-    /// Where the parts of a view of a keyspace were taken.
+    /// Returns the first and last log index at which each shard of `keyspace` pinned `view`.
     pub(super) fn cut(&self, keyspace: KeyspaceId, view: u64) -> Cut {
         let mut cut = Cut::new();
         let pins = self
@@ -71,7 +73,7 @@ impl Cuts {
         cut
     }
 
-    /// What the groups of a shard hold live.
+    /// Returns the digest of every key that is currently live in the groups of a shard.
     pub(super) fn newest(
         &self,
         keyspace: KeyspaceId,
@@ -84,7 +86,10 @@ impl Cuts {
             .collect()
     }
 
-    /// What is wrong with an answer at every index at which its part of the view was taken.
+    /// Runs `check` on the shard's state at each index at which the shard pinned `view`.
+    ///
+    /// Returns `None` if `check` finds no mismatch at one of them. Otherwise describes the first
+    /// mismatch, or reports that the shard never pinned the view.
     pub(super) fn at_no_pin(
         &self,
         keyspace: KeyspaceId,
@@ -98,7 +103,7 @@ impl Cuts {
         let of_keyspace = pins.filter(|(group, _)| group.keyspace == keyspace);
         for (group, index) in of_keyspace {
             let keys = self.stored.get(group).unwrap_or(&nothing);
-            // Right at one of them is right.
+            // A match at any one of the indexes is enough.
             let wrong = check(At {
                 keys,
                 index: *index,
@@ -114,7 +119,7 @@ impl Cuts {
     }
 }
 
-/// The state of a group at an index.
+/// The state of a group at one log index.
 pub(super) struct At<'p> {
     keys: &'p BTreeMap<Bytes, Past>,
     pub(super) index: u64,
@@ -126,7 +131,8 @@ impl At<'_> {
         *live
     }
 
-    /// What another state has that this one has not, or the other way round.
+    /// Describes a key that differs between this state and `other`, including a key that exists in
+    /// only one of them.
     pub(super) fn differs(&self, other: &BTreeMap<&Bytes, [u8; 16]>) -> Option<String> {
         let judged = |key: &&Bytes| {
             !is_transactional(key)

@@ -1,8 +1,10 @@
-//! Invariant 3: no dot is used twice in a shard; dots of one incarnation are gapless at every receiver.
+//! Checks invariant 3: no dot is used twice in a shard, and every receiver applies the dots of an
+//! incarnation without gaps.
 //!
-//! A receiver is a group. Its replicas apply the same log, so the first replica that shows an entry stands for the group,
-//! and every other one must show the same effects for it. After anti-entropy a group's vector jumps, and with it the next
-//! counter: then, and only then, a gap is let pass.
+//! A receiver is a group. Its replicas apply the same log, so the first replica that reports an
+//! entry represents the group, and every other replica must report the same effects for that entry.
+//! Anti-entropy advances a group's version vector, and with it the next expected sequence number.
+//! Only then is a gap allowed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,61 +14,67 @@ use meridian_core::ids::{GroupId, ShardId};
 
 use crate::sim::violation::{Checked, Violation};
 
-/// An effect as a replica showed it.
+/// An effect that a replica has reported as applied.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Seen {
-    /// The group.
+    /// The group that applied the effect.
     pub(super) group: GroupId,
-    /// The entry.
+    /// The index of the log entry that contains the effect.
     pub(super) index: u64,
-    /// The dot.
+    /// The dot of the write.
     pub(super) dot: Dot,
-    /// The key.
+    /// The key that was written.
     pub(super) key: Bytes,
-    /// The op id.
+    /// The op id of the write, if it has one.
     pub(super) op_id: Option<OpId>,
 }
 
-/// A dot in its shard. The groups of all keyspaces of a lineage share it: a run has one.
+/// A dot together with its shard. The groups of all keyspaces in a lineage share one space of dots,
+/// and a run has only one lineage.
 type ShardDot = (ShardId, Dot);
 
 #[derive(Debug, Default)]
 struct GroupLog {
-    /// Per entry, its effects in order.
+    /// The dots of each log entry's effects, in order.
     entries: BTreeMap<u64, Vec<Dot>>,
-    /// Per incarnation, the last counter seen.
+    /// The last sequence number seen for each incarnation.
     last: BTreeMap<Incarnation, u64>,
-    /// It has compared.
+    /// Whether the group has ever started anti-entropy.
     compared: bool,
-    /// It does, as far as anybody has said: a leader may die before it says that it has.
+    /// Whether anti-entropy is in progress according to the latest report. A leader may crash
+    /// before it reports the end.
     compares: bool,
-    /// Incarnations whose counter has jumped since.
+    /// Incarnations whose sequence number has jumped since the latest anti-entropy report.
     jumped: BTreeSet<Incarnation>,
 }
 
-/// Every dot seen, and where each group and replica stands.
+/// Records every dot that was applied, and the progress of each group and replica.
 #[derive(Debug, Default)]
 pub(super) struct Dots {
     uses: BTreeMap<ShardDot, (Bytes, Option<OpId>)>,
     groups: BTreeMap<GroupId, GroupLog>,
-    /// Where each replica is: the entry, and how many of its effects were shown.
+    /// The position of each replica: its current log entry, and the number of that entry's effects
+    /// that it has reported.
     replicas: BTreeMap<(usize, GroupId), (u64, usize)>,
 }
 
 impl Dots {
-    /// A node was started: it shows entries again from wherever its disk stands.
+    /// Records that a node has restarted. The node reports entries again, starting from the state
+    /// on its disk.
     pub(super) fn started(&mut self, node: usize) {
         self.replicas.retain(|(of, _), _| *of != node);
     }
 
-    /// The group's vector may jump from now on: once, if that is all over.
+    /// Records that anti-entropy has started or finished, so the group's version vector may jump
+    /// from now on. After it has finished, each incarnation may jump only once.
     pub(super) fn compares(&mut self, group: GroupId, is_over: bool) {
         let log = self.groups.entry(group).or_default();
         (log.compared, log.compares) = (true, !is_over);
         log.jumped.clear();
     }
 
-    /// Takes an effect in; true when no replica of the group has shown it before.
+    /// Records and checks an effect. Returns `true` if no replica of the group has reported it
+    /// before.
     pub(super) fn effect(
         &mut self,
         now: u64,

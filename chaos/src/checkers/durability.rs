@@ -1,7 +1,9 @@
-//! Invariant 1, and with it 9: an acknowledged write is readable, or causally superseded, in every zone after healing.
+//! Checks invariant 1, and with it invariant 9: after all faults are healed, an acknowledged write
+//! is readable or causally superseded in every zone.
 //!
-//! Every write that took effect must be seen by the final set's context; and if it is no sibling there, some write that
-//! may have replaced it must have taken effect. Whether that write was entitled to is judged by `justified`.
+//! The context of a key's final sibling set must cover every write that took effect. If such a
+//! write is not among the siblings, another write that may have replaced it must have taken effect.
+//! `no_lost_updates` checks whether that write was allowed to replace it.
 
 use super::key::KeyHistory;
 use super::state::FinalState;

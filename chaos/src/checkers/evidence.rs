@@ -1,8 +1,10 @@
-//! The causal history of each key: which writes took effect, what each of them replaced, what reads found.
+//! Builds the causal history of each key: the writes that took effect, the versions that each write
+//! replaced, and the versions that each read returned.
 //!
-//! What a write replaced is known from what its client sent, when it sent a context. Where the store decides (no
-//! context), the receipt tells. A write whose client never heard of it *may* have replaced anything that was there; such
-//! a write can excuse a missing version, but never accuse one that is still there.
+//! If a write carried a context, the request determines which versions it replaced. Without a
+//! context the store decides, and the receipt reports the decision. If the client never received
+//! that receipt, the write *may* have replaced any version that existed. Such a write can explain
+//! why a version is missing, but never proves that a remaining version should have been removed.
 
 use std::collections::BTreeMap;
 
@@ -21,25 +23,26 @@ use crate::sim::history::{
 use crate::sim::rng::MS;
 use crate::sim::violation::Violation;
 
-/// A write that took effect somewhere.
+/// A write that took effect in at least one group.
 #[derive(Clone, Debug)]
 struct Effect {
     op_id: Option<OpId>,
     seen_ns: u64,
-    /// The keyspace of the group that showed it first, which is the one that made it.
+    /// The keyspace of the first group that reported the write, which is the group that accepted
+    /// it.
     origin: KeyspaceId,
-    /// Where that group's log has it, of which shard.
+    /// The shard and the index of the write in that group's log.
     place: (ShardId, u64),
 }
 
-/// The effects of every key.
+/// The effects applied to every key, from which the per-key histories are built.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     keys: BTreeMap<Bytes, BTreeMap<Dot, Effect>>,
 }
 
 impl Evidence {
-    /// Takes an effect in, the first time any group shows it.
+    /// Records an effect, unless a group has already reported it.
     pub(super) fn effect(&mut self, now: u64, seen: Seen) {
         let effects = self.keys.entry(seen.key).or_default();
         effects.entry(seen.dot).or_insert(Effect {
@@ -50,13 +53,13 @@ impl Evidence {
         });
     }
 
-    /// Whether a write to a key is known.
+    /// Returns whether the write `dot` to `key` has been recorded.
     pub(super) fn knows(&self, key: &Bytes, dot: Dot) -> bool {
         let effects = self.keys.get(key);
         effects.is_some_and(|effects| effects.contains_key(&dot))
     }
 
-    /// The history of every key that was written or read.
+    /// Builds the history of every key that was written or read.
     pub(super) fn keys<'a>(
         &self,
         history: &'a History,
@@ -171,7 +174,8 @@ fn op_index(history: &History) -> BTreeMap<OpId, usize> {
     writes.collect()
 }
 
-/// Fills in what each write replaced. Rows are in terms of the places of dots in the key's sorted list.
+/// Computes the sets of writes that each write certainly and possibly replaced. The sets contain
+/// positions in the key's sorted list of dots.
 fn fill_rows(history: &History, dots: &[Dot], writes: &mut [WriteFact<'_>]) {
     let tombstones = places(writes, may_be_tombstone);
     let seen: Vec<u64> = writes.iter().map(|write| write.seen_ns).collect();
@@ -180,7 +184,8 @@ fn fill_rows(history: &History, dots: &[Dot], writes: &mut [WriteFact<'_>]) {
             .operations
             .get(write.number)
             .and_then(Operation::receipt);
-        // A retry may be answered by a zone that knows the write by replication only, and not what it replaced.
+        // The response to a retry may come from a zone that received the write only by replication,
+        // and so does not know which versions it replaced.
         let receipt = receipt.filter(|receipt| receipt.dot == write.dot && !receipt.repeated);
         let told = receipt.map(|receipt| row(dots, &receipt.context));
         let mut known = match write.intent {
@@ -196,8 +201,8 @@ fn fill_rows(history: &History, dots: &[Dot], writes: &mut [WriteFact<'_>]) {
             known.remove(place);
         }
         let mut possible = known.clone().unwrap_or_else(|| Bits::new(dots.len()));
-        // A write to a key that holds tombstones only replaces them too, whatever context it bears; and the store alone
-        // knows what a write without a context replaced.
+        // A write to a key that has only tombstones also replaces them, regardless of its context.
+        // For a write without a context, only the store knows which versions it replaced.
         let earlier = |other: &usize| seen.get(*other).is_some_and(|at| *at <= write.seen_ns);
         let unknown = known.is_none();
         let may = (0..dots.len())
@@ -262,7 +267,7 @@ fn add_read(
     });
 }
 
-/// Everything known about a key, in the order of time.
+/// Returns all operations and effects on a key as lines of text, in time order.
 pub(super) fn describe_key(history: &History, evidence: &Evidence, key: &Bytes) -> Vec<String> {
     let mut lines: Vec<(u64, String)> = Vec::new();
     for (number, operation) in history.operations.iter().enumerate() {

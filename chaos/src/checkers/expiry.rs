@@ -1,9 +1,13 @@
-//! Protocol rule 4: a version's time ends it everywhere, and nothing ends it before, however one clock after the other is wrong.
+//! Checks protocol rule 4: a version expires in every zone at its expiry time and never earlier,
+//! even if the nodes' clocks are wrong one after another.
 //!
-//! The world is settled only when no node's index names a version that is still to expire, and has a bound for that; so no live version
-//! may be left that expires. That nothing else vanished is judged by `durability`, which excuses versions that expire and no others.
+//! The simulated cluster counts as settled only when no node's expiry index lists a version that
+//! has yet to expire, and it must settle within a time limit. So no live version with an expiry
+//! time may remain at the end. `durability` checks that nothing else disappeared: it exempts only
+//! versions with a TTL.
 //!
-//! For whoever writes a version is over when its time is: no write is judged by one that ended before the time that its entry bears.
+//! Writes must treat a version as expired from its expiry time on. No write may be evaluated
+//! against a version that expired before the timestamp of the write's log entry.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +20,16 @@ use crate::sim::keys::LIMITED;
 use crate::sim::rng::MS;
 use crate::sim::violation::{Checked, Violation};
 
-/// A version may end so much early: by what clocks that are right differ, and by a message's latency.
+/// How early a version may expire. This allows for the skew between correct clocks and for the
+/// latency of a message.
 const EARLY_MS_MAX: u64 = 1_500;
 
-/// When versions are to end, by the world's own time.
+/// Records when each version is due to expire, in the simulator's true time, and detects early
+/// expiry.
 #[derive(Debug, Default)]
 pub(super) struct Ends {
     at_ms: BTreeMap<OpId, u64>,
-    /// Time that has passed beside the simulated one.
+    /// Time that was skipped, in addition to the simulated time.
     pub(super) passed_ms: u64,
 }
 
@@ -40,7 +46,7 @@ impl Ends {
         }
     }
 
-    /// A node has ended the version of an operation.
+    /// Checks that a node did not expire the version written by `op_id` too early.
     pub(super) fn ended(&self, now: u64, node: usize, op_id: OpId) -> Checked {
         let now_ms = now / MS + self.passed_ms;
         let end_ms = self.at_ms.get(&op_id).copied().unwrap_or(0);
@@ -56,7 +62,10 @@ impl Ends {
     }
 }
 
-/// A client's write was judged by a key of which this version ends first, at a time that most nodes agreed on.
+/// Checks that a client's write was not evaluated against an expired version.
+///
+/// `agreed_ms` is the cluster time of the write, on which a majority of nodes agreed. `expiry_ms`
+/// is the earliest expiry time among the key's versions.
 pub(super) fn check_judged(
     now: u64,
     node: usize,
@@ -99,8 +108,11 @@ pub(super) fn check(state: &FinalState) -> Checked {
     Ok(())
 }
 
-/// Whoever was told 1 has given the count an end, and all of them are over. Of a promoted mirror it may have been none yet: what the old home
-/// had counted comes back later, as what is listed.
+/// Checks that the workload's rate limiter counter has expired.
+///
+/// Every client whose increment returned 1 has set a TTL on the counter, and all of those TTLs have
+/// elapsed. The check is skipped after a promotion. The counter in the promoted mirror may not have
+/// had a TTL yet, and the old home zone's increments arrive later as recovered writes.
 fn check_limited(state: &FinalState) -> Checked {
     if !state.cuts.is_empty() {
         return Ok(());

@@ -1,8 +1,13 @@
-//! A version goes only when a write that has seen it says so (protocol rule 2).
+//! Checks that a version is removed only by a write that has seen it (protocol rule 2).
 //!
-//! Two halves. A write without a context replaces at most one version, when any of them is live: else it would end a
-//! conflict nobody has read. And whatever a read's context covers without showing it was replaced by a write that the
-//! read covers too: else it was lost in a merge.
+//! The check has two parts:
+//!
+//! * A write without a context replaces at most one version if any of the replaced versions is
+//!   live. Otherwise it would resolve a conflict that no client has read.
+//! * If a read's context covers a version that the read did not return, the context must also cover
+//!   a write that replaced that version. Otherwise the version was lost in a merge.
+//!
+//! Violations are reported under the name `justified`.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +18,8 @@ use super::state::FinalState;
 use crate::sim::violation::{Checked, Violation};
 
 pub(super) fn check(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
-    // Where the newest version counts, a write ends what it is shown, with tombstones beside it.
+    // Under last-writer-wins, a write replaces the version that reads return, together with any
+    // sibling tombstones.
     let mut blind = key.writes.iter().filter(|_| !state.showed_newest);
     blind.try_for_each(|write| check_blind(key, write))?;
     check_reads(key)
@@ -32,15 +38,16 @@ fn check_blind(key: &KeyHistory<'_>, write: &WriteFact<'_>) -> Checked {
     };
     let mut newest = replaced.minus(&key.possibly_replaced_by(replaced));
     if newest.iter().nth(most_versions).is_some() {
-        // A delete may have replaced some, and be dropped everywhere since: their dots are folded into the context of what
-        // came to the key afterwards.
+        // A delete may have replaced some of these writes and then been garbage-collected in every
+        // zone. Their dots are then folded into the context of later writes to the key.
         newest = newest.minus(&key.forgettable(write.seen_ns));
     }
     let newest: Vec<&WriteFact<'_>> = newest
         .iter()
         .filter_map(|place| key.writes.get(place))
         .collect();
-    // What says the same for ever is one version; what expires may say it until another time.
+    // Writes with equal content and no TTL count as one version. Writes with a TTL count
+    // separately, because their expiry times may differ.
     let versions: BTreeSet<_> = newest
         .iter()
         .map(|write| (write.expires.then_some(write.op_id), write.content))

@@ -1,6 +1,8 @@
-//! One key's history as sets of its writes, which is what the checkers reason about.
+//! The history of one key, expressed as sets of its writes. The end-of-run checkers operate on
+//! these sets.
 //!
-//! Invariant: the writes are sorted by dot, and every [`Bits`] of a key counts in places of that list.
+//! Invariant: the writes are sorted by dot, and every [`BitSet`] of a key contains positions in
+//! that list.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet};
@@ -13,83 +15,84 @@ use super::state::FinalState;
 /// A write that took effect.
 #[derive(Clone, Debug)]
 pub(super) struct WriteFact<'a> {
-    /// Its dot.
+    /// The dot that the write was assigned.
     pub(super) dot: Dot,
-    /// Its operation in the history.
+    /// The index of the write's operation in the history.
     pub(super) number: usize,
-    /// Its op id.
+    /// The op id that the client sent.
     pub(super) op_id: OpId,
-    /// What it said.
+    /// The value or tombstone that was written.
     pub(super) content: &'a Content,
-    /// It may have become a tombstone by itself.
+    /// Whether the write has a TTL, so that it may have become a tombstone without a delete.
     pub(super) expires: bool,
-    /// What it was to replace.
+    /// The write's intent, which specifies the versions to replace.
     pub(super) intent: &'a WriteIntent,
-    /// When its client sent it first.
+    /// When the client first sent the write.
     pub(super) call_ns: u64,
-    /// When a replica first showed it.
+    /// When a replica first reported the write as applied.
     pub(super) seen_ns: u64,
-    /// The keyspace that made it.
+    /// The keyspace that accepted the write.
     pub(super) origin: KeyspaceId,
-    /// Where that keyspace's log has it, of which shard.
+    /// The shard and the index of the write in the log of `origin`.
     pub(super) place: (ShardId, u64),
-    /// When its client was told of this dot.
+    /// When the client received an acknowledgment with this dot.
     pub(super) acked_ns: Option<u64>,
-    /// What it surely replaced; `None` when only the store knows.
+    /// The writes that this write certainly replaced, or `None` if only the store knows them.
     pub(super) replaced: Option<Bits>,
-    /// What it may have replaced; includes what it surely did.
+    /// The writes that this write may have replaced, including those in `replaced`.
     pub(super) possible: Bits,
 }
 
-/// What a read found on the key.
+/// The result of one read of the key.
 #[derive(Clone, Debug)]
 pub(super) struct ReadFact {
-    /// Its operation in the history.
+    /// The index of the read's operation in the history.
     pub(super) number: usize,
-    /// Its zone, from 0.
+    /// The zero-based index of the read's zone.
     pub(super) zone: usize,
-    /// The keyspace that it was asked of.
+    /// The keyspace that the read was sent to.
     pub(super) keyspace: KeyspaceId,
-    /// Whether it asked for whatever is at hand.
+    /// Whether the read level was `eventual`.
     pub(super) eventual: bool,
-    /// Whether it asked for the newest.
+    /// Whether the read level was `linearizable`.
     pub(super) linearizable: bool,
-    /// When the answered attempt was sent.
+    /// When the attempt that got the response was sent.
     pub(super) call_ns: u64,
-    /// When it was answered.
+    /// When the response arrived.
     pub(super) return_ns: u64,
-    /// The writes its context covers.
+    /// The writes that the response's context covers.
     pub(super) covered: Bits,
-    /// The siblings it found.
+    /// The writes that the response contains as siblings.
     pub(super) held: Bits,
-    /// Those of them that hold a value. A tombstone may bear the dot of what a delete replaced (`says`).
+    /// The returned siblings that have a value. A tombstone may carry the dot of a write that a
+    /// delete replaced (see `is_valid_content`).
     pub(super) live: Bits,
-    /// A sibling whose dot nobody applied.
+    /// A returned sibling whose dot no replica applied.
     pub(super) unknown: Option<Dot>,
-    /// A sibling that says something else than its write.
+    /// A returned sibling whose content differs from that of its write.
     pub(super) wrong: Option<Dot>,
 }
 
-/// All that is known of a key.
+/// All writes and reads of one key.
 #[derive(Clone, Debug)]
 pub(super) struct KeyHistory<'a> {
-    /// The key.
+    /// The key itself.
     pub(super) name: Bytes,
-    /// The dots of the writes.
+    /// The dots of `writes`, in the same order.
     pub(super) dots: Vec<Dot>,
     /// The writes, sorted by dot.
     pub(super) writes: Vec<WriteFact<'a>>,
-    /// The reads, in the order in which they were asked.
+    /// The reads, in the order in which clients started them.
     pub(super) reads: Vec<ReadFact>,
 }
 
-/// Whether a write is a delete, or may have become one: it expires.
+/// Returns whether a write is a delete, or has a TTL and so may have become a tombstone.
 pub(super) fn may_be_tombstone(write: &WriteFact<'_>) -> bool {
     write.expires || *write.content == Content::Tombstone
 }
 
 impl<'a> KeyHistory<'a> {
-    /// A key without reads yet.
+    /// Creates the history of a key with the given writes and no reads.
     pub(super) fn new(name: Bytes, writes: Vec<WriteFact<'a>>) -> Self {
         let dots = writes.iter().map(|write| write.dot).collect();
         Self {
@@ -100,12 +103,12 @@ impl<'a> KeyHistory<'a> {
         }
     }
 
-    /// The empty set of its writes.
+    /// Returns an empty set that can contain this key's writes.
     pub(super) fn none(&self) -> Bits {
         Bits::new(self.writes.len())
     }
 
-    /// The writes with some property.
+    /// Returns the writes that satisfy `predicate`.
     pub(super) fn which(&self, property: impl Fn(&WriteFact<'_>) -> bool) -> Bits {
         let mut bits = self.none();
         let found = self
@@ -117,12 +120,12 @@ impl<'a> KeyHistory<'a> {
         bits
     }
 
-    /// The writes that are deletes, or may have become such.
+    /// Returns the writes that are deletes or may have expired.
     pub(super) fn tombstones(&self) -> Bits {
         self.which(may_be_tombstone)
     }
 
-    /// What any of `killers` may have replaced.
+    /// Returns the writes that any write in `replacers` may have replaced.
     pub(super) fn possibly_replaced_by(&self, killers: &Bits) -> Bits {
         let mut replaced = self.none();
         for write in killers.iter().filter_map(|place| self.writes.get(place)) {
@@ -131,7 +134,7 @@ impl<'a> KeyHistory<'a> {
         replaced
     }
 
-    /// What any of `killers` surely replaced.
+    /// Returns the writes that a write in `replacers` certainly replaced.
     pub(super) fn surely_replaced_by(&self, killers: &Bits) -> Bits {
         let mut replaced = self.none();
         for write in killers.iter().filter_map(|place| self.writes.get(place)) {
@@ -142,7 +145,7 @@ impl<'a> KeyHistory<'a> {
         replaced
     }
 
-    /// All writes, but for those that nobody had but a zone that was lost for good.
+    /// Returns all writes except those that existed only in a permanently lost zone.
     pub(super) fn surviving(&self, state: &FinalState) -> Bits {
         let mut gone = self.which(|write| Some(write.dot.zone()) == state.retired);
         let replicas = state.replicas.iter();
@@ -152,9 +155,12 @@ impl<'a> KeyHistory<'a> {
         self.which(|_| true).minus(&gone)
     }
 
-    /// The writes that had, at some time, perhaps ended in a delete: deletes, what one of these may have replaced, and so
-    /// on. A key's record is dropped once nothing but deletes is left of it and every zone has them; what comes to the
-    /// key afterwards may begin without their context. So these may be forgotten, and no others.
+    /// Returns the writes whose history may have ended in a delete by `at_ns`: the deletes, the
+    /// writes that a delete may have replaced, and so on transitively.
+    ///
+    /// A key's record is garbage-collected once it contains only tombstones and every zone has
+    /// them. Later writes to the key may then start without their context. These writes, and no
+    /// others, may therefore be missing from a context.
     pub(super) fn forgettable(&self, at_ns: u64) -> Bits {
         let mut ended = self.which(|write| may_be_tombstone(write) && write.seen_ns <= at_ns);
         loop {
@@ -167,8 +173,11 @@ impl<'a> KeyHistory<'a> {
         }
     }
 
-    /// Whether the write of a dot, if it is known, says this. A version also says that it is deleted once it has expired, or once a
-    /// delete may have replaced it: a zone that learns of that by comparing leaves a tombstone in its place, under the same dot.
+    /// Returns whether a version with `dot` may have `content`. An unknown dot is accepted.
+    ///
+    /// The content must equal that of the write, with one exception: the version may be a tombstone
+    /// if it can have expired or a delete may have replaced it. A zone that learns of this by
+    /// anti-entropy replaces the version with a tombstone that has the same dot.
     pub(super) fn says(&self, dot: Dot, content: &Content) -> bool {
         let place = self.dots.binary_search(&dot).ok();
         let write = place.and_then(|place| Some((place, self.writes.get(place)?)));
@@ -183,7 +192,8 @@ impl<'a> KeyHistory<'a> {
         deletes.any(|write| *write.content == Content::Tombstone && write.possible.has(place))
     }
 
-    /// The siblings and the coverage of a final set.
+    /// Returns the writes that are siblings in a final sibling set, and the writes that its context
+    /// covers.
     pub(super) fn rows_of(&self, set: &SiblingSet) -> (Bits, Bits) {
         let mut held = self.none();
         for sibling in set.siblings() {
@@ -194,7 +204,7 @@ impl<'a> KeyHistory<'a> {
         (held, row(&self.dots, set.context()))
     }
 
-    /// The dot at a place, for messages.
+    /// Formats the dot and the operation number of the write at `position`, for violation messages.
     pub(super) fn show(&self, place: usize) -> String {
         self.writes.get(place).map_or_else(String::new, |write| {
             format!("{} (op {})", write.dot, write.number)
@@ -202,7 +212,7 @@ impl<'a> KeyHistory<'a> {
     }
 }
 
-/// Which of the sorted dots a context covers.
+/// Returns the positions in the sorted list `dots` that `context` covers.
 pub(super) fn row(dots: &[Dot], context: &CausalContext) -> Bits {
     let mut bits = Bits::new(dots.len());
     for (incarnation, counter) in context.vector().iter() {
@@ -224,7 +234,8 @@ mod tests {
 
     use super::*;
 
-    /// A key that was written and then written again; the second write may have replaced the first.
+    /// Returns the history of a key that was written twice. The second write may have replaced the
+    /// first.
     fn written_twice<'a>(first: &'a Content, second: &'a Content) -> KeyHistory<'a> {
         let write = |counter, content, possible| WriteFact {
             dot: Dot::new(Incarnation::new(ZoneId(1), 7), counter),

@@ -1,10 +1,18 @@
-//! Per-key linearizability inside a zone, or over all of them where one group serves all, from causality: nothing has to be searched for.
+//! Checks per-key linearizability within a zone, or across all zones if one group serves them all.
+//! The check uses causal contexts, so it needs no search.
 //!
-//! A read shows the set of writes its context covers. Linearizable reads of a key in a zone must form a chain by
-//! inclusion; each must cover whatever a write acknowledged, or a read answered, in that zone before it began; none may
-//! show what was known there to be replaced; none may show a write nobody had begun. What had ended in a delete may be
-//! forgotten, with the key's record; that it does not come back is still held against it. Dots that a zone gives to a key grow
-//! in the order of real time.
+//! A read has observed the set of writes that its context covers. The linearizable reads of a key
+//! in a zone must satisfy these conditions:
+//!
+//! * Their sets form a chain under inclusion.
+//! * Each read covers every write that was acknowledged, or observed by a completed read, in that
+//!   zone before the read started.
+//! * No read returns a version that was known in that zone to be replaced.
+//! * No read returns a write that no client had started.
+//!
+//! Writes whose history ended in a delete may be missing from a context, because the key's record
+//! may have been garbage-collected. They still must not reappear. In addition, the dots that a zone
+//! assigns to the writes of a key increase in real-time order.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +23,8 @@ use crate::sim::lineage::{Domain, Lineage};
 use crate::sim::node::zone_id;
 use crate::sim::violation::{Checked, Violation};
 
-/// Values read were written, say what their write said, and are not from the future. Holds at every read level.
+/// Checks that every version that was read was written, has the content of its write, and was not
+/// read before it was sent. This applies at every read level.
 pub(super) fn check_values(key: &KeyHistory<'_>, _: &FinalState) -> Checked {
     for read in &key.reads {
         if let Some(dot) = read.unknown {
@@ -50,7 +59,8 @@ pub(super) fn check_values(key: &KeyHistory<'_>, _: &FinalState) -> Checked {
     Ok(())
 }
 
-/// The order of linearizable operations of each keyspace, in each zone where zones are apart.
+/// Checks the order of the linearizable operations in each keyspace. If the zones have separate
+/// groups, each zone is checked separately.
 pub(super) fn check_order(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
     let mut domains: BTreeMap<Domain, Vec<&ReadFact>> = BTreeMap::new();
     for read in key.reads.iter().filter(|read| read.linearizable) {
@@ -78,7 +88,8 @@ fn check_chain(key: &KeyHistory<'_>, reads: &[&ReadFact]) -> Checked {
     }
 }
 
-/// The same pair by pair, with what either of the two may have forgotten.
+/// Checks the chain property for each pair of reads, ignoring writes that may have been
+/// garbage-collected before either read returned.
 fn check_pairs(key: &KeyHistory<'_>, reads: &[&ReadFact]) -> Checked {
     let forgotten: Vec<Bits> = reads
         .iter()
@@ -106,7 +117,7 @@ fn check_pairs(key: &KeyHistory<'_>, reads: &[&ReadFact]) -> Checked {
     Ok(())
 }
 
-/// Something happens at a time in a zone.
+/// An event on the real-time timeline of a zone.
 enum Moment<'a> {
     Call(&'a ReadFact),
     ReadReturn(&'a ReadFact),
@@ -186,7 +197,8 @@ fn check_read(key: &KeyHistory<'_>, read: &ReadFact, known: &Bits, gone: &Bits) 
     Ok(())
 }
 
-/// From the greatest dot down: no smaller dot was sent after a greater one of the same incarnation was acknowledged.
+/// Checks that no write with a smaller dot was sent after a write with a greater dot of the same
+/// incarnation was acknowledged. Iterates from the greatest dot down.
 fn check_dots(key: &KeyHistory<'_>) -> Checked {
     let mut acked: Option<(u64, meridian_causal::Dot)> = None;
     for write in key.writes.iter().rev() {

@@ -1,7 +1,9 @@
-//! Locks: no two hold one lease at once, and each holder's token is greater than those before it.
+//! Checks locks: no two clients hold the same lease at the same time, and each holder's fencing
+//! token is greater than those of earlier holders.
 //!
-//! By the world's own time, and by what holders are told to go by: one counts as a holder until nine tenths of the lease's time after it
-//! last asked. So this holds what `docs/internals/leases.md` promises to whoever looks at its clock.
+//! The check uses the simulator's true time and the rule that holders must follow: a client counts
+//! as the holder until nine tenths of the lease's TTL after its last request. It therefore verifies
+//! the guarantee that `docs/internals/leases.md` gives to clients that check their own clock.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +12,20 @@ use meridian_core::ids::KeyspaceId;
 
 use crate::sim::violation::{Checked, Violation};
 
-/// A lease as its holder knows it: a name in a lineage of keyspaces, and the zones in which it excludes other holders.
+/// Identifies a lease from its holder's point of view: a name in a lineage of keyspaces, and the
+/// zones in which it excludes other holders.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lock {
-    /// The first keyspace of the lineage; an alter does not change it.
+    /// The first keyspace of the lineage. An alter does not change it.
     pub keyspace: KeyspaceId,
-    /// The zone, from 0; `None`: all zones are one.
+    /// The zero-based index of the zone, or `None` if the lease applies to all zones.
     pub zone: Option<usize>,
-    /// The name.
+    /// The name of the lease.
     pub name: Bytes,
 }
 
 impl Lock {
-    /// Whether a holder of this lock excludes a holder of `other`.
+    /// Returns whether a holder of this lock excludes a holder of `other`.
     fn overlaps(&self, other: &Self) -> bool {
         let shares_zone = self
             .zone
@@ -32,18 +35,18 @@ impl Lock {
     }
 }
 
-/// Who holds a lease, by what they were told.
+/// A client that holds a lease according to the responses that it has received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// Which client.
+    /// The index of the client.
     pub client: usize,
-    /// Its token.
+    /// The fencing token that the client was granted.
     pub token: u64,
-    /// It counts itself as the holder until then.
+    /// The time until which the client considers itself the holder.
     pub good_until: u64,
 }
 
-/// The holders of each lease, and the greatest token of each.
+/// Tracks the current holders and the greatest fencing token of each lease.
 #[derive(Debug, Default)]
 pub(super) struct Locks {
     holders: Vec<(Lock, Holder)>,
@@ -51,7 +54,8 @@ pub(super) struct Locks {
 }
 
 impl Locks {
-    /// A client was told that it holds a lease, from now on or still.
+    /// Records that a client acquired or renewed a lease, and checks mutual exclusion and the
+    /// fencing token.
     pub(super) fn holds(&mut self, now: u64, lock: &Lock, holder: Holder) -> Checked {
         self.leaves(lock, holder.client);
         self.holders.retain(|(_, other)| other.good_until > now);
@@ -73,12 +77,13 @@ impl Locks {
         Ok(())
     }
 
-    /// An hour passes: longer than any of them lasts.
+    /// Forgets all holders. Called when the simulation skips an hour, which is longer than any
+    /// lease lasts.
     pub(super) fn an_hour_passes(&mut self) {
         self.holders.clear();
     }
 
-    /// A client holds it no longer.
+    /// Records that a client no longer holds `lock`.
     pub(super) fn leaves(&mut self, lock: &Lock, client: usize) {
         self.holders
             .retain(|(held, holder)| holder.client != client || !held.overlaps(lock));

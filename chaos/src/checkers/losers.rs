@@ -1,7 +1,9 @@
-//! Where the newest version counts, what has lost is kept for as long as the operator said, from when it lost.
+//! Checks that an LWW loser is kept for the configured retention period, measured from the time at
+//! which it became a loser.
 //!
-//! When a version lost is known here only from one side: not before an operator asked for the newest. Which of his requests took effect
-//! is not known either, so any of them may excuse that a version goes.
+//! The checker has only a lower bound for that time: a version cannot become a loser before an
+//! operator requests last-writer-wins. It also does not know which of the operator's requests took
+//! effect, so a removal passes if any one of them allows it.
 
 use bytes::Bytes;
 use meridian_core::catalog::conflicts::Conflicts;
@@ -9,23 +11,26 @@ use meridian_core::time::clocks::APART_MS;
 
 use crate::sim::violation::{Checked, Violation};
 
-/// What clocks that are right differ by, and a message's latency.
+/// How early a loser may be removed. This allows for the skew between correct clocks and for the
+/// latency of a message.
 const EARLY_MS_MAX: u64 = 1_500;
 
-/// The part of [`EARLY_MS_MAX`] that covers the clocks.
+/// The part of [`EARLY_MS_MAX`] that allows for clock skew.
 const CORRECT_CLOCKS_SPREAD_MS: u64 = 1_000;
 
-/// When the newest version was asked for, and for how long others are kept then, in milliseconds.
+/// Records each request for last-writer-wins as its time and its retention period for losers, both
+/// in milliseconds, and detects early removals.
 #[derive(Debug, Default)]
 pub(super) struct Losers {
     asked: Vec<(u64, u64)>,
 }
 
 impl Losers {
-    /// Records a change of the policy.
+    /// Records a requested change of the conflict policy.
     ///
-    /// Losers are timed by the agreed clock. That is the median of the wall clocks that a node has recently received, so it may shift by
-    /// as much as they differ, up to the tolerance within which they count as agreeing.
+    /// Retention is measured on the cluster clock, which is the median of the wall clocks that a
+    /// node has recently received. It may therefore shift by as much as those clocks differ, up to
+    /// the tolerance within which they count as agreeing.
     pub(super) fn shows(&mut self, now_ms: u64, conflicts: Conflicts, clock_spread_ms: u64) {
         if let Conflicts::Newest { keep_ms } = conflicts {
             let shift_ms = clock_spread_ms
@@ -35,7 +40,8 @@ impl Losers {
         }
     }
 
-    /// A version went from this key, and no client had asked for that.
+    /// Checks that an LWW loser, which was removed from `key` without a client request, was kept
+    /// long enough.
     pub(super) fn dropped(&self, now: u64, now_ms: u64, key: &Bytes) -> Checked {
         let may_go = |(asked_ms, keep_ms): &(u64, u64)| asked_ms + keep_ms <= now_ms + EARLY_MS_MAX;
         if self.asked.is_empty() || self.asked.iter().any(may_go) {

@@ -1,7 +1,10 @@
-//! Maps, against a model that knows no dots: in the end every zone holds of each field every acknowledged value that no write of the
-//! field, or of the whole key, can have seen, and none that an acknowledged one has seen. Of fields that are added to, the same in sums.
+//! Checks the final contents of maps against a model that does not use dots.
 //!
-//! Maps that get a time to live are held to `expiry` and `convergence` alone.
+//! In every zone, a field must contain each acknowledged value that no write to the field or to the
+//! entire key can have seen. It must not contain a value that an acknowledged write has seen. For
+//! fields that are incremented, the same rules give bounds on the sum.
+//!
+//! Maps that get a TTL are checked only by `expiry` and `convergence`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,12 +19,12 @@ use super::state::FinalState;
 use crate::sim::keys::MAPS;
 use crate::sim::violation::{Checked, Violation};
 
-/// What a client did to a map.
+/// A write that a client sent to a map.
 #[derive(Debug)]
 struct Act {
     key: Bytes,
     fields: Vec<(Bytes, FieldChange)>,
-    /// All that it has seen of the key goes.
+    /// Whether the write removes everything that it has seen of the key.
     clears: bool,
     acked: bool,
     repeated: bool,
@@ -36,16 +39,16 @@ impl Act {
     }
 }
 
-/// What one field may hold in the end.
+/// The values that one field must and may contain at the end of the run.
 #[derive(Debug, Default)]
 struct Allowed<'a> {
     must: BTreeSet<&'a Bytes>,
     may: BTreeSet<&'a Bytes>,
-    /// Least and most, where it is added to.
+    /// The minimum and maximum sum, if the field is incremented.
     sum: Option<(i64, i64)>,
 }
 
-/// What is known of all acts.
+/// Records all map updates and checks the final contents against them.
 #[derive(Debug, Default)]
 pub(super) struct Maps {
     acts: BTreeMap<u128, Act>,
@@ -78,14 +81,15 @@ impl Maps {
             .and_modify(|act| act.repeated = true);
     }
 
-    /// A replica of a group has applied the last effect of an operation.
+    /// Records that a replica of a group has applied the last effect of an operation.
     pub(super) fn effect(&mut self, group: GroupId, op_id: Option<OpId>) {
         if let Some(op_id) = op_id.filter(|op_id| self.acts.contains_key(&op_id.id)) {
             self.sight.effect(group, op_id.id, true);
         }
     }
 
-    /// Whether what an act did to a field must be there, and whether it may. After a promotion what was sent again may have been done twice.
+    /// Returns whether an update's change to the field `name` must be present at the end, and
+    /// whether it may be. After a promotion, a retried update may have been applied twice.
     fn fate(&self, id: u128, act: &Act, name: &Bytes, promoted: bool) -> (bool, bool) {
         let others = self.acts.iter();
         let mut later = others.filter(|(by, other)| **by != id && other.replaces(&act.key, name));
@@ -154,7 +158,7 @@ impl Allowed<'_> {
     }
 }
 
-/// What shows of a field, and what has lost.
+/// Returns all values of the field `name`, including LWW losers.
 fn values<'a>(set: Option<&'a SiblingSet>, name: &Bytes) -> BTreeSet<&'a Bytes> {
     let versions = set
         .and_then(SiblingSet::map)

@@ -1,10 +1,15 @@
-//! A mirror shows one cut, whole (invariant 6).
+//! Checks invariant 6: a mirror returns exactly one complete cut.
 //!
-//! What clients read in a mirror zone, with the generation and the view that the answer names, is held against what groups held
-//! (`cuts`): each key of an answer must be what the home zone's group held at the index of that view, no later and no earlier; a page
-//! must hold all live keys of its range; a generation of a zone is one view for ever; and what a node shows never lies.
+//! Each response from a mirror zone names a generation and a view, and is compared with the past
+//! states of the groups that `cuts` records:
 //!
-//! What it is not: it judges no freshness.
+//! * Each key in the response must have the state that the home zone's group had at the log index
+//!   of that view, neither a later nor an earlier one.
+//! * A scan page must contain all live keys in its range.
+//! * A generation of a zone must always correspond to the same view.
+//!
+//! The data that a node returns is therefore always the cut that it claims to be. Freshness is not
+//! checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,20 +23,21 @@ use crate::sim::history::Action;
 use crate::sim::lineage::Promoted;
 use crate::sim::violation::{Checked, Violation};
 
-/// A generation of a keyspace in a zone.
+/// Identifies a mirror generation by keyspace, zone and generation number.
 type Generation = (KeyspaceId, usize, u64);
 
-/// What mirrors have shown.
+/// Checks mirror responses and records the view of each generation.
 #[derive(Debug, Default)]
 pub(super) struct Mirrors {
     views: BTreeMap<Generation, u64>,
-    /// Answers of mirrors that were judged.
+    /// The number of mirror responses checked.
     pub(super) judged: u64,
-    /// Generations of which answers were judged.
+    /// The generations that the checked responses came from.
     pub(super) generations: BTreeSet<Generation>,
 }
 
-/// A mirror of a keyspace has become another one: that holds what the cut of its view held, and nothing else.
+/// Checks that a keyspace created by promoting a mirror contains exactly the cut of the mirror's
+/// view.
 pub(super) fn check_promoted(cuts: &Cuts, now: u64, shards: u16, promoted: &Promoted) -> Checked {
     let view = promoted.shown.view;
     for shard in (0..shards).map(ShardId) {
@@ -68,7 +74,7 @@ pub struct MirrorRead<'a> {
 }
 
 impl Mirrors {
-    /// Judges what a client was answered in a mirror zone.
+    /// Checks a response that a client received in a mirror zone.
     pub(super) fn judge(&mut self, cuts: &Cuts, shards: u16, read: MirrorRead<'_>) -> Checked {
         let MirrorRead {
             now,

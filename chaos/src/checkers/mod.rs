@@ -1,16 +1,24 @@
-//! The checkers: one promise each, one file each.
+//! The simulator's checkers. Each verifies one guarantee and has its own file.
 //!
-//! Some watch while the run goes on (`apply`, `dots`, `expiry`, `op_ids`, `zones`): they see what every replica applied; `locks`, what
-//! holders are told. Answers of
-//! mirrors, and backups, are held against what groups held (`cuts`, `mirrors`, `backups`) as they come. The
-//! others judge at the end, from what clients sent and were answered (`history`), the causal history made of it (`evidence`), and the
-//! state read straight from the engines (`state`): `convergence`, `durability`, `expiry`, `tombstones`, `linear`,
-//! `registers`, `sessions`, and `moves` and `promotions` for what holds when the keyspace becomes another one. `placement` says where
-//! replicas are to stand, from the catalog.
+//! These checkers run while the simulation is in progress:
 //!
-//! Invariant: a checker never asks a core whether the core is right. What a write replaced is taken from what its client
-//! sent; only for writes without a context, where the store decides, from the receipt, and `justified` holds that
-//! against rule 2.
+//! * `apply`, `dots`, `expiry`, `op_ids` and `sync_durability` observe every entry that a replica
+//!   applies.
+//! * `locks` observes the lease grants that clients receive.
+//! * `mirrors` and `backups` compare each mirror response and each backup, as it arrives, with the
+//!   past states of the groups that `cuts` records.
+//!
+//! The other checkers run at the end. They use the clients' requests and responses
+//! (`sim::history`), the causal history derived from those (`causal_history`), and the state read
+//! directly from the storage engines (`final_state`). They are `convergence`, `durability`,
+//! `expiry`, `tombstones`, `linearizability`, `registers` and `sessions`, plus `alter` and
+//! `promotions` for the guarantees that apply when a keyspace is replaced by a successor.
+//! `placement` uses the catalog to check on which nodes the replicas are.
+//!
+//! Invariant: a checker never relies on a core to confirm that the core is correct. The versions
+//! that a write replaced are derived from the client's request. Only for a write without a context,
+//! where the store decides, are they taken from the receipt, and `no_lost_updates` checks that
+//! decision against rule 2.
 
 mod apply;
 mod backups;
@@ -69,7 +77,7 @@ pub use placement::misplaced;
 pub use state::{Cut, FinalState, Listed, ReplicaState};
 pub use zones::Acked;
 
-/// Watches a run.
+/// Receives the events of a simulated run and passes them to the checkers.
 #[derive(Debug, Default)]
 pub struct Observer {
     apply: apply::Apply,
@@ -85,14 +93,15 @@ pub struct Observer {
     maps: maps::Maps,
     losers: losers::Losers,
     locks: locks::Locks,
-    /// Keys from which a version that had lost has gone: no client has asked for that.
+    /// Keys from which an LWW loser was removed. No client requested such a removal.
     lost: BTreeSet<Bytes>,
-    /// Zones that have lost their only disk. Until everything is back from other zones, a plain write there becomes a sibling.
+    /// Zones that have lost their only disk. Until such a zone has recovered all data from the
+    /// other zones, a plain write there becomes a sibling.
     emptied: BTreeSet<usize>,
 }
 
 impl Observer {
-    /// A watcher of a keyspace that has such a policy at first.
+    /// Creates an observer for a keyspace whose initial replication policy is `policy`.
     pub fn new(policy: Policy) -> Self {
         Self {
             lineage: Lineage::new(policy),
@@ -100,7 +109,8 @@ impl Observer {
         }
     }
 
-    /// A node has this catalog, of a keyspace with so many shards.
+    /// Records a catalog that a node has received, and checks any promotion that the catalog
+    /// reveals. `shards` is the keyspace's number of shards.
     pub fn catalog(&mut self, now: u64, shards: u16, catalog: &Catalog) -> Checked {
         match self.lineage.hear(now, catalog) {
             Some(promoted) => mirrors::check_promoted(&self.cuts, now, shards, &promoted),
@@ -108,103 +118,107 @@ impl Observer {
         }
     }
 
-    /// What each keyspace that was made of a mirror was made of.
+    /// Returns, for each keyspace created by promoting a mirror, the cut that it was created from.
     pub fn cuts(&self) -> BTreeMap<KeyspaceId, Cut> {
         let cut = |promoted: &Promoted| self.cuts.cut(promoted.before, promoted.shown.view);
         let promotions = self.lineage.promotions();
         promotions.map(|one| (one.keyspace, cut(one))).collect()
     }
 
-    /// The keyspaces that serve one after the other.
+    /// Returns the sequence of keyspaces that have served the clients.
     pub const fn lineage(&self) -> &Lineage {
         &self.lineage
     }
 
-    /// A client does something to a count.
+    /// Records that a client has started a counter update.
     pub fn counts_begin(&mut self, op_id: OpId, act: Act) {
         self.counts.begins(op_id, act);
     }
 
-    /// Or to a map.
+    /// Records that a client has started a write to a map.
     pub fn maps_begin(&mut self, write: &Write) {
         self.maps.begins(write);
     }
 
-    /// It is sent again.
+    /// Records that a client has resent a counter or map update.
     pub fn counts_repeated(&mut self, op_id: OpId) {
         self.counts.repeated(op_id);
         self.maps.repeated(op_id);
     }
 
-    /// It was acknowledged.
+    /// Records that a counter or map update was acknowledged.
     pub fn counts_acknowledged(&mut self, op_id: OpId) {
         self.counts.acknowledged(op_id);
         self.maps.acknowledged(op_id);
     }
 
-    /// A client was told that it holds a lease.
+    /// Records that a client was granted a lease, and checks mutual exclusion and the fencing
+    /// token.
     pub fn locked(&mut self, now: u64, lock: &Lock, holder: Holder) -> Checked {
         self.locks.holds(now, lock, holder)
     }
 
-    /// It holds it no longer.
+    /// Records that a client no longer holds a lease.
     pub fn unlocked(&mut self, lock: &Lock, client: usize) {
         self.locks.leaves(lock, client);
     }
 
-    /// A client begins an operation, where at most one wall clock is far from right at a time.
+    /// Records that a client has started an operation, so that early expiry can be detected. Call
+    /// this only in runs where at most one wall clock at a time is far off.
     pub fn begins(&mut self, now: u64, action: &Action) {
         self.ends.begins(now, action);
     }
 
-    /// An operator changes the conflict policy. The nodes' wall clocks differ by up to `clock_spread_ms`.
+    /// Records that an operator has requested a change of the conflict policy. The nodes' wall
+    /// clocks differ by up to `clock_spread_ms`.
     pub fn shows(&mut self, now: u64, conflicts: Conflicts, clock_spread_ms: u64) {
         let now_ms = now / MS + self.ends.passed_ms;
         self.losers.shows(now_ms, conflicts, clock_spread_ms);
     }
 
-    /// So much time passes in which nothing happens.
+    /// Records that the simulation skips `ms` milliseconds in which nothing happens.
     pub fn time_passes(&mut self, ms: u64) {
         self.ends.passed_ms += ms;
         self.locks.an_hour_passes();
     }
 
-    /// A node was started again.
+    /// Records that a node has restarted.
     pub fn started(&mut self, node: usize) {
         self.dots.started(node);
     }
 
-    /// A group catches up by comparing, or has.
+    /// Records that a group has started or finished catching up by anti-entropy.
     pub fn compares(&mut self, group: GroupId, is_over: bool) {
         self.dots.compares(group, is_over);
     }
 
-    /// A node has taken a Raft snapshot.
+    /// Records that a node has installed a Raft snapshot.
     pub fn took_snapshot(&mut self, node: usize, group: GroupId, index: u64) {
         self.zones.took_snapshot(node, group, index);
     }
 
-    /// A node lost its disk.
+    /// Records that a node has lost its disk.
     pub fn wiped(&mut self, node: usize) {
         self.zones.wiped(node);
     }
 
-    /// A zone that takes writes by itself has lost its only disk.
+    /// Records that a zone that accepts writes independently of other zones has lost its only disk.
     pub fn zone_emptied(&mut self, zone: usize) {
         self.emptied.insert(zone);
     }
 
-    /// Zones of which that is so.
+    /// Returns the zones that accept writes independently and have lost their only disk.
     pub const fn emptied(&self) -> &BTreeSet<usize> {
         &self.emptied
     }
 
-    /// A node that had two disks has the first of them in, or the newest again.
+    /// Records that a node that has had two disks now uses the old one (`is_old`), or the newest
+    /// one again.
     pub fn put_back(&mut self, node: usize, is_old: bool) {
         self.zones.put_back(node, is_old);
     }
 
-    /// A node says that a write stands.
+    /// Checks that a write that a node acknowledges is durable in enough zones.
     pub fn acknowledged(
         &mut self,
         now: u64,
@@ -215,7 +229,7 @@ impl Observer {
         self.zones.acknowledged(now, node, acked, zone_of)
     }
 
-    /// Takes one observation in.
+    /// Passes one observation from a node to the checkers that use it.
     pub fn observe(&mut self, now: u64, node: usize, observation: Observation) -> Checked {
         self.cuts.observe(&observation);
         match observation {
@@ -252,7 +266,8 @@ impl Observer {
                     return Ok(());
                 }
                 if is_transactional(&seen.key) || self.lineage.policy(group.keyspace).is_none() {
-                    // Judged by what transactions have seen; and of a backup that is restored, by what it has.
+                    // Transactional keys are checked through the reads of transactions, and a
+                    // restored keyspace is checked against its backup.
                     return Ok(());
                 }
                 if seen.op_id.is_none() {
@@ -287,23 +302,24 @@ impl Observer {
         }
     }
 
-    /// Judges what a client was answered in a mirror zone.
+    /// Checks a response that a client received in a mirror zone.
     pub fn mirrored(&mut self, shards: u16, read: MirrorRead<'_>) -> Checked {
         self.mirrors.judge(&self.cuts, shards, read)
     }
 
-    /// Judges a backup that has come whole.
+    /// Checks a completed backup against the state of the groups at its cut.
     pub fn backed_up(&self, now: u64, whole: &Whole) -> Checked {
         backups::check_cut(&self.cuts, now, whole)
     }
 
-    /// How many answers of mirrors were judged, and of how many generations.
+    /// Returns the number of mirror responses checked, and the number of generations that they came
+    /// from.
     pub fn mirrors_judged(&self) -> (u64, u64) {
         let generations = u64::try_from(self.mirrors.generations.len()).unwrap_or(u64::MAX);
         (self.mirrors.judged, generations)
     }
 
-    /// Judges a finished run.
+    /// Runs the end-of-run checks on the client history and the final state.
     pub fn judge(&self, history: &History, state: &FinalState) -> Checked {
         convergence::check(state)?;
         expiry::check(state)?;
@@ -333,7 +349,7 @@ impl Observer {
         registers::check(history, &state.lineage, &self.emptied)
     }
 
-    /// Everything known about a key, for whoever looks for the reason of a violation.
+    /// Returns everything known about a key as lines of text, for debugging a violation.
     pub fn describe(&self, history: &History, key: &Bytes) -> Vec<String> {
         describe_key(history, &self.evidence, key)
     }

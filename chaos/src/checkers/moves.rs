@@ -1,18 +1,24 @@
-//! When a keyspace becomes another one, everything written to it is there, for whoever asks the other one.
+//! Checks that when an alter replaces a keyspace with a successor, every write to the old keyspace
+//! is visible in the successor.
 //!
-//! What `docs/internals/mode-changes.md` promises, from one keyspace of a lineage to a later one:
+//! `docs/internals/mode-changes.md` guarantees the following between an earlier and a later
+//! keyspace of a lineage:
 //!
-//! * before the name has moved, the later one makes no write of its own;
-//! * a linearizable read of the later one, in whatever zone, shows every write that took effect in the earlier one, in whatever
-//!   zone and acknowledged or not, and nothing that one of these has replaced; so does a mirror, as its cuts are of a
-//!   keyspace that has everything;
-//! * once a linearizable operation of the later one was answered, the earlier one answers none that is sent after that.
+//! 1. The later keyspace accepts no write of its own before the keyspace name has moved to it.
+//! 2. A linearizable read of the later keyspace, in any zone, observes every write that took effect
+//!    in the earlier keyspace, in any zone and whether acknowledged or not. It returns no version
+//!    that one of those writes replaced. The same holds for a mirror, because its cuts come from a
+//!    keyspace that has all of those writes.
+//! 3. Once the later keyspace has completed a linearizable operation, the earlier keyspace serves
+//!    no linearizable operation that is sent after that.
 //!
-//! From a keyspace to one that was made of its mirror (`promotions`) the second holds of what the mirror's cut has, and the third
-//! not at all: the old home may live on where nobody hears it.
+//! If the later keyspace was created by promoting a mirror (see `promotions`), the second guarantee
+//! covers only the writes in the mirror's cut. The third does not apply, because the old home zone
+//! may keep running while it is unreachable.
 //!
-//! With the order inside each keyspace (`linear`) a history stays linearizable over a move: in `sync` the whole store's, else
-//! each zone's.
+//! Together with the order within each keyspace (see `linearizability`), these guarantees keep a
+//! history linearizable across an alter: for the entire store in `sync` mode, and for each zone
+//! otherwise. Violations are reported under the name `moves`.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +35,7 @@ use crate::sim::node::zone_id;
 use crate::sim::rng::MS;
 use crate::sim::violation::{Checked, Violation};
 
-/// A write is made by a keyspace that has, or had, the name.
+/// Checks that a new write was accepted by a keyspace that has, or once had, the keyspace name.
 pub(super) fn check_opened(
     now: u64,
     seen: &Seen,
@@ -48,7 +54,8 @@ pub(super) fn check_opened(
     Err(Violation::new("moves", now, message))
 }
 
-/// What was written to the keyspaces before is there.
+/// Checks that reads of a key observe the writes that were made in earlier keyspaces of the
+/// lineage.
 pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
     let mirrored =
         |read: &ReadFact| read.eventual && state.lineage.mirrors(read.keyspace, zone_id(read.zone));
@@ -87,7 +94,8 @@ pub(super) fn check_key(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
     Ok(())
 }
 
-/// No keyspace answers a linearizable operation that is sent after a later one has answered one.
+/// Checks that no keyspace serves a linearizable operation that was sent after a later keyspace
+/// completed one.
 pub(super) fn check_times(history: &History, lineage: &Lineage, at_ns: u64) -> Checked {
     let mut first_answer: BTreeMap<KeyspaceId, (u64, usize)> = BTreeMap::new();
     let answered = || {

@@ -1,6 +1,9 @@
-//! Invariant 8: an operation takes effect at most once inside a zone, through retries, leader changes and restarts; and in at
-//! most one of the keyspaces that an altered keyspace was, whatever the zones. A keyspace that was made of a mirror may know
-//! nothing of what its predecessor did after the cut: there, an operation is done again.
+//! Checks invariant 8: an operation takes effect at most once within a zone, despite retries,
+//! leader changes and restarts.
+//!
+//! Across alters, an operation takes effect in at most one keyspace of the lineage, regardless of
+//! zone. Promotions are an exception: a keyspace created from a mirror may not know the operations
+//! that its predecessor executed after the cut, so it executes them again.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +15,8 @@ use crate::sim::history::History;
 use crate::sim::lineage::Lineage;
 use crate::sim::violation::{Checked, Violation};
 
-/// Where an operation took effect: the keyspace and zone of the group that gave it the dot.
+/// One execution of an operation: its dot, and the keyspace and zone of the group that assigned the
+/// dot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Made {
     keyspace: KeyspaceId,
@@ -20,7 +24,7 @@ struct Made {
     dot: Dot,
 }
 
-/// The dots that each operation got.
+/// Records the dots assigned to each operation, and detects operations that took effect twice.
 #[derive(Debug, Default)]
 pub(super) struct OpIds {
     made: BTreeMap<OpId, Vec<Made>>,
@@ -29,7 +33,8 @@ pub(super) struct OpIds {
 }
 
 impl OpIds {
-    /// Checks that a transaction does not commit both before and after an alter. Every replica reports each commit.
+    /// Checks that a transaction does not commit both before and after an alter. Every replica
+    /// reports each commit.
     pub(super) fn committed(
         &mut self,
         now: u64,
@@ -51,7 +56,9 @@ impl OpIds {
         }
     }
 
-    /// Takes an effect in; merges of other groups' effects were judged when these made them.
+    /// Records an effect and checks that it does not duplicate an earlier execution. An effect that
+    /// was replicated from another group is skipped, because it was checked when that group
+    /// produced it.
     pub(super) fn effect(&mut self, now: u64, seen: &Seen, lineage: &Lineage) -> Checked {
         let Some(op_id) = seen.op_id else {
             return Ok(());
@@ -65,8 +72,8 @@ impl OpIds {
             zone: seen.dot.zone(),
             dot: seen.dot,
         };
-        // Two zones of a keyspace need not know of one another's operations. What a keyspace knew when it was sealed, the one
-        // that it became knows from the start.
+        // Two zones of a keyspace need not know each other's operations. A successor, however,
+        // knows from the start every operation that its predecessor knew when it was sealed.
         let era = lineage.era(made.keyspace);
         let twice = all
             .iter()
@@ -87,7 +94,8 @@ impl OpIds {
     }
 }
 
-/// Receipts name one dot per operation; an operation is answered once, so two operations must not share a dot.
+/// Checks that no two operations on a key were acknowledged with the same dot. Each operation gets
+/// one response, and its receipt contains one dot.
 pub(super) fn check_receipts(history: &History) -> Checked {
     let mut owners: BTreeMap<(&[u8], Dot), usize> = BTreeMap::new();
     for (number, operation) in history.operations.iter().enumerate() {

@@ -1,11 +1,14 @@
-//! Where replicas stand once nothing moves any more: what is promised to whoever adds or drains a node.
+//! Checks replica placement after rebalancing has finished. An operator who adds or drains a node
+//! can rely on these guarantees:
 //!
-//! * a shard has one replica in a zone, or three; two only where it has had two from the start;
-//! * with three or more zones, none holds half of the control group's voters;
-//! * a node that drains has none, unless no other node of its zone can take them;
-//! * nodes of a zone differ by no more than one replica, and by no more than one shard that they mirror.
+//! * A shard has one or three replicas in a zone. It has two only if it had two from the start.
+//! * With three or more zones, no zone has half of the control group's voters.
+//! * A draining node has no replicas, unless no other node in its zone can take them.
+//! * The nodes of a zone differ by at most one in their number of replicas, and by at most one in
+//!   their number of mirrored shards.
 //!
-//! What it is not: it does not ask the planner, and says nothing while a keyspace is on its way to another one.
+//! The check is independent of the placement planner. Replicas of keyspaces are not checked while
+//! an alter is in progress.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +16,7 @@ use meridian_causal::ZoneId;
 use meridian_core::catalog::{Catalog, Keyspace};
 use meridian_core::ids::NodeId;
 
-/// What stands where it should not, if anything does.
+/// Describes a violation of the placement guarantees, or returns `None` if there is none.
 pub fn misplaced(catalog: &Catalog) -> Option<String> {
     if let Some(found) = indispensable_zone(catalog) {
         return Some(found);
@@ -61,7 +64,8 @@ pub fn misplaced(catalog: &Catalog) -> Option<String> {
     })
 }
 
-/// Describes a zone whose loss would leave the control group without a quorum, although three or more zones can vote.
+/// Describes a zone whose loss would leave the control group without a quorum, although three or
+/// more zones can vote.
 fn indispensable_zone(catalog: &Catalog) -> Option<String> {
     let zones = catalog.zones.keys();
     let mut zones = zones.filter(|zone| catalog.takers(**zone).next().is_some());
@@ -81,7 +85,7 @@ fn indispensable_zone(catalog: &Catalog) -> Option<String> {
     })
 }
 
-/// How much each node holds.
+/// The number of replicas or mirrored shards on each node.
 type Loads = BTreeMap<NodeId, usize>;
 
 fn uneven(catalog: &Catalog, zone: ZoneId, loads: &Loads) -> Option<String> {
@@ -114,7 +118,8 @@ mod tests {
     use meridian_core::catalog::{GroupRecord, NodeRecord, Policy};
     use meridian_core::ids::{GroupId, KeyspaceId, ReplicaId, ShardId};
 
-    /// One zone, and of each shard the nodes that hold it.
+    /// Returns a catalog with one zone of `nodes` nodes. `shards` lists, for each shard, the nodes
+    /// that have a replica.
     fn catalog(nodes: u64, shards: &[&[u64]]) -> Catalog {
         let zone = ZoneId(1);
         let record = |id: u64| NodeRecord {

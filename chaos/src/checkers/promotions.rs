@@ -1,15 +1,19 @@
-//! What holds where a mirror was promoted (protocol rules 25 and 27, `docs/internals/snapshot-mirroring.md`).
+//! Checks the guarantees of a mirror promotion (protocol rules 25 and 27,
+//! `docs/internals/snapshot-mirroring.md`).
 //!
-//! * *One cut.* At the moment in which the name moves, the new keyspace holds what the old one held at the cut that the mirror
-//!   showed, key by key, and nothing else.
-//! * *The fence.* Once every group of the deposed keyspace has said what its last write was, it answers no linearizable operation
-//!   that is sent after that.
-//! * *The report.* What a deposed home had written after the cut comes back and is listed under its key, unless it had been
-//!   replaced there or here by then; nothing else is.
+//! * *One cut.* When the keyspace name moves, the new keyspace contains, key by key, exactly the
+//!   state of the old keyspace at the cut that the mirror was serving.
+//! * *Fencing.* Once every group of the deposed keyspace has reported its last write, that keyspace
+//!   serves no linearizable operation that is sent later.
+//! * *Recovered writes.* A write that the deposed home zone made after the cut is recovered and
+//!   listed under its key, unless it had been replaced in either keyspace by then. No other write
+//!   is listed.
 //!
-//! That what comes back is there in the end, and nothing of it is lost, is for `durability` to say. What a cut has is told by
-//! the log of the group that made a write: everything up to the index at which its part of the view was taken. It may have been
-//! taken more than once; then what lies between is not judged.
+//! `durability` checks that the recovered writes are present at the end and that none is lost.
+//!
+//! Whether a cut contains a write follows from the log of the group that accepted the write: the
+//! cut contains every entry up to the index at which that shard pinned the view. If the shard
+//! pinned the view more than once, the writes between those indexes are not checked.
 
 use meridian_core::api::request::ReadLevel;
 use meridian_core::api::returned::Became;
@@ -23,24 +27,26 @@ use crate::sim::lineage::Lineage;
 use crate::sim::rng::MS;
 use crate::sim::violation::{Checked, Violation};
 
-/// Whether a write came to a keyspace by the cut that was promoted, if it took a promotion to get there at all.
+/// Whether a keyspace inherited a write when it was created. If a promotion lies in between, this
+/// depends on whether the promoted cut contains the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Came {
-    /// By that, or without one.
+    /// The write is in the promoted cut, or no promotion was involved.
     Surely,
-    /// The cut was taken twice, and has it in one case; or it came by another promotion, where it may have been late.
+    /// The view was pinned twice and only one of the two states contains the write, or the write
+    /// passed through another promotion, whose cut it may have missed.
     Perhaps,
-    /// Later, or not yet.
+    /// The write was made after the cut. It was recovered later, or has not been recovered yet.
     Late,
 }
 
-/// How a write has come to a keyspace after its own.
+/// Determines whether `keyspace` inherited a write that an earlier keyspace accepted.
 fn came(state: &FinalState, write: &WriteFact<'_>, keyspace: KeyspaceId) -> Came {
     let Some(promoted) = state.lineage.promotion_between(write.origin, keyspace) else {
         return Came::Surely;
     };
     if write.origin < promoted.before {
-        // It was in that keyspace from its beginning.
+        // The mirror's source keyspace contained the write from its creation.
         return Came::Surely;
     }
     let (shard, index) = write.place;
@@ -52,7 +58,8 @@ fn came(state: &FinalState, write: &WriteFact<'_>, keyspace: KeyspaceId) -> Came
     }
 }
 
-/// Whether a keyspace has a write of an earlier one from its beginning.
+/// Returns whether `keyspace` has certainly contained a write of an earlier keyspace since its
+/// creation.
 pub(super) fn is_inherited(
     state: &FinalState,
     write: &WriteFact<'_>,
@@ -61,7 +68,7 @@ pub(super) fn is_inherited(
     write.origin < keyspace && came(state, write, keyspace) == Came::Surely
 }
 
-/// A deposed keyspace that has made its last write answers nobody.
+/// Checks that a deposed keyspace serves no linearizable operation after its last write.
 pub(super) fn check_fence(history: &History, lineage: &Lineage, at_ns: u64) -> Checked {
     for (number, operation) in history.operations.iter().enumerate() {
         let ended = lineage.ended_ns(operation.keyspace);
@@ -80,7 +87,8 @@ pub(super) fn check_fence(history: &History, lineage: &Lineage, at_ns: u64) -> C
     Ok(())
 }
 
-/// What came back to a key is listed, and nothing else.
+/// Checks that the list of recovered writes for a key contains the writes that were recovered, and
+/// no others.
 pub(super) fn check_listed(key: &KeyHistory<'_>, state: &FinalState) -> Checked {
     let serving = state.lineage.serving();
     let Some(listed) = &state.listed else {
@@ -144,7 +152,8 @@ const fn name(became: Became) -> &'static str {
     }
 }
 
-/// Read at that level, or written by this attempt.
+/// Returns whether an operation is a successful linearizable read, or a write that its final
+/// attempt executed rather than deduplicated.
 pub(super) fn is_linearizable(operation: &Operation) -> bool {
     match &operation.outcome {
         Outcome::Written(receipt) => !receipt.repeated,

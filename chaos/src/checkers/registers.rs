@@ -1,14 +1,23 @@
-//! Registers: keys that one zone overwrites and reads, judged without any use of causality.
+//! Checks the linearizability of registers, which are keys that a single zone overwrites and reads.
+//! The check does not use causal contexts.
 //!
-//! Values are unique, so a history of writes and reads of a register is linearizable exactly when the *zones* of its
-//! values allow it (Gibbons and Korach, "Testing Shared Memories", 1997, section 4): for each value take the time from the
-//! first return to the last call among its write and its reads. Where the first return is before the last call the value
-//! was surely the register's between the two (a forward zone); no two forward zones may overlap, and no value whose
-//! operations all overlap one another (a backward zone) may lie within a forward one.
+//! Written values are unique, so the test of Gibbons and Korach applies ("Testing Shared Memories",
+//! 1997, section 4). Group each write with the reads of its value, and take the interval between
+//! the group's first return and its last call. The paper calls this interval a *zone*; the code
+//! calls it a span.
 //!
-//! A write of unknown outcome never returns; one that nobody read is left out. Where a mirror was promoted there is one register in
-//! the keyspace before and another in the one that follows, which gets the values of both: only reads of the first era are
-//! judged, and a write of a later one is of unknown outcome to it.
+//! * If the first return precedes the last call, the register certainly had the value throughout
+//!   the interval. This is a forward span.
+//! * Otherwise all operations of the value overlap one another. This is a backward span.
+//!
+//! The history is linearizable if and only if no two forward spans overlap and no backward span
+//! lies within a forward span.
+//!
+//! A write with an unknown outcome is treated as never returning, and is ignored if no read
+//! returned its value. After a mirror is promoted, the old and the new keyspace each have their own
+//! register, and the new one receives the values of both. Therefore only reads from before the
+//! first promotion (the first era) are checked, and a write from a later era counts as having an
+//! unknown outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +30,7 @@ use crate::sim::history::{Action, History, Operation};
 use crate::sim::lineage::Lineage;
 use crate::sim::violation::{Checked, Violation};
 
-/// The operations of one value.
+/// The write of one value together with the reads that returned it.
 #[derive(Clone, Debug, Default)]
 struct Cluster {
     first_return: Option<u64>,
@@ -39,10 +48,10 @@ impl Cluster {
     }
 }
 
-/// Clusters of each register, by value; the empty value stands for "absent".
+/// The clusters of each register, by value. The empty value represents an absent key.
 type Registers<'a> = BTreeMap<&'a Bytes, BTreeMap<Bytes, Cluster>>;
 
-/// Those of `emptied` zones are left out.
+/// Checks that every register is linearizable, except the registers of `wiped_zones`.
 pub(super) fn check(history: &History, lineage: &Lineage, emptied: &BTreeSet<usize>) -> Checked {
     let prefixes = emptied.iter().map(|zone| format!("r/{zone}/"));
     let left_out: Vec<String> = prefixes.collect();
@@ -134,7 +143,8 @@ fn take_read(
     Ok(())
 }
 
-/// A zone in the sense of the source: from, to, and whether it is a forward one.
+/// The time interval of a cluster, which Gibbons and Korach call a zone, and whether it is a
+/// forward one.
 struct Span<'a> {
     from: u64,
     to: u64,
@@ -159,7 +169,7 @@ fn check_register(key: &Bytes, clusters: &BTreeMap<Bytes, Cluster>) -> Checked {
         let Some(first_return) = cluster.first_return else {
             continue;
         };
-        // The register is absent from the start, as if that had been written then.
+        // The register starts out absent, as if that state had been written at time 0.
         let first_return = if absent { 0 } else { first_return };
         let forward = first_return < cluster.last_call;
         let (from, to) = if forward {

@@ -1,17 +1,24 @@
-//! Levels: a read of a session is never older than its token (invariant 5) at whatever level, a bounded read never older than it
-//! says, and a read of several zones shows what so many zones were said to hold.
+//! Checks the read levels `session`, `bounded` and `zones:N`.
 //!
-//! Judged from what clients sent and were answered alone. A write is *shown* by an answer whose context covers its dot:
-//! it is there, or what superseded it was seen. An absent key has no context; then somebody must have deleted it.
+//! A read in a session is never older than its session token (invariant 5), at any level. A bounded
+//! read is never older than the age that it reports. A multi-zone read observes the writes that
+//! were acknowledged as stored in enough zones.
 //!
-//! * Session: every dot that the session has read or written of this key before is shown.
-//! * Bounded: every write of this key, of whatever client and zone, that was acknowledged longer before the read was sent
-//!   than the age the answer states, is shown; and that age is within the bound. Clocks of nodes drift, hence some slack.
-//! * Zones: every write acknowledged by w zones before a read of r was sent is shown when w + r exceeds all zones of the
-//!   keyspace; and every one acknowledged by a keyspace that this one was before.
+//! The check uses only the clients' requests and responses. A response *observes* a write if its
+//! context covers the write's dot: it contains the write, or has seen a write that superseded it.
+//! An absent key has no context, so in that case a client must have deleted the key.
 //!
-//! What was written before a mirror was promoted, the last two do not ask for in the keyspace that came of it: the mirror may not
-//! have had it. The first does: a session waits or is refused.
+//! * Session: the read observes every dot of the key that the session has read or written before.
+//! * Bounded: the reported age is within the bound. The read observes every write to the key, from
+//!   any client and zone, that was acknowledged more than that age before the read was sent. Some
+//!   slack allows for the drift of the nodes' clocks.
+//! * Zones: a read of r zones observes every write that w zones acknowledged before the read was
+//!   sent, if w + r exceeds the number of zones of the keyspace. It also observes every write that
+//!   a predecessor of the keyspace acknowledged.
+//!
+//! In a keyspace created by promoting a mirror, the last two checks do not require writes from
+//! before the promotion, because the mirror may not have had them. The session check does require
+//! them: a session read must wait or be rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,11 +35,12 @@ use crate::sim::lineage::Lineage;
 use crate::sim::rng::MS;
 use crate::sim::violation::{Checked, Violation};
 
-/// What ages are rounded to, and a hundredth for clocks that drift.
+/// The slack allowed for a reported age: `SLACK_NS` for rounding, plus one hundredth of the age for
+/// clock drift.
 const SLACK_NS: u64 = 2 * MS;
 const DRIFT_SHARE: u64 = 100;
 
-/// A read at a level, and its place in the history.
+/// A completed read with a read level and a session token, and its index in the history.
 struct Visit<'a> {
     number: usize,
     operation: &'a Operation,
@@ -87,7 +95,7 @@ fn visits(history: &History) -> impl Iterator<Item = Visit<'_>> {
     )
 }
 
-/// The operations and dots that a read must show.
+/// Returns the writes that a read must observe, as pairs of operation number and dot.
 fn must_show(
     history: &History,
     visit: &Visit<'_>,
@@ -121,7 +129,7 @@ fn must_show(
         ReadLevel::Zones { count } => {
             let keyspace = visit.operation.keyspace;
             let enough = (lineage.zones_max(keyspace) + 1).saturating_sub(usize::from(*count));
-            // What was written before the keyspace moved is in every zone.
+            // Writes from before an alter are present in every zone.
             acknowledged(earlier, visit.operation.attempt_ns, |of, holders| {
                 let moved = of < keyspace && lineage.era(of) == lineage.era(keyspace);
                 moved || (of == keyspace && holders >= enough)
@@ -136,7 +144,8 @@ fn must_show(
     Ok(must)
 }
 
-/// The age that a bounded answer states.
+/// Returns the age that a bounded read reported, or a violation if the age is missing or exceeds
+/// the bound.
 fn stated_age(visit: &Visit<'_>, max_age_ms: u64) -> Result<u64, Box<Violation>> {
     let stated = visit.shown.age_ms;
     stated
@@ -150,7 +159,8 @@ fn stated_age(visit: &Visit<'_>, max_age_ms: u64) -> Result<u64, Box<Violation>>
         })
 }
 
-/// Writes acknowledged before a time, if their keyspace and the number of zones that held them are such.
+/// Returns the writes that were acknowledged before `before_ns` and satisfy `predicate`, which
+/// receives a write's keyspace and the number of zones in its receipt.
 fn acknowledged<'a>(
     operations: impl Iterator<Item = (usize, &'a Operation)>,
     before_ns: u64,
@@ -165,7 +175,7 @@ fn acknowledged<'a>(
         .collect()
 }
 
-/// What an operation has let its client know of its key.
+/// Returns the dots of the key that an operation's response revealed to its client.
 fn dots_of(operation: &Operation) -> Vec<Dot> {
     let of_set = |set: &SiblingSet| set.siblings().iter().map(|one| one.dot).collect();
     match &operation.outcome {
@@ -196,7 +206,7 @@ fn dots_of(operation: &Operation) -> Vec<Dot> {
     }
 }
 
-/// Whether an answer shows a write.
+/// Returns whether a read observed the write `dot`, or a delete or expiry explains why it did not.
 fn is_shown(history: &History, visit: &Visit<'_>, of_key: &[usize], dot: Dot) -> bool {
     if visit.set.context().covers(dot) {
         return true;
@@ -222,8 +232,11 @@ fn is_shown(history: &History, visit: &Visit<'_>, of_key: &[usize], dot: Dot) ->
         .any(|number| deletes(number) && is_dropped_before(history, visit, of_key, *number, dot))
 }
 
-/// Whether a delete that had seen a write may have been dropped everywhere before all that is shown came, from clients that
-/// had read less. Then what is shown was written after the delete, and the delete had seen none of it.
+/// Returns whether a delete that had seen the write `dot` may have been garbage-collected in every
+/// zone before any of the returned siblings was written, by clients that had read less.
+///
+/// In that case the returned siblings were written after the delete, and the delete had seen none
+/// of them.
 fn is_dropped_before(
     history: &History,
     visit: &Visit<'_>,
@@ -235,7 +248,8 @@ fn is_dropped_before(
     let Some(delete) = history.operations.get(delete) else {
         return false;
     };
-    // Of a delete whose outcome its client never learned it is not known what it had seen.
+    // If the client never learned the outcome of the delete, the versions that the delete had seen
+    // are unknown.
     let receipt = delete.receipt();
     let seen = |of: Dot| receipt.map(|receipt| receipt.context.covers(of));
     let later = |shown: Dot| {
@@ -251,7 +265,8 @@ fn is_dropped_before(
     may_have_seen && visit.set.siblings().iter().all(|shown| later(shown.dot))
 }
 
-/// Whether a write had seen a dot, or may have: itself, or by way of the writes that it had seen.
+/// Returns whether a write had seen or may have seen `dot`, directly or through the writes that it
+/// had seen.
 fn may_have_seen(history: &History, of_key: &[usize], write: usize, dot: Dot) -> bool {
     let receipt = |number: &usize| history.operations.get(*number)?.receipt();
     let (mut open, mut done) = (vec![write], BTreeSet::new());
@@ -402,7 +417,7 @@ mod tests {
         assert_eq!(found, Some("session"), "its level is no excuse");
     }
 
-    /// A write that replaces exactly what has these counters.
+    /// Returns a write that replaces exactly the dots with the sequence numbers in `seen`.
     fn replacing(at_ms: u64, counter: u64, seen: &[u64], content: Content) -> Operation {
         let mut context = CausalContext::from_dot(dot(counter));
         for seen in seen {

@@ -1,27 +1,34 @@
-//! What a write had seen of other writes: surely what the group that made it had applied by then, and at most what had taken effect
-//! anywhere. Between the two, key states may have been joined.
+//! Computes bounds on the set of other writes that a write had seen.
+//!
+//! A write had certainly seen the writes that its group had applied by then. At most, it had seen
+//! the writes that had taken effect anywhere. The writes in between are uncertain, because
+//! anti-entropy may have merged key states.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_core::ids::GroupId;
 
-/// Operations, by their ids.
+/// A set of op ids.
 type Ids = BTreeSet<u128>;
 
-/// See the module.
+/// Tracks where and in which order operations took effect, to determine which of them each
+/// operation had certainly or possibly seen.
 #[derive(Debug, Default)]
 pub(super) struct Sight {
-    /// Which have taken effect where, by the group that applied them.
+    /// The operations that each group has applied.
     applied: BTreeMap<GroupId, Ids>,
-    /// In the order in which they first took effect anywhere.
+    /// The position of each operation in the order in which operations first took effect anywhere.
     order: BTreeMap<u128, usize>,
     surely: BTreeMap<u128, Ids>,
-    /// For operations that ran a second time: how many operations had taken effect by then.
+    /// For each operation that ran a second time, the number of operations that had taken effect by
+    /// then.
     reruns: BTreeMap<u128, usize>,
 }
 
 impl Sight {
-    /// A replica of a group has applied the effect of an operation. `replaces`: what it has seen matters.
+    /// Records that a replica of `group` has applied the effect of an operation. `replaces`
+    /// indicates that the operation replaces the writes that it has seen, so that those must be
+    /// recorded.
     pub(super) fn effect(&mut self, group: GroupId, id: u128, replaces: bool) {
         let (applied, next) = (self.applied.entry(group).or_default(), self.order.len());
         if *self.order.entry(id).or_insert(next) == next && replaces {
@@ -30,7 +37,8 @@ impl Sight {
         applied.insert(id);
     }
 
-    /// Records that an operation has run again. It may have seen everything that has taken effect so far.
+    /// Records that an operation has run again. It may have seen everything that has taken effect
+    /// so far.
     pub(super) fn rerun(&mut self, id: u128) {
         self.reruns.insert(id, self.order.len());
     }

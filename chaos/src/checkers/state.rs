@@ -1,4 +1,5 @@
-//! What there is at the end of a run, beside the history of clients.
+//! The state of the cluster at the end of a run, which the checkers use in addition to the client
+//! history.
 
 use std::collections::BTreeMap;
 
@@ -10,41 +11,43 @@ use meridian_core::ids::{KeyspaceId, ShardId};
 
 use crate::sim::lineage::Lineage;
 
-/// First and last index at which each shard's part of a view was taken.
+/// The first and last log index at which each shard pinned a view.
 pub type Cut = BTreeMap<ShardId, (u64, u64)>;
 
-/// What came back of a deposed keyspace, as the one that serves has it listed.
+/// The writes recovered from a deposed keyspace, by key, as the serving keyspace lists them.
 pub type Listed = BTreeMap<Bytes, Vec<ReturnedWrite>>;
 
-/// What the engines hold at the end.
+/// The contents of all storage engines at the end of a run, and the facts needed to interpret them.
 #[derive(Debug, Default)]
 pub struct FinalState {
-    /// One per node.
+    /// The state of each node.
     pub replicas: Vec<ReplicaState>,
-    /// When it was read.
+    /// When the state was read.
     pub at_ns: u64,
-    /// The keyspaces that served one after the other.
+    /// The sequence of keyspaces that have served the clients.
     pub lineage: Lineage,
-    /// What each keyspace that was made of a mirror was made of.
+    /// For each keyspace created by promoting a mirror, the cut that it was created from.
     pub cuts: BTreeMap<KeyspaceId, Cut>,
-    /// For some time the newest version alone was shown.
+    /// Whether last-writer-wins was in effect at some time during the run.
     pub showed_newest: bool,
-    /// What has come back of a deposed home, where a mirror was promoted to the keyspace that serves.
+    /// The writes recovered from the deposed home zone, if the serving keyspace was created by
+    /// promoting a mirror.
     pub listed: Option<Listed>,
-    /// A zone that was lost for good: what nobody else had of it is gone.
+    /// A zone that was permanently lost, along with the writes that no other zone had received.
     pub retired: Option<ZoneId>,
 }
 
-/// What one node's engine holds.
+/// The contents of one node's storage engine.
 #[derive(Debug, Default)]
 pub struct ReplicaState {
-    /// The node, from 0.
+    /// The zero-based index of the node.
     pub node: usize,
-    /// Its zone, from 0.
+    /// The zero-based index of the node's zone.
     pub zone: usize,
-    /// Every key that a client ever wrote or the node holds a live version of.
+    /// The sibling set of every key that a client ever wrote or that has a live version on the
+    /// node.
     pub sets: BTreeMap<Bytes, SiblingSet>,
-    /// The keys that its scans show.
+    /// The keys that scans of the node return.
     pub scanned: Vec<Bytes>,
     /// The digest of each shard.
     pub digests: Vec<ShardDigest>,

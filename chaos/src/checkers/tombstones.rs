@@ -1,8 +1,10 @@
-//! Invariant 7: what was deleted or replaced does not come back without a new write.
+//! Checks invariant 7: a deleted or replaced version does not reappear without a new write.
 //!
-//! Dots make it simple: a version is gone once a write that surely replaced it has taken effect where one looks. In the
-//! end that is everywhere; in between it is wherever the replacing write stands as a sibling, for eventual reads too. (To
-//! be covered is not enough: a client may bring a context from another zone whose writes are still on their way.)
+//! With dots the check is simple: a version must be absent wherever a write that certainly replaced
+//! it has taken effect. At the end of the run, that is on every replica. During the run, it is in
+//! every read, even an eventual one, that returns the replacing write as a sibling. It is not
+//! enough that the read's context covers the replacing write, because a client may bring a context
+//! from another zone whose writes have not arrived yet.
 
 use super::key::KeyHistory;
 use super::state::FinalState;

@@ -1,12 +1,17 @@
-//! Sync keyspaces: when a write is acknowledged, two zones hold it durably, and so does each zone that its receipt names.
+//! Checks that when a write to a `sync` keyspace is acknowledged, it is durable in two zones and in
+//! every zone that its receipt lists.
 //!
-//! Judged at the moment in which the leader says so, from what every replica has written to its log by then; the leader's
-//! own idea of what others hold is not asked. With it, the disks of any one zone may be lost for good and nothing that was
-//! acknowledged is lost (RPO 0): the nemesis wipes zones, and `durability` finds what would be missing at the end.
+//! The check runs at the moment when the leader acknowledges the write. It uses the entries that
+//! each replica has written to its log by then, not the leader's view of its followers' progress.
+//! Given this guarantee, the disks of any one zone can be lost permanently without losing an
+//! acknowledged write (RPO 0). The nemesis wipes zones, and `durability` detects any write that is
+//! missing at the end.
 //!
-//! A disk that was lost after it had held a write counts: that loss is the one that the write survives in the other zone.
+//! A disk that was lost after it had stored the write still counts, because that is the one loss
+//! that the write survives in the other zone.
 //!
-//! What it is not: receipts of retries are not judged, since a zone may have been wiped after the first was said.
+//! Receipts of retries are not checked, because a zone may have been wiped since the first
+//! acknowledgment. Violations are reported under the name `zones`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,70 +20,76 @@ use meridian_core::ids::GroupId;
 
 use crate::sim::violation::{Checked, Violation};
 
-/// What one replica has durably of a group's log.
+/// The durable part of one replica's Raft log.
 #[derive(Debug, Default)]
 struct Log {
-    /// A Raft snapshot covers everything up to here.
+    /// The last index that a Raft snapshot covers.
     snapshot: u64,
-    /// Terms of entries.
+    /// The term of each entry, by index.
     entries: BTreeMap<u64, u64>,
 }
 
 impl Log {
-    /// Whether it has the entry that `leader` has at `index`. Two logs that agree on an entry agree on all before it (Raft's
-    /// log matching): a node that died between a write and saying so is seen to have had it by what it appends next.
+    /// Returns whether this log contains the entry that `leader` has at `index`.
+    ///
+    /// Two logs that agree on an entry also agree on all earlier entries (Raft's log matching
+    /// property). So if a node crashed after writing an entry but before reporting it, its next
+    /// append proves that it had the entry.
     fn holds(&self, index: u64, leader: &Self) -> bool {
         let same = |(at, term): (&u64, &u64)| leader.entries.get(at) == Some(term);
         index <= self.snapshot || self.entries.range(index..).any(same)
     }
 }
 
-/// What replicas hold, and where writes stand.
+/// Tracks the durable log of every replica and the log position of every write.
 #[derive(Debug, Default)]
 pub(super) struct Zones {
     logs: BTreeMap<(GroupId, usize, u32), Log>,
-    /// Which disk each node has in: it has lost so many before.
+    /// The disk that each node currently uses, identified by the number of disks that the node lost
+    /// before it.
     disks: BTreeMap<usize, u32>,
     effects: BTreeMap<Dot, (GroupId, u64)>,
     judged: BTreeSet<Dot>,
 }
 
-/// An acknowledgement as a node says it.
+/// A node's acknowledgment of a write.
 #[derive(Clone, Debug)]
 pub struct Acked {
-    /// The write.
+    /// The dot of the write.
     pub dot: Dot,
-    /// The zones its receipt names.
+    /// The zones that the receipt lists as storing the write.
     pub zones: Vec<ZoneId>,
 }
 
 impl Zones {
-    /// An entry is in a replica's log, and replaces what stood there and behind it.
+    /// Records that an entry is durable in a replica's log. The entry replaces any entries at the
+    /// same or a later index.
     pub(super) fn durable(&mut self, node: usize, group: GroupId, index: u64, term: u64) {
         let log = self.log(group, node);
         log.entries.split_off(&index);
         log.entries.insert(index, term);
     }
 
-    /// A replica has taken a Raft snapshot.
+    /// Records that a replica has installed a Raft snapshot.
     pub(super) fn took_snapshot(&mut self, node: usize, group: GroupId, index: u64) {
         let log = self.log(group, node);
         log.snapshot = log.snapshot.max(index);
     }
 
-    /// A write took effect.
+    /// Records the log position of a write that took effect in a multi-zone group.
     pub(super) fn effect(&mut self, group: GroupId, index: u64, dot: Dot) {
         if group.spans_zones() {
             self.effects.entry(dot).or_insert((group, index));
         }
     }
 
-    /// A node lost its disk.
+    /// Records that a node has lost its disk.
     pub(super) fn wiped(&mut self, node: usize) {
         *self.disks.entry(node).or_default() += 1;
     }
 
-    /// A disk from before the last loss is in, or the newest again.
+    /// Records that a node now uses its disk from before the last loss (`is_old`), or its newest
+    /// disk again.
     pub(super) fn put_back(&mut self, node: usize, is_old: bool) {
         let disk = self.disks.entry(node).or_default();
         *disk = if is_old {
@@ -97,7 +108,8 @@ impl Zones {
         self.disks.get(&node).copied().unwrap_or(0)
     }
 
-    /// A node says that a write stands.
+    /// Checks that a write that `node` acknowledges is durable in two zones and in every zone that
+    /// the receipt lists.
     pub(super) fn acknowledged(
         &mut self,
         now: u64,
@@ -156,7 +168,9 @@ mod tests {
         ZoneId(u16::try_from(node).unwrap() + 1)
     }
 
-    /// Node 0 has applied entry 5 of term 2; `others` have these terms there.
+    /// Checks an acknowledgment by node 0, which has applied entry 5 of term 2. `others` lists
+    /// other nodes with the term that each has at that index, and `listed` contains the zones in
+    /// the receipt.
     fn judge(others: &[(usize, u64)], named: &[u16]) -> Checked {
         let dot = Dot::new(Incarnation::new(ZoneId::GLOBAL, 7), 1);
         let mut zones = Zones::default();

@@ -1,4 +1,4 @@
-//! What `kv-chaos drive` is asked to do.
+//! The command-line arguments of `kv-chaos drive`.
 
 use std::path::PathBuf;
 

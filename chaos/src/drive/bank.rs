@@ -1,7 +1,9 @@
-//! A bank: transfers between accounts, each with a receipt in the same transaction, and reads of all accounts.
+//! The bank workload: transfers between accounts, and reads of all accounts. Each transfer also
+//! writes a receipt key in the same transaction.
 //!
-//! Most reads are of a view, which blocks nobody; some are transactions that scan the accounts, and conflict with whatever
-//! moves money meanwhile. At the end all accounts and receipts are read from one view.
+//! Most reads use a view, which blocks no other operation. Some reads are transactions that scan
+//! the accounts, and these conflict with concurrent transfers. At the end, all accounts and
+//! receipts are read from a single view.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,41 +24,41 @@ use crate::serial::Status;
 use crate::serial::bank::Transfer;
 use crate::sim::rng::Draw;
 
-/// What each account holds at first.
+/// The initial balance of each account.
 const OPENING: i64 = 100;
-/// Most that one transfer moves.
+/// The maximum amount of one transfer.
 const AMOUNT_MAX: u64 = 5;
-/// Accounts opened in one transaction.
+/// The number of accounts that are created in one transaction.
 const OPENED_AT_ONCE: usize = 50;
 const DURATION_MAX: Duration = Duration::from_secs(5);
 
-/// What happened at a bank.
+/// The result of a run of the bank workload.
 #[derive(Debug)]
 pub struct BankRun {
-    /// Everything, in the words of a history.
+    /// All operations, as history entries.
     pub entries: Vec<Entry>,
-    /// Why the accounts and receipts could not be read at the end.
+    /// The error of the final read of all accounts and receipts, if that read failed.
     pub unread: Option<String>,
 }
 
-/// How many operations of a kind ended how.
+/// The number of operations of one kind, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Told {
-    /// Acknowledged.
+    /// Operations that were acknowledged.
     pub ok: usize,
-    /// Surely without effect.
+    /// Operations that definitely had no effect.
     pub fail: usize,
-    /// Of unknown outcome.
+    /// Operations with an unknown outcome.
     pub info: usize,
 }
 
 impl BankRun {
-    /// How transfers ended.
+    /// Returns the number of transfers, by outcome.
     pub fn transfers(&self) -> Told {
         self.told(TRANSFER)
     }
 
-    /// How reads of all accounts ended.
+    /// Returns the number of reads of all accounts, by outcome.
     pub fn reads(&self) -> Told {
         self.told(READ)
     }
@@ -85,7 +87,8 @@ struct Client {
     next: Arc<AtomicU64>,
 }
 
-/// Opens the accounts, moves money until the session is stopped, and reads everything at the end.
+/// Creates the accounts, runs transfers and reads until the session is stopped, and finally reads
+/// all accounts and receipts.
 pub async fn drive(session: &Session) -> Result<BankRun, String> {
     open(session).await?;
     let clients = session.settings.clients;
@@ -112,7 +115,8 @@ fn account(session: &Session, number: u64) -> String {
     session.key("account", format_args!("{number:06}"))
 }
 
-/// Overwriting what a lost attempt wrote already does no harm: nothing moves yet.
+/// Creates all accounts with their initial balance. A retry may overwrite the writes of an attempt
+/// whose response was lost. This is harmless, because no transfers are running yet.
 async fn open(session: &Session) -> Result<(), String> {
     let accounts: Vec<u64> = (0..session.settings.accounts).collect();
     for some in accounts.chunks(OPENED_AT_ONCE) {
@@ -129,7 +133,8 @@ async fn open_some(session: &Session, accounts: &[u64]) -> Result<(), Error> {
     txn.commit().await.map(drop)
 }
 
-/// All accounts and all receipts at one moment.
+/// Reads all accounts and all receipts at one point in time, and returns a history entry for each
+/// of the two.
 async fn audit(session: &Session, process: Process) -> Result<(Entry, Entry), String> {
     let invoke_ns = session.now_ns();
     let (balances, receipts) = patiently(|| read_all(session)).await?;
@@ -231,7 +236,8 @@ impl Client {
         }
     }
 
-    /// A read has no effect: one without an answer failed.
+    /// Reads all accounts, from a view or in a transaction. A read has no effect, so a read without
+    /// a response is recorded as failed.
     async fn read(&self, in_transaction: bool) -> Entry {
         let mut entry = self.begun(READ, Edn::Nil);
         let read = if in_transaction {
@@ -283,7 +289,8 @@ impl Client {
         entry
     }
 
-    /// Before the commit nothing can have had an effect.
+    /// Makes one attempt at a transfer. An error before the commit is a definite failure, because
+    /// nothing can have taken effect yet.
     async fn attempt(&self, transfer: &Transfer) -> (Status, Result<(), Error>) {
         let txn = self.session.client.begin(&Self::options());
         match self.move_money(&txn, transfer).await {
@@ -296,7 +303,8 @@ impl Client {
         }
     }
 
-    /// Whether there was enough of it.
+    /// Reads both balances, and buffers the writes of the transfer and its receipt in `txn`.
+    /// Returns `false` if the source balance is too low or an account is missing.
     async fn move_money(&self, txn: &Attempt, transfer: &Transfer) -> Result<bool, Error> {
         let names = [transfer.from, transfer.to].map(|number| account(&self.session, number));
         let mut held = Vec::new();

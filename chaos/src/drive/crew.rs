@@ -1,4 +1,5 @@
-//! The clients of a run: each does one step after another until the load is to end.
+//! Runs the clients of a workload concurrently. Each client executes one operation after another
+//! until the session is stopped.
 
 use std::time::Duration;
 
@@ -7,19 +8,20 @@ use tokio::task::JoinSet;
 use super::session::Session;
 use crate::serial::Status;
 
-/// After a failure, so that a cluster without a leader is not asked in a tight loop.
+/// The pause after a failed operation, so that clients do not send requests in a tight loop while
+/// the cluster has no leader.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// One client of a workload.
 pub(super) trait Worker: Send + 'static {
-    /// What the history holds of a step.
+    /// The history record of one operation.
     type Record: Send + 'static;
 
-    /// Asks one thing, and writes down what came of it.
+    /// Executes one operation, and returns its history record and its status.
     fn step(&mut self) -> impl Future<Output = (Self::Record, Status)> + Send;
 }
 
-/// Runs workers until the load is to end; everything they wrote down.
+/// Runs `workers` until the session is stopped, and returns the records of all their operations.
 pub(super) async fn run<W: Worker>(
     session: &Session,
     workers: Vec<W>,

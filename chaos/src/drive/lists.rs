@@ -1,7 +1,9 @@
-//! Interactive transactions over lists and registers: one to four steps over a few keys, so that shards are crossed.
+//! The `append` and `rw` workloads: interactive transactions on lists and on registers. Each
+//! transaction has one to four operations on a few keys, so that transactions span shards.
 //!
-//! A list is one key whose value is its elements with commas between; an append reads it in the same transaction. Nothing is
-//! tried again: each transaction in the history is one attempt, and a conflict is a failure.
+//! A list is stored in one key, as comma-separated elements. An append reads the list and writes it
+//! back in the same transaction. Transactions are not retried: each transaction in the history is
+//! one attempt, and a conflict is recorded as a failure.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +19,9 @@ use crate::histories::transactions::Keys;
 use crate::serial::{MicroOp, Status, Txn};
 use crate::sim::rng::Draw;
 
-/// Keys in use when nobody says otherwise.
+/// The default number of keys in use at any time.
 const KEYS: u64 = 12;
-/// Steps of a transaction at most.
+/// The maximum number of operations in a transaction.
 const STEPS_MAX: u64 = 4;
 const DURATION_MAX: Duration = Duration::from_secs(5);
 
@@ -31,7 +33,8 @@ struct Client {
     pool: Arc<Pool>,
 }
 
-/// Runs the workload.
+/// Runs the workload until the session is stopped, and returns all transactions. `keys` selects
+/// lists or registers.
 pub async fn drive(session: &Session, keys: Keys) -> Result<Vec<Txn>, String> {
     let pool = Arc::new(Pool::new(session.settings.keys.unwrap_or(KEYS)));
     let clients = session.settings.clients;
@@ -92,7 +95,8 @@ impl Client {
         }
     }
 
-    /// Before the commit nothing can have had an effect.
+    /// Executes `ops` in one transaction and commits it. An error before the commit is a definite
+    /// failure, because nothing can have taken effect yet.
     async fn attempt(&self, ops: &mut [MicroOp]) -> (Status, Result<(), Error>) {
         let options = TxnOptions {
             duration_max: DURATION_MAX,

@@ -1,12 +1,17 @@
-//! `kv-chaos drive`: load on a live cluster, written down so that it can be judged.
+//! `kv-chaos drive`: runs a workload against a live cluster and records a history for the checkers.
 //!
-//! One workload per file. What it is not: it starts, stops and disturbs nothing; whoever runs it does (`local` has experiments
-//! that do both).
+//! Each workload has its own file. This module does not start or stop nodes and injects no faults;
+//! that is left to the caller. The `processes` module (`kv-chaos local` and others) has experiments
+//! that combine load and faults.
 //!
-//! Invariants: every operation that was sent is in the history, with unknown outcome as `info`; a transaction in the
-//! history is one attempt, never one of the library's retries; a history ends with its file, also after an interruption.
+//! Invariants:
+//! * Every operation that was sent is in the history. An unknown outcome is recorded as `info`.
+//! * A transaction in the history is a single attempt. The client library's transaction retries are
+//!   never used.
+//! * The history file is written at the end of a run, even if the run was interrupted.
 //!
-//! Read `session` (what all clients share), `crew` (who runs them), then a workload.
+//! Start with `session` (the state that all clients share) and `workers` (the loop that runs the
+//! clients), then read a workload.
 
 mod args;
 mod bank;

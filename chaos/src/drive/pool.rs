@@ -1,4 +1,5 @@
-//! Keys of transactions: a few at one time, each retired after so many writes, so that lists stay short.
+//! The keys for the transaction workloads. Only a few keys are in use at any time, and each is
+//! replaced after a fixed number of writes, so that lists stay short.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -7,10 +8,10 @@ use rand::rngs::SmallRng;
 
 use crate::sim::rng::Draw;
 
-/// Writes to a key before the next one takes its place.
+/// The number of writes to a key after which a new key replaces it.
 const WRITES_MAX: u32 = 64;
 
-/// The keys in use, and the next value: none is given out twice.
+/// The keys in use, and a source of unique values to write.
 #[derive(Debug)]
 pub(super) struct Pool {
     places: Mutex<Places>,
@@ -19,13 +20,13 @@ pub(super) struct Pool {
 
 #[derive(Debug)]
 struct Places {
-    /// Each key with its writes.
+    /// Each key in use, with the number of writes to it.
     keys: Vec<(u64, u32)>,
     next: u64,
 }
 
 impl Pool {
-    /// A pool of so many keys, at least one.
+    /// Creates a pool of `keys` keys. A pool has at least one key.
     pub(super) fn new(keys: u64) -> Self {
         let keys = keys.max(1);
         Self {
@@ -37,12 +38,13 @@ impl Pool {
         }
     }
 
-    /// A value that nobody else writes.
+    /// Returns a value that no other operation writes.
     pub(super) fn value(&self) -> u64 {
         self.value.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// A key; a write counts towards its retirement.
+    /// Picks a random key. If `is_write` is set, this counts as one of the writes after which the
+    /// key is replaced.
     pub(super) fn key(&self, rng: &mut SmallRng, is_write: bool) -> u64 {
         let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
         let place = rng.index(places.keys.len());

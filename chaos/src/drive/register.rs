@@ -1,7 +1,8 @@
-//! Registers: puts, gets, compare-and-sets and deletes on a few keys.
+//! The register workload: puts, gets, compare-and-sets and deletes on a few keys.
 //!
-//! The library tries an operation again under its op id, so a record spans all of its attempts. A compare-and-set expects the
-//! value that its client read last, which others may have replaced: some succeed, some do not.
+//! The client library retries an operation with the same op id, so one history record covers all
+//! attempts. A compare-and-set expects the value that its client read last. Other clients may have
+//! replaced that value since, so some compare-and-sets succeed and some fail.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +15,12 @@ use crate::histories::registers::{Ended, Record, Verb};
 use crate::serial::Status;
 use crate::sim::rng::Draw;
 
-/// Keys when nobody says otherwise, and clients for each of them: where more write one at a time, no search tells whether they were in
-/// order.
+/// The minimum number of keys if `--keys` is not given. By default there are also enough keys for
+/// `CLIENTS_PER_KEY` clients each, because with more concurrent writers per key the linearizability
+/// search cannot reach a result.
 const KEYS: u64 = 5;
 const CLIENTS_PER_KEY: u64 = 2;
-/// Of ten operations so many read, when nobody says otherwise.
+/// The number of reads per ten operations in the default operation mix.
 const READS: u64 = 4;
 
 struct Client {
@@ -26,13 +28,14 @@ struct Client {
     number: u64,
     rng: SmallRng,
     written: u64,
-    /// How fresh its reads are.
+    /// The read level of this client's gets.
     level: ReadLevel,
-    /// What it read last, by key.
+    /// The value that this client read last, by key.
     last: BTreeMap<u64, String>,
 }
 
-/// Runs the workload, with reads of this level.
+/// Runs the workload until the session is stopped, and returns all operations. Gets use the read
+/// level `level`.
 pub async fn drive(session: &Session, level: ReadLevel) -> Result<Vec<Record>, String> {
     let workers = (0..session.settings.clients).map(|number| Client {
         session: session.at(number),
@@ -70,7 +73,8 @@ impl Worker for Client {
 }
 
 impl Client {
-    /// What to do next, as a number below ten: below [`READS`] it reads.
+    /// Draws a number below ten that selects the next operation. A number below [`READS_IN_TEN`]
+    /// selects a read.
     fn draw(&mut self) -> u64 {
         match self.session.settings.writes_percent {
             None => self.rng.between(0, 10),
@@ -103,7 +107,8 @@ impl Client {
         }
     }
 
-    /// A read has no effect: one without an answer failed.
+    /// Reads a key and stores the result in `record`. A read has no effect, so a read without a
+    /// response is recorded as failed.
     async fn get(&mut self, key: u64, name: String, record: &mut Record) -> Status {
         let options = ReadOptions::level(self.level);
         let read = self.session.client.get(name, &options).await;

@@ -1,4 +1,5 @@
-//! The order of events: connect, load, end, history, judgement.
+//! The entry point of `kv-chaos drive`: connects to the cluster, runs the workload until it is
+//! stopped, writes the history and checks it.
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool reports on standard output, its progress on standard error"
@@ -23,11 +24,12 @@ use crate::processes::ends::Ends;
 use crate::serial::finding::Finding;
 use crate::serial::{self, Anomaly, Txn};
 
-/// Deadline of one call.
+/// The timeout of one client call.
 const CALL_TIME_MAX: Duration = Duration::from_secs(3);
 const PROGRESS: Duration = Duration::from_secs(1);
 
-/// Runs the workload: 0 nothing is wrong, 1 something is, 2 it could not be run.
+/// Runs the workload. The exit code is 0 without violations, 1 with violations, and 2 if the
+/// workload could not be run.
 pub fn main(args: &DriveArgs) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -65,7 +67,8 @@ async fn drive(args: &DriveArgs) -> Result<Judgement, String> {
         rate: None,
         writes_percent: None,
     };
-    // Before the load: a file that cannot be written is told at once.
+    // Create the file before the workload starts, so that an unwritable path is reported
+    // immediately.
     let file = File::create(&args.history).map_err(|error| cannot_write(&args.history, &error))?;
     let session = Session::new(connect(args).await?, settings);
     let ends = tokio::spawn(end_in_time(
@@ -91,7 +94,7 @@ fn cannot_write(path: &Path, error: &std::io::Error) -> String {
     format!("cannot write {}: {error}", path.display())
 }
 
-/// Stops the load when the time is over, or when asked to.
+/// Stops the workload after `time`, or earlier on SIGINT or SIGTERM.
 async fn end_in_time(session: Session, time: Duration) -> Result<(), std::io::Error> {
     let mut ends = Ends::new()?;
     tokio::select! {
@@ -113,7 +116,7 @@ async fn progress(session: &Session, time: Duration) {
     }
 }
 
-/// Runs the clients, writes the history, and judges it.
+/// Runs the clients, writes the history to `out`, and checks the history.
 async fn load(
     workload: Workload,
     session: &Session,

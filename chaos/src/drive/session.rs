@@ -1,4 +1,5 @@
-//! What all clients of a run share: the cluster, the clock, the names of keys, and whether to go on.
+//! The state that all clients of a workload share: the connections to the cluster, the clock, the
+//! key prefix and the stop flag.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,24 +11,25 @@ use crate::histories::samples::Sample;
 use crate::serial::Status;
 use crate::sim::rng::Streams;
 
-/// What a run is asked for.
+/// The parameters of a workload.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// How many clients.
+    /// The number of concurrent clients.
     pub clients: u64,
-    /// Decides what they ask.
+    /// The random seed that determines the clients' operations.
     pub seed: u64,
-    /// Keys in use at one time.
+    /// The number of keys in use at any time, or `None` for the workload's default.
     pub keys: Option<u64>,
-    /// Accounts of a bank.
+    /// The number of accounts in the bank workload.
     pub accounts: u64,
-    /// Operations a second that each client begins at most.
+    /// The maximum number of operations that each client starts per second, or `None` for no limit.
     pub rate: Option<u64>,
-    /// Of a hundred operations on registers, so many write; the workload's own mix when absent.
+    /// The percentage of register operations that are writes, or `None` for the workload's default
+    /// mix.
     pub writes_percent: Option<u64>,
 }
 
-/// How operations ended so far.
+/// Running totals of completed operations, by outcome.
 #[derive(Debug, Default)]
 pub struct Counts {
     ok: AtomicU64,
@@ -45,7 +47,7 @@ impl Counts {
         count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// On a line.
+    /// Formats the totals as one line of text.
     pub fn line(&self) -> String {
         let [ok, fail, info] =
             [&self.ok, &self.fail, &self.info].map(|count| count.load(Ordering::Relaxed));
@@ -53,17 +55,19 @@ impl Counts {
     }
 }
 
-/// What all clients of a run share; each has the client library of its own zone.
+/// The state that all clients of a workload share. Each client has its own copy, which is connected
+/// to that client's zone.
 #[derive(Clone)]
 pub struct Session {
-    /// The cluster, in one zone.
+    /// The connection to the cluster, in one zone.
     pub client: Client,
     zone: usize,
-    /// All zones that are asked, each with its place among those of the cluster.
+    /// A connection for each zone that the workload uses, with the index of that zone in the
+    /// cluster.
     zones: Arc<[(usize, Client)]>,
-    /// What the run is asked for.
+    /// The parameters of the workload.
     pub settings: Settings,
-    /// How operations ended.
+    /// The number of completed operations, by outcome.
     pub counts: Arc<Counts>,
     prefix: Arc<str>,
     begun: Instant,
@@ -73,12 +77,13 @@ pub struct Session {
 }
 
 impl Session {
-    /// A session in one zone, whose keys no other one uses.
+    /// Creates a session in one zone. Its key prefix is unique, so no other session uses its keys.
     pub fn new(client: Client, settings: Settings) -> Self {
         Self::over((0, client), Vec::new(), settings)
     }
 
-    /// The same over several zones: its clients take turns over them, and share their keys.
+    /// Creates a session with a unique key prefix that spans several zones. Its clients are
+    /// assigned to the zones round-robin, and all use the same keys.
     pub fn over(first: (usize, Client), others: Vec<(usize, Client)>, settings: Settings) -> Self {
         let (zone, client) = first.clone();
         let since = SystemTime::now()
@@ -98,7 +103,8 @@ impl Session {
         }
     }
 
-    /// Another session with keys of its own, that begins and ends with this one.
+    /// Creates a session that has its own keys, but shares the start time, the stop flag and the
+    /// samples of this session.
     pub fn beside(
         &self,
         name: &str,
@@ -115,7 +121,7 @@ impl Session {
         }
     }
 
-    /// As the client with this number has it.
+    /// Returns the copy of this session for client `number`, connected to that client's zone.
     pub(super) fn at(&self, number: u64) -> Self {
         let zones = u64::try_from(self.zones.len()).unwrap_or(1);
         let place = usize::try_from(number.checked_rem(zones).unwrap_or(0)).unwrap_or(0);
@@ -129,7 +135,8 @@ impl Session {
         }
     }
 
-    /// Notes how an operation ended for its client.
+    /// Records the latency and the result of an operation, as its client observed them. `Ok(true)`
+    /// means that a read returned siblings.
     pub fn tried(&self, is_write: bool, call_ns: u64, ended: Result<bool, &Error>) {
         let sample = Sample {
             zone: self.zone,
@@ -143,20 +150,22 @@ impl Session {
         samples.unwrap_or_else(PoisonError::into_inner).push(sample);
     }
 
-    /// How many operations have ended, and how many of these failed.
+    /// Returns the number of operations that have completed so far, and how many of them failed.
     pub fn ended_so_far(&self) -> (usize, usize) {
         let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
         let failed = samples.iter().filter(|one| one.error.is_some());
         (samples.len(), failed.count())
     }
 
-    /// What was noted so far, of all sessions that began together.
+    /// Returns the samples recorded so far, including those of all sessions that were forked from
+    /// the same session.
     pub fn samples(&self) -> Vec<Sample> {
         let samples = self.samples.lock();
         samples.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Waits until a client that began an operation then may begin the next one.
+    /// Enforces the rate limit: waits until a client whose last operation started at `start_ns` may
+    /// start the next one.
     pub async fn pace(&self, begun_ns: u64) {
         if let Some(rate) = self.settings.rate {
             let next_ns = begun_ns + 1_000_000_000 / rate.max(1);
@@ -165,37 +174,38 @@ impl Session {
         }
     }
 
-    /// Nanoseconds since the session began.
+    /// Returns the time since the session started, in nanoseconds.
     pub fn now_ns(&self) -> u64 {
         u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// The key under this name.
+    /// Returns the full key for `kind` and `name`, under this session's prefix.
     pub fn key(&self, kind: &str, name: impl std::fmt::Display) -> String {
         format!("{}/{kind}/{name}", self.prefix)
     }
 
-    /// The streams of chance.
+    /// Returns the random number streams for the workload's seed.
     pub const fn streams(&self) -> Streams {
         Streams::new(self.settings.seed)
     }
 
-    /// Ends the load: nothing new is begun.
+    /// Stops the workload. Clients start no new operations.
     pub fn stop(&self) {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the load is to end.
+    /// Returns whether the workload has been stopped.
     pub fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// Counts the end of an operation.
+    /// Counts a completed operation.
     pub fn ended(&self, status: Status) {
         self.counts.add(status);
     }
 
-    /// Notes an answer that no checker could take in, which is wrong by itself.
+    /// Records a response that cannot be represented in a history, and stops the workload. Such a
+    /// response is a violation in itself.
     pub fn note_strange(&self, what: String) {
         self.strange
             .lock()
@@ -204,7 +214,7 @@ impl Session {
         self.stop();
     }
 
-    /// What was noted.
+    /// Returns the messages that `record_anomaly` has recorded.
     pub fn strange(&self) -> Vec<String> {
         self.strange
             .lock()
@@ -212,7 +222,8 @@ impl Session {
             .clone()
     }
 
-    /// The one value of a key, or nothing. Within one zone that writes there are no siblings.
+    /// Returns the value of a key, or `None` if it has none. Siblings are recorded as an anomaly,
+    /// because they cannot occur while only one zone writes the key.
     pub fn value(&self, versions: &Versions) -> Option<String> {
         let live = versions.siblings.iter().filter(|sibling| !sibling.deleted);
         let mut values = live.map(|sibling| String::from_utf8_lossy(&sibling.value).into_owned());
@@ -228,7 +239,8 @@ impl Session {
     }
 }
 
-/// What an error says of a write.
+/// Returns the history status of a write that failed with `error`: `Fail` if the write definitely
+/// had no effect, otherwise `Info`.
 pub(super) fn status_of(error: &Error) -> Status {
     match error.effect() {
         Effect::None => Status::Fail,

@@ -1,4 +1,5 @@
-//! A set: elements are added as keys below a prefix, and when all have ended the prefix is scanned.
+//! The set workload: clients add elements, each as a key under a common prefix. After all clients
+//! have stopped, a scan of the prefix reads the set.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ struct Client {
     next: Arc<AtomicU64>,
 }
 
-/// Runs the workload.
+/// Runs the workload until the session is stopped, and returns all adds and the final read.
 pub(super) async fn drive(session: &Session) -> Result<Vec<Entry>, String> {
     let next = Arc::new(AtomicU64::new(1));
     let clients = session.settings.clients;
@@ -30,7 +31,7 @@ pub(super) async fn drive(session: &Session) -> Result<Vec<Entry>, String> {
         next: Arc::clone(&next),
     });
     let mut entries = crew::run(session, workers.collect()).await?;
-    // Without it the history is written all the same, and nothing can be said.
+    // If the final read fails, the history is still written, but the checker cannot reach a result.
     entries.extend(read(session, Process::first(clients, clients + 1)).await);
     Ok(entries)
 }
@@ -96,7 +97,7 @@ async fn scan(session: &Session) -> Result<BTreeSet<u64>, Error> {
     Ok(elements)
 }
 
-/// The number that a key ends in.
+/// Parses the number that follows `prefix` in `key`.
 pub(super) fn number_after(prefix: &str, key: &[u8]) -> Option<u64> {
     let name = key.strip_prefix(prefix.as_bytes())?;
     std::str::from_utf8(name).ok()?.parse().ok()

@@ -1,14 +1,15 @@
-//! What workloads have in common: they ask a cluster that is being disturbed until it answers.
+//! A retry loop for the setup and the final reads of workloads, which must succeed even while
+//! faults are being injected.
 
 use std::time::{Duration, Instant};
 
 use meridian_client::Error;
 
-/// What must be read before and after the load is asked for so long.
+/// How long a call before or after the workload is retried.
 const TIMEOUT: Duration = Duration::from_mins(1);
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Asks until there is an answer: for calls that may be repeated.
+/// Retries `call` until it succeeds or `RETRY_TIMEOUT` has passed. The call must be safe to repeat.
 pub(super) async fn patiently<T, F>(mut ask: impl FnMut() -> F) -> Result<T, String>
 where
     F: Future<Output = Result<T, Error>>,

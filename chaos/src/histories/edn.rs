@@ -1,48 +1,49 @@
-//! The part of EDN that histories need: maps, vectors, sets, keywords, integers, strings and `nil`, on one line.
+//! A parser and printer for the subset of EDN that histories need: maps, vectors, sets, keywords,
+//! integers, strings and `nil`, all on one line.
 
 use std::fmt;
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// Collections within collections at most.
+/// Maximum nesting depth of collections.
 const DEPTH_MAX: usize = 16;
 
-/// A value.
+/// An EDN value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Edn {
-    /// `nil`.
+    /// The value `nil`.
     Nil,
-    /// `true` and `false`.
+    /// A boolean, `true` or `false`.
     Bool(bool),
-    /// A number.
+    /// An integer.
     Int(i64),
-    /// `:name`.
+    /// A keyword, such as `:name`.
     Keyword(String),
-    /// `"text"`.
+    /// A string, such as `"text"`.
     Text(String),
-    /// `[a b]`, `(a b)`, and `#{a b}`.
+    /// A vector `[a b]`, a list `(a b)` or a set `#{a b}`.
     Sequence(Vec<Self>),
-    /// `{a b, c d}`.
+    /// A map, such as `{a b, c d}`.
     Map(Vec<(Self, Self)>),
 }
 
 impl Edn {
-    /// A keyword.
+    /// Creates the keyword `:name`.
     pub fn keyword(name: &str) -> Self {
         Self::Keyword(name.to_owned())
     }
 
-    /// A number, which histories keep below 2^63.
+    /// Creates an integer. Histories keep their numbers below 2^63; a larger number saturates.
     pub fn int(number: u64) -> Self {
         Self::Int(i64::try_from(number).unwrap_or(i64::MAX))
     }
 
-    /// A number or `nil`.
+    /// Creates an integer from `Some`, or `nil` from `None`.
     pub fn maybe(number: Option<u64>) -> Self {
         number.map_or(Self::Nil, Self::int)
     }
 
-    /// What a map holds under a keyword.
+    /// Returns the value of the keyword `:name`, if `self` is a map that contains that key.
     pub fn get(&self, name: &str) -> Option<&Self> {
         let Self::Map(entries) = self else {
             return None;
@@ -53,7 +54,7 @@ impl Edn {
         entry.map(|(_, value)| value)
     }
 
-    /// A number that is not negative.
+    /// Returns the number, if this value is a non-negative integer.
     pub fn number(&self) -> Option<u64> {
         match self {
             Self::Int(number) => u64::try_from(*number).ok(),
@@ -66,7 +67,7 @@ impl Edn {
         }
     }
 
-    /// The name of a keyword.
+    /// Returns the keyword's name, if this value is a keyword.
     pub fn name(&self) -> Option<&str> {
         match self {
             Self::Keyword(name) => Some(name),
@@ -79,7 +80,7 @@ impl Edn {
         }
     }
 
-    /// The items of a sequence.
+    /// Returns the items, if this value is a sequence.
     pub fn items(&self) -> Option<&[Self]> {
         match self {
             Self::Sequence(items) => Some(items),
@@ -92,7 +93,7 @@ impl Edn {
         }
     }
 
-    /// Reads one value; nothing may follow.
+    /// Parses `text` as exactly one value. Trailing input is an error.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut reader = Reader {
             chars: text.chars().peekable(),
@@ -131,7 +132,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Passes what EDN counts as space.
+    /// Skips whitespace, which in EDN includes commas.
     fn skip(&mut self) {
         while self
             .chars

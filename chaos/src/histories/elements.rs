@@ -1,4 +1,5 @@
-//! Sets: `:f :add, :value 5`, and at the end `:f :read, :value [1 5]`.
+//! Histories of the set workload: additions such as `:f :add, :value 5`, followed by a final read
+//! such as `:f :read, :value [1 5]`.
 
 use std::collections::BTreeSet;
 
@@ -9,12 +10,16 @@ use crate::serial::Status;
 use crate::serial::finding::Finding;
 use crate::serial::sets::{self, Add};
 
-/// The function that adds.
+/// The `:f` name of the operation that adds an element.
 pub const ADD: &str = "add";
-/// The function that reads all elements.
+/// The `:f` name of the operation that reads all elements.
 pub const READ: &str = "read";
 
-/// Judges entries: by the last acknowledged read that began after every addition had ended. Without one, nothing can be said.
+/// Checks the additions in `entries` against the last acknowledged read.
+///
+/// That read should begin after every addition has completed; an addition that completes later
+/// counts as having an unknown outcome. Returns `None` if there is no such read, because nothing
+/// can be checked then.
 pub fn check(entries: &[Entry]) -> Option<Vec<Finding>> {
     let is = |entry: &&Entry, function: &str| entry.function == function;
     let read = entries
@@ -47,7 +52,7 @@ pub fn check(entries: &[Entry]) -> Option<Vec<Finding>> {
     ))
 }
 
-/// Reads and judges a history.
+/// Parses a set history and checks it.
 pub fn check_text(text: &str) -> Result<Vec<Finding>, BadHistory> {
     let entries = journal::read(text)?;
     check(&entries).ok_or_else(|| {

@@ -1,7 +1,8 @@
-//! Two lines per operation, as Jepsen writes them: what was asked, and what came of it.
+//! Jepsen's history format, which has two lines per operation: the invocation and the completion.
 //!
-//! Lines stand in the order of time and are numbered. A process that has not heard what became of its operation is dead: its
-//! worker goes on under a number that is greater by the number of workers, so that no two ever share one.
+//! Lines are sorted by time and numbered. A process that does not learn the outcome of its
+//! operation is considered crashed. Its worker continues under a new process number, the old one
+//! plus the number of workers, so two workers never share a number.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -10,28 +11,28 @@ use super::BadHistory;
 use super::edn::Edn;
 use crate::serial::Status;
 
-/// One operation, from asking to answer.
+/// One operation, from its invocation to its completion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Who asked.
+    /// The process that invoked the operation.
     pub process: u64,
-    /// When.
+    /// The time of the invocation.
     pub invoke_ns: u64,
-    /// When it was answered or given up; `None` when it never was.
+    /// The time at which the response arrived or the client gave up. `None` if neither happened.
     pub complete_ns: Option<u64>,
-    /// How it ended.
+    /// The outcome of the operation.
     pub status: Status,
-    /// The line it was read from, of the asking; 0 when it was not.
+    /// The line number of the invocation, or 0 if the entry was not read from a file.
     pub line: usize,
-    /// The name of the function: `txn`, `transfer`, `read`, `add`.
+    /// The operation's `:f` name, such as `txn`, `transfer`, `read` or `add`.
     pub function: String,
-    /// What was asked.
+    /// The `:value` of the invocation.
     pub asked: Edn,
-    /// What was answered: the same, with what was read.
+    /// The `:value` of the completion: the request with the results of its reads filled in.
     pub answered: Edn,
 }
 
-/// Numbers of processes, handed out to workers.
+/// The Jepsen process number under which a worker currently runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Process {
     number: u64,
@@ -39,7 +40,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// The first process of a worker, numbered from 0.
+    /// Returns the first process of `worker`. Workers are numbered from 0.
     pub const fn first(worker: u64, workers: u64) -> Self {
         Self {
             number: worker,
@@ -47,12 +48,12 @@ impl Process {
         }
     }
 
-    /// Its number.
+    /// Returns the process number.
     pub const fn number(self) -> u64 {
         self.number
     }
 
-    /// The process under which the worker goes on after such an end.
+    /// Returns the process under which the worker continues after an operation ended with `status`.
     #[must_use]
     pub const fn after(self, status: Status) -> Self {
         match status {
@@ -73,7 +74,7 @@ const fn type_name(status: Status) -> &'static str {
     }
 }
 
-/// Writes entries as lines.
+/// Writes `entries` as invocation and completion lines, sorted by time.
 pub fn write(entries: &[Entry], out: &mut dyn Write) -> io::Result<()> {
     let mut sorted: Vec<&Entry> = entries.iter().collect();
     sorted.sort_by_key(|entry| (entry.invoke_ns, entry.complete_ns, entry.process));
@@ -81,7 +82,8 @@ pub fn write(entries: &[Entry], out: &mut dyn Write) -> io::Result<()> {
     for entry in sorted {
         lines.push((entry.invoke_ns, 1, (entry, true)));
         if let Some(time) = entry.complete_ns {
-            // At one time answers stand before questions, but for an answer in the moment of its own question.
+            // At equal times, completions sort before invocations. The exception is an operation
+            // that completes at the time of its own invocation.
             let rank = u8::from(time == entry.invoke_ns);
             lines.push((time, rank, (entry, false)));
         }
@@ -110,8 +112,10 @@ fn line(entry: &Entry, is_invoke: bool, time: u64, index: u64) -> Edn {
     ])
 }
 
-/// Reads entries from lines. What a process began and never ended is of unknown outcome. Lines of others than numbered
-/// processes (Jepsen's nemesis) are passed over.
+/// Parses a history into entries.
+///
+/// An operation that was invoked but never completed has an unknown outcome. Lines whose `:process`
+/// is not a number, such as those of Jepsen's nemesis, are skipped.
 pub fn read(text: &str) -> Result<Vec<Entry>, BadHistory> {
     let mut open: BTreeMap<u64, usize> = BTreeMap::new();
     let mut entries: Vec<Entry> = Vec::new();

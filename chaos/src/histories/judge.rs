@@ -1,4 +1,4 @@
-//! Which workload a history is of, and what its checker says.
+//! Detects the workload of a history and runs the matching checker.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use super::transactions::{self, Keys};
 use super::{BadHistory, elements, journal, money, registers};
 use crate::serial::{self, Finding};
 
-/// What clients did.
+/// The kind of operations that the clients in a history performed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
     /// Puts, gets, compare-and-sets and deletes of single keys.
@@ -18,12 +18,12 @@ pub enum Workload {
     Rw,
     /// Transfers between accounts, and reads of all of them.
     Bank,
-    /// Additions to a set, and a read of it at the end.
+    /// Additions to a set, followed by a final read of the set.
     Set,
 }
 
 impl Workload {
-    /// All, by name.
+    /// Every workload, with its name.
     pub const ALL: [(&'static str, Self); 5] = [
         ("register", Self::Register),
         ("append", Self::Append),
@@ -32,7 +32,7 @@ impl Workload {
         ("set", Self::Set),
     ];
 
-    /// Told from a history.
+    /// Detects the workload from the text of a history.
     pub fn of(text: &str) -> Self {
         let holds = |function: &str| text.contains(&format!(":f :{function}"));
         if text.trim_start().starts_with("{\"") {
@@ -69,18 +69,19 @@ impl fmt::Display for Workload {
     }
 }
 
-/// What a checker says.
+/// The result of checking a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Judgement {
-    /// How many operations it looked at.
+    /// The number of operations that were checked.
     pub operations: usize,
-    /// What is wrong.
+    /// The anomalies that were found.
     pub findings: Vec<Finding>,
-    /// Of what nothing can be said, and why.
+    /// One message for each part of the history on which the check was inconclusive, with the
+    /// reason.
     pub undecided: Vec<String>,
 }
 
-/// Reads and judges a history.
+/// Parses a history of `workload` and checks it.
 pub fn judge(workload: Workload, text: &str) -> Result<Judgement, BadHistory> {
     match workload {
         Workload::Register => Ok(judge_records(&registers::read(text)?)),
@@ -107,7 +108,7 @@ fn judge_txns(text: &str, keys: Keys) -> Result<Judgement, BadHistory> {
     })
 }
 
-/// Judges operations on single keys.
+/// Checks single-key operations for linearizability.
 pub fn judge_records(records: &[registers::Record]) -> Judgement {
     let judged = registers::check(records);
     let undecided = judged.undecided.iter();
@@ -120,7 +121,7 @@ pub fn judge_records(records: &[registers::Record]) -> Judgement {
     }
 }
 
-/// Judges a set.
+/// Checks a history of the set workload.
 pub fn judge_elements(entries: &[journal::Entry]) -> Judgement {
     let findings = elements::check(entries);
     let undecided = match &findings {

@@ -1,12 +1,15 @@
-//! Histories as files, in forms that other checkers read, too.
+//! Reads, writes and checks operation histories, in file formats that external checkers also read.
 //!
-//! * `registers`: one operation on one key per line, as JSON;
-//! * `edn`: the part of EDN that the others need;
-//! * `transactions`: two lines per transaction, as Jepsen writes and reads them, for lists and registers;
-//! * `money`: the same for banks; `elements`: for sets;
-//! * `judge`: the checker that belongs to a file.
+//! * `registers`: single-key operations, one JSON object per line;
+//! * `edn`: the subset of EDN that the Jepsen formats need;
+//! * `jepsen_log`: Jepsen's history format, with one line for an invocation and one for its
+//!   completion;
+//! * `transactions`: transactions on lists and registers, in Jepsen's format;
+//! * `bank_transfers` and `set`: the bank and set workloads, in Jepsen's format;
+//! * `check`: selects and runs the checker for a history file.
 //!
-//! Invariant: an operation of unknown outcome is written as `info`, never left out, and its process does nothing more.
+//! Invariant: an operation with an unknown outcome is written as `info` and is never omitted. Its
+//! process invokes no further operations.
 
 pub mod edn;
 pub mod elements;
@@ -21,12 +24,12 @@ pub mod transactions;
 
 use std::fmt;
 
-/// Why a file is not a history.
+/// An error from parsing a history file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadHistory {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// A description of the problem on that line.
     pub why: String,
 }
 

@@ -1,5 +1,8 @@
-//! Banks: `:f :transfer, :value {:from 1, :to 2, :amount 5, :receipt 7}`, `:f :read, :value {0 10, 1 11}`, and at the end
-//! `:f :receipts, :value [7 …]`.
+//! Histories of the bank workload, which has three operations:
+//!
+//! * a transfer: `:f :transfer, :value {:from 1, :to 2, :amount 5, :receipt 7}`;
+//! * a read of all balances: `:f :read, :value {0 10, 1 11}`;
+//! * a final read of all receipts: `:f :receipts, :value [7 …]`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,14 +13,14 @@ use crate::serial::Status;
 use crate::serial::bank::{self, BankRead, LastState, Opening, Transfer};
 use crate::serial::finding::Finding;
 
-/// The function that moves money.
+/// The `:f` name of the operation that moves money between two accounts.
 pub const TRANSFER: &str = "transfer";
-/// The function that reads all accounts.
+/// The `:f` name of the operation that reads all accounts.
 pub const READ: &str = "read";
-/// The function that lists the receipts, when everything has ended.
+/// The `:f` name of the operation that lists the receipts after all other operations have ended.
 pub const RECEIPTS: &str = "receipts";
 
-/// A transfer as it is asked for.
+/// Encodes a transfer as the `:value` of its invocation.
 pub fn transfer(transfer: &Transfer) -> Edn {
     let field = |name: &str, value: Edn| (Edn::keyword(name), value);
     Edn::Map(vec![
@@ -28,7 +31,7 @@ pub fn transfer(transfer: &Transfer) -> Edn {
     ])
 }
 
-/// Balances as they are read.
+/// Encodes balances as the `:value` of a read.
 pub fn balances(balances: &BTreeMap<u64, i64>) -> Edn {
     let entries = balances.iter();
     Edn::Map(
@@ -65,7 +68,7 @@ fn to_transfer(entry: &Entry) -> Option<Transfer> {
     })
 }
 
-/// Judges entries. What the accounts held at first is told by the first read.
+/// Checks a bank history. The first read provides the opening balances.
 pub fn check(entries: &[Entry]) -> Vec<Finding> {
     let acknowledged = |function: &'static str| {
         let of = entries
@@ -106,7 +109,7 @@ fn read(entry: &Entry) -> Option<BankRead> {
     })
 }
 
-/// Reads and judges a history.
+/// Parses a bank history and checks it.
 pub fn check_text(text: &str) -> Result<Vec<Finding>, BadHistory> {
     Ok(check(&journal::read(text)?))
 }

@@ -1,4 +1,4 @@
-//! Operations on single keys, as lines of JSON.
+//! Histories of single-key operations, stored as one JSON object per line.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -10,29 +10,29 @@ use crate::serial::Status;
 use crate::serial::finding::Finding;
 use crate::serial::linear::{self, Action, Operation, Verdict};
 
-/// What was asked.
+/// The type of a single-key operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verb {
     /// Stores a value.
     Put,
-    /// Reads it.
+    /// Reads the value.
     Get,
-    /// Stores a value if an expected one is there.
+    /// Compare-and-set: stores a value if the key has the expected value.
     Cas,
-    /// Removes it.
+    /// Deletes the key.
     Del,
 }
 
-/// What came of it.
+/// The outcome of a recorded operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Ended {
-    /// It took effect.
+    /// The operation took effect.
     Ok,
-    /// It surely had no effect.
+    /// The operation definitely had no effect.
     Fail,
-    /// It may have taken effect, or may yet.
+    /// The outcome is unknown: the operation may have taken effect, or may still take effect.
     Info,
 }
 
@@ -46,37 +46,37 @@ impl Ended {
     }
 }
 
-/// One operation, all attempts of the client's library included.
+/// One operation, including all retries by the client library.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// The client: it asks one thing at a time.
+    /// The client's number. Each client runs one operation at a time.
     pub client: u64,
-    /// What it asked.
+    /// The type of the operation.
     pub op: Verb,
     /// The key.
     pub key: String,
     /// The value to store.
     #[serde(default)]
     pub value: Option<String>,
-    /// The value that must be there.
+    /// The value that a compare-and-set expects.
     #[serde(default)]
     pub expected: Option<String>,
-    /// When the call was made, in nanoseconds.
+    /// The time of the call, in nanoseconds.
     pub call: u64,
-    /// When it returned.
+    /// The time at which the call returned, in nanoseconds.
     #[serde(rename = "return")]
     pub returned: Option<u64>,
-    /// What came of it.
+    /// The outcome of the operation.
     pub status: Ended,
-    /// The value read.
+    /// The value that a read returned.
     #[serde(default)]
     pub output: Option<String>,
-    /// Whether a read found one.
+    /// Whether a read found a value.
     #[serde(default)]
     pub found: Option<bool>,
 }
 
-/// Writes a history, in the order of calls.
+/// Writes a history, sorted by call time.
 pub fn write(records: &[Record], out: &mut dyn Write) -> io::Result<()> {
     let mut sorted: Vec<&Record> = records.iter().collect();
     sorted.sort_by_key(|record| (record.call, record.client));
@@ -86,7 +86,7 @@ pub fn write(records: &[Record], out: &mut dyn Write) -> io::Result<()> {
     out.flush()
 }
 
-/// Reads a history.
+/// Parses a history.
 pub fn read(text: &str) -> Result<Vec<Record>, BadHistory> {
     let lines = (1..)
         .zip(text.lines())
@@ -97,16 +97,16 @@ pub fn read(text: &str) -> Result<Vec<Record>, BadHistory> {
     records.collect()
 }
 
-/// What was found in a history, and keys of which nothing can be said.
+/// The result of the linearizability check of a register history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Judged {
-    /// What is wrong.
+    /// The linearizability violations that were found.
     pub findings: Vec<Finding>,
-    /// Keys whose search was given up.
+    /// The keys for which the check is inconclusive because the search exceeded its limit.
     pub undecided: Vec<String>,
 }
 
-/// Numbers for values, per key.
+/// Assigns a numeric id to each distinct value of one key.
 #[derive(Debug, Default)]
 struct Values<'a>(BTreeMap<&'a str, u64>);
 
@@ -122,7 +122,7 @@ impl<'a> Values<'a> {
     }
 }
 
-/// Whether each key is linearizable.
+/// Checks the operations on each key for linearizability.
 pub fn check(records: &[Record]) -> Judged {
     let mut keys: BTreeMap<&str, (Values<'_>, Vec<Operation>)> = BTreeMap::new();
     for record in records {
@@ -140,7 +140,8 @@ pub fn check(records: &[Record]) -> Judged {
     judged
 }
 
-/// `None` when the record lacks what its verb needs.
+/// Converts a record to the checker's input. Returns `None` if the record is missing a field that
+/// its operation type needs.
 fn operation<'a>(record: &'a Record, values: &mut Values<'a>) -> Option<Operation> {
     let value = values.number(record.value.as_deref());
     let action = match record.op {

@@ -1,4 +1,4 @@
-//! What a checker says, for people, and as an exit code.
+//! Prints the result of a history check and converts it to an exit code.
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool reports on standard output"
@@ -9,10 +9,10 @@ use std::process::ExitCode;
 
 use super::judge::{Judgement, Workload, judge};
 
-/// Findings shown in full.
+/// Maximum number of findings that are printed in full.
 const SHOWN_MAX: usize = 5;
 
-/// Prints a judgement: 0 when nothing is wrong.
+/// Prints a check result and returns the exit code, which is 0 if no anomaly was found.
 pub fn tell(judgement: &Judgement) -> ExitCode {
     let Judgement {
         operations,
@@ -43,7 +43,8 @@ pub fn tell(judgement: &Judgement) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Judges a file: 0 nothing is wrong, 1 something is, 2 it is no history.
+/// Checks a history file. Returns exit code 0 if no anomaly was found, 1 if one was found, and 2 if
+/// the file is not a valid history.
 pub fn check_file(path: &Path, workload: Option<Workload>) -> ExitCode {
     match read_and_judge(path, workload) {
         Ok(judgement) => tell(&judgement),

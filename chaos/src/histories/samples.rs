@@ -1,18 +1,18 @@
-//! Single operations as their clients saw them: how long each took, and what it came to.
+//! The latency and result of individual operations, as their clients observed them.
 
-/// An operation that has ended.
+/// One completed operation, as its client observed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sample {
-    /// The zone that was asked, from 0.
+    /// The index of the zone that received the request, starting at 0.
     pub zone: usize,
-    /// It was to change something.
+    /// Whether the operation was a write.
     pub is_write: bool,
-    /// When it was asked for.
+    /// The time at which the client sent the request.
     pub call_ns: u64,
-    /// When its client knew.
+    /// The time at which the client learned the result.
     pub return_ns: u64,
-    /// Why it did not succeed.
+    /// The reason for the failure, or `None` if the operation succeeded.
     pub error: Option<String>,
-    /// It returned more than one value.
+    /// Whether the operation returned more than one value (siblings).
     pub conflict: bool,
 }

@@ -1,8 +1,10 @@
-//! Histories of simulated runs, in the forms that other checkers read.
+//! Exports the histories of simulated runs in formats that external checkers read.
 //!
-//! A run has several kinds of operations at a time; a history holds those of one kind: the registers of each zone, or the
-//! transactions on lists or on registers. Zones share no key of these, so one history of all zones is strictly
-//! serializable when each zone's is. Where a mirror was promoted, it ends there: what comes after is another history.
+//! A run mixes several kinds of operations, but a history contains only one kind: the register
+//! operations of each zone, the transactions on lists, or the transactions on registers. Zones
+//! share none of these keys, so the combined history of all zones is strictly serializable if each
+//! zone's history is. If a mirror was promoted, the history ends at the promotion, because later
+//! operations form a separate history.
 
 use meridian_causal::{Content, SiblingSet};
 use meridian_core::api::request::{Answer, ReadLevel};
@@ -17,13 +19,14 @@ use crate::sim::run::Report;
 use crate::sim::transact::judge;
 use crate::sim::transact::program::Program;
 
-/// Keys of one zone are numbered from a multiple of this.
+/// The size of each zone's range of key numbers. A zone's keys start at a multiple of this value.
 const KEYS_PER_ZONE: u64 = 1_000_000;
 
-/// What keys of registers begin with.
+/// The prefix of all register keys.
 pub(crate) const REGISTERS: &[u8] = b"r/";
 
-/// Writes the operations of one workload. `Err` with a reason when a simulated run has none of it.
+/// Writes the history of one workload. Returns an error with the reason if the simulator does not
+/// record that workload.
 pub fn write(
     report: &Report,
     workload: Workload,
@@ -41,13 +44,14 @@ pub fn write(
     }
 }
 
-/// Operations on registers, with the reads of one level.
+/// Returns the register operations of a run: all writes, and the reads at `read_level`.
 pub(crate) fn register_records(report: &Report, read: ReadLevel) -> Vec<Record> {
     let operations = report.history.operations.iter();
     let record = |operation: &Operation| {
         let mut record = register_record(operation, read)?;
         if !is_of_first_era(operation.keyspace, report.promoted) {
-            // An earlier attempt may have taken effect before.
+            // The outcome is unknown, because an earlier attempt may have taken effect before the
+            // promotion.
             (record.status, record.returned) = (Ended::Info, None);
         }
         Some(record).filter(|record| record.op != Verb::Get || record.status != Ended::Info)

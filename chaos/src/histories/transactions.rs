@@ -1,6 +1,8 @@
-//! Transactions over lists and registers: `[[:append 5 1] [:r 3 [1 2]]]`, `[[:w 5 1] [:r 3 nil]]`.
+//! Histories of transactions on lists, such as `[[:append 5 1] [:r 3 [1 2]]]`, and on registers,
+//! such as `[[:w 5 1] [:r 3 nil]]`.
 //!
-//! In an acknowledged transaction an empty list is written as `[]` (`nil` is read as the same), and an absent register as `nil`.
+//! In an acknowledged transaction, an empty list is written as `[]` and an absent register as
+//! `nil`. The parser also accepts `nil` as an empty list.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -10,17 +12,17 @@ use super::edn::Edn;
 use super::journal::{self, Entry};
 use crate::serial::{MicroOp, Status, Txn};
 
-/// What kind of keys a history has: a read is written alike for both.
+/// The data type of the keys in a history. A read has the same syntax for both types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keys {
-    /// Lists, appended to.
+    /// Lists, which transactions append to.
     Lists,
-    /// Registers, overwritten.
+    /// Registers, which transactions overwrite.
     Registers,
 }
 
 impl Keys {
-    /// Told from the first write of a text; lists when there is none.
+    /// Detects the key type from the first write in `text`. Returns `Lists` if there is no write.
     pub fn of(text: &str) -> Self {
         let registers = text.find("[:w ");
         match text.find("[:append ") {
@@ -31,7 +33,7 @@ impl Keys {
     }
 }
 
-/// Writes a history.
+/// Writes a history of transactions.
 pub fn write(txns: &[Txn], out: &mut dyn Write) -> io::Result<()> {
     let entries: Vec<Entry> = txns.iter().map(entry).collect();
     journal::write(&entries, out)
@@ -66,8 +68,11 @@ fn to_edn(op: &MicroOp) -> Edn {
     Edn::Sequence(vec![Edn::keyword(name), Edn::int(op.key()), value])
 }
 
-/// Reads a history. A key is a list or a register by what is done to it; keys of which that cannot be told are taken for
-/// `keys`, or when that is not given for what the first write of the history is on.
+/// Parses a history of transactions.
+///
+/// The operations on a key determine whether it is a list or a register. If they are ambiguous, the
+/// key has the type `default_type`, or, if that is `None`, the type of the first write in the
+/// history.
 pub fn read(text: &str, keys: Option<Keys>) -> Result<Vec<Txn>, BadHistory> {
     let entries = journal::read(text)?;
     let kinds = Kinds::of(&entries, keys.unwrap_or_else(|| Keys::of(text)));
@@ -83,7 +88,7 @@ pub fn read(text: &str, keys: Option<Keys>) -> Result<Vec<Txn>, BadHistory> {
     txns.collect()
 }
 
-/// Which keys are lists, and which are registers.
+/// The type of each key in a history: list or register.
 struct Kinds {
     known: BTreeMap<u64, Keys>,
     others: Keys,
@@ -110,7 +115,7 @@ impl Kinds {
     }
 }
 
-/// What a step says of its key.
+/// Returns the key type that a transaction step implies, if any.
 fn kind(name: &str, value: &Edn) -> Option<Keys> {
     match (name, value) {
         ("append", _) | ("r", Edn::Sequence(_)) => Some(Keys::Lists),
@@ -158,7 +163,8 @@ fn from_edn(op: &Edn, kinds: &Kinds, is_answered: bool) -> Option<MicroOp> {
     }
 }
 
-/// A read, with its answer if it has one.
+/// Builds the read of `key`, including its result if there is a `response`. Returns `None` if the
+/// response does not match the key type.
 fn read_of(key: u64, keys: Keys, answer: Option<&Edn>) -> Option<MicroOp> {
     match keys {
         Keys::Lists => {

@@ -1,5 +1,11 @@
-//! `kv-chaos run` and `kv-chaos compare`: 0 all that is asked for was tried and held, 1 a promise was broken, 2 the experiment could not
-//! be made, 3 something that is asked for was not tried.
+//! The `kv-chaos run` and `kv-chaos compare` commands.
+//!
+//! Exit codes:
+//!
+//! * 0: every required guarantee was exercised and held;
+//! * 1: a guarantee was broken;
+//! * 2: the experiment could not be run;
+//! * 3: a required guarantee was not exercised.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -92,7 +98,7 @@ impl On {
     }
 }
 
-/// Makes an experiment.
+/// Implements `kv-chaos run`: runs an experiment and reports its outcome.
 pub fn run(args: &RunArgs) -> ExitCode {
     let Some(name) = &args.experiment else {
         return list();
@@ -114,7 +120,7 @@ pub fn run(args: &RunArgs) -> ExitCode {
     made.unwrap_or_else(cannot)
 }
 
-/// Compares outcomes.
+/// Implements `kv-chaos compare`: combines saved outcomes into one report.
 pub fn compare(args: &CompareArgs) -> ExitCode {
     let read = args.outcomes.iter().map(|path| read(path));
     let joined = read.collect::<Result<Vec<_>, _>>().and_then(join);
@@ -122,7 +128,8 @@ pub fn compare(args: &CompareArgs) -> ExitCode {
     told.unwrap_or_else(cannot)
 }
 
-/// Ends and undoes what experiments have left that were killed.
+/// Implements `kv-chaos heal`: stops the nodes and restores the containers that killed experiments
+/// left behind.
 #[cfg(feature = "local")]
 pub fn heal() -> ExitCode {
     let healed = super::real::end_all().and_then(|ended| {
@@ -148,7 +155,8 @@ fn list() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// A file; or, where there is none, an experiment that comes with the program.
+/// Loads the experiment from the file `name`. If there is no such file, loads the built-in
+/// experiment of that name.
 fn load(name: &str) -> Result<Experiment, String> {
     let path = Path::new(name);
     let text = match std::fs::read_to_string(path) {
@@ -161,8 +169,11 @@ fn load(name: &str) -> Result<Experiment, String> {
     file::read(&stem, &text).map_err(|bad| format!("{name}: {bad}"))
 }
 
-/// The first seed that broke a promise, else the first that did not try all, else the first. On the simulator, as many run at one time
-/// as there are processors.
+/// Runs the experiment with each seed and returns the outcome to report.
+///
+/// The result is the outcome of the first seed that broke a guarantee, otherwise of the first that
+/// did not exercise every required guarantee, otherwise of the first seed. The simulator runs one
+/// seed per CPU in parallel.
 fn make(args: &RunArgs, experiment: &Experiment) -> Result<Outcome, String> {
     let at_once = match args.on {
         On::Sim => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
@@ -279,7 +290,8 @@ fn read(path: &Path) -> Result<Outcome, String> {
     Ok(outcome)
 }
 
-/// Several outcomes as one: the runs of all, each named after what tells it from the others.
+/// Merges several outcomes into one that contains all their runs. Each run is labeled with the
+/// experiment name or backend that distinguishes it from the others.
 fn join(outcomes: Vec<Outcome>) -> Result<Outcome, String> {
     let names: Vec<String> = outcomes.iter().map(|one| one.name.clone()).collect();
     let alike = names.iter().all(|name| Some(name) == names.first());

@@ -1,13 +1,16 @@
-//! What it takes to say that a promise held: operations of its kind that succeeded while something was wrong.
+//! Decides whether a run exercised a guarantee. A guarantee is reported as held only if operations
+//! that test it succeeded during the fault period.
 //!
-//! Whoever was refused everything has seen no promise broken, and none kept.
+//! A run in which every operation was rejected finds no violation, but it is no evidence that a
+//! guarantee holds either.
 
 use super::experiment::{Experiment, Keyspace};
 use super::outcome::{Held, Verdict};
 use super::promise::Promise;
 use super::tried::Tried;
 
-/// When operations count: from the first fault to the end of the last; in all of the load where nothing goes wrong.
+/// The period in which operations count as evidence: from the start of the first fault to the end
+/// of the last. Without faults, it is the entire run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct During {
     pub(super) from_ns: u64,
@@ -16,7 +19,7 @@ pub(super) struct During {
 }
 
 impl During {
-    /// Of a load that began at `begin_ns`.
+    /// Returns the fault period of an experiment whose load started at `begin_ns`.
     pub(super) fn of(experiment: &Experiment, begin_ns: u64) -> Self {
         let (from_ms, to_ms) = experiment.faulty_ms();
         Self {
@@ -26,12 +29,13 @@ impl During {
         }
     }
 
-    /// Whether an operation was asked for and answered then.
+    /// Returns whether an operation both started and completed within the period.
     pub(super) fn covers(self, call_ns: u64, return_ns: Option<u64>) -> bool {
         call_ns >= self.from_ns && return_ns.is_some_and(|at| at <= self.to_ns)
     }
 
-    /// How many operations and transactions succeeded then, of those that write or of the others.
+    /// Counts the operations and transactions that succeeded within the period: the writes if
+    /// `is_write` is true, otherwise the reads.
     pub(super) fn succeeded(self, operations: &[Tried], is_write: bool) -> usize {
         let samples = operations.iter().map(|one| &one.sample);
         let counts = samples.filter(|one| {
@@ -50,15 +54,15 @@ impl During {
     }
 }
 
-/// Operations that would have shown a promise broken.
+/// The number and kind of operations that could have revealed a violation of a guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Shown {
     pub(super) count: usize,
-    /// What they are.
+    /// A description of the operations for the report, such as "acknowledged writes".
     pub(super) what: &'static str,
 }
 
-/// What is said of a promise.
+/// The status of one guarantee in a run, with the reason and any counterexample.
 #[derive(Debug)]
 pub(super) struct Said {
     held: Held,
@@ -67,7 +71,8 @@ pub(super) struct Said {
 }
 
 impl Said {
-    /// It held, if anything has tried it.
+    /// Assesses a guarantee for which no violation was found: it held if at least one operation
+    /// exercised it, and was not tried otherwise.
     pub(super) fn held(during: During, shown: &Shown) -> Self {
         let Shown { count, what } = shown;
         let (held, number) = match count {
@@ -97,7 +102,8 @@ impl Said {
         }
     }
 
-    /// As the report has it; `asked` if the exit code goes by it.
+    /// Converts the assessment to a verdict for the report. `is_required` means that the exit code
+    /// depends on this guarantee being exercised.
     pub(super) fn of(self, promise: Promise, keyspace: &Keyspace, asked: bool) -> Verdict {
         Verdict {
             promise: promise.name().to_owned(),

@@ -1,34 +1,36 @@
-//! A partition experiment: who is there, what is asked, what goes wrong when, and what is to hold.
+//! The definition of an experiment: its topology, its load, its schedule of faults, and the
+//! guarantees to check.
 //!
-//! What it is not: a way to make it. The same experiment runs on the simulator and on real processes.
+//! The same definition runs on the simulator (`simulated`) and on real processes (`real`).
 
 use meridian_core::catalog::Policy;
 
 use super::promise::Promise;
 
-/// An experiment as its file has it, with everything filled in that the file leaves out.
+/// A parsed experiment file, with defaults filled in for every omitted setting.
 #[derive(Clone, Debug)]
 pub struct Experiment {
-    /// Its name: that of its file.
+    /// The name of the experiment, taken from the name of its file.
     pub name: String,
-    /// What it teaches, in one line.
+    /// A one-line description of the behavior that the experiment demonstrates.
     pub about: String,
-    /// The file.
+    /// The contents of the experiment file.
     pub text: String,
-    /// Who is there.
+    /// The zones and nodes of the cluster.
     pub place: Place,
-    /// Load and faults last so long.
+    /// The duration of the load and the fault schedule.
     pub length_ms: u64,
-    /// What clients do.
+    /// The client workload.
     pub load: Load,
-    /// Each is tried by itself, under the same faults.
+    /// The keyspaces to test. Each gets a separate run with the same faults.
     pub keyspaces: Vec<Keyspace>,
-    /// What goes wrong, in the order of the file.
+    /// The faults to inject, in file order.
     pub faults: Vec<Fault>,
 }
 
 impl Experiment {
-    /// From the beginning of the first fault to the end of the last, in milliseconds; all of the load where nothing goes wrong.
+    /// Returns the start of the first fault and the end of the last, in milliseconds. Without
+    /// faults, returns the bounds of the entire run.
     pub fn faulty_ms(&self) -> (u64, u64) {
         let first = self.faults.iter().map(|fault| fault.at_ms).min();
         let ends = self.faults.iter().map(|fault| fault.end_ms(self.length_ms));
@@ -36,63 +38,65 @@ impl Experiment {
     }
 }
 
-/// Zones, nodes, and how far apart they are.
+/// The zones and nodes of an experiment, and the network delays between the zones.
 #[derive(Clone, Debug)]
 pub struct Place {
-    /// Names of the zones.
+    /// The names of the zones.
     pub zones: Vec<String>,
-    /// Nodes of each zone, named after it: `a1`, `a2`.
+    /// The number of nodes in each zone. Nodes are named after their zone: `a1`, `a2`.
     pub nodes: u16,
-    /// One way from one zone to another, in milliseconds.
+    /// The one-way delay from each zone to each other zone, in milliseconds.
     pub delays_ms: Vec<Vec<u64>>,
 }
 
 impl Place {
-    /// The name of a node, from 0 over all zones.
+    /// Returns the name of a node. Nodes are indexed from 0 across all zones.
     pub fn node_name(&self, node: usize) -> String {
         let per_zone = usize::from(self.nodes.max(1));
         let zone = self.zones.get(node / per_zone).map_or("", String::as_str);
         format!("{zone}{}", node % per_zone + 1)
     }
 
-    /// How many zones there are.
+    /// Returns the number of zones.
     pub fn zone_count(&self) -> u16 {
         u16::try_from(self.zones.len()).unwrap_or(u16::MAX)
     }
 
-    /// How many nodes there are.
+    /// Returns the total number of nodes.
     pub fn node_count(&self) -> usize {
         self.zones.len() * usize::from(self.nodes)
     }
 
-    /// The nodes of a zone, from 0.
+    /// Returns the indexes of the nodes in `zone`. Zones and nodes are indexed from 0.
     pub fn nodes_of(&self, zone: usize) -> std::ops::Range<usize> {
         let per_zone = usize::from(self.nodes);
         zone * per_zone..(zone + 1) * per_zone
     }
 }
 
-/// What clients do.
+/// The client workload of an experiment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Load {
-    /// Clients in each zone.
+    /// The number of clients in each zone that run single-key operations.
     pub clients: u16,
-    /// Of these, who run transactions.
+    /// The number of clients in each zone that run transactions.
     pub transactors: u16,
-    /// Operations a second that a client begins, if the answers are quick.
+    /// The number of operations that each client starts per second, if responses arrive quickly
+    /// enough.
     pub rate: u64,
-    /// Keys that all clients fight for.
+    /// The number of keys that all clients contend for.
     pub keys: u16,
-    /// Of a hundred operations on keys, so many write.
+    /// The percentage of single-key operations that are writes.
     pub writes_percent: u16,
-    /// Transactions move money, and do nothing else.
+    /// Whether all transactions belong to the bank workload.
     pub is_bank: bool,
-    /// How fresh plain reads are asked to be.
+    /// The read level of ordinary reads.
     pub reads: Reads,
 }
 
 impl Load {
-    /// Whether every run with such a load asks for what shows a promise; the others are a matter of chance.
+    /// Returns whether every run with this load sends operations that exercise `guarantee`. Whether
+    /// the other guarantees are exercised depends on the seed.
     pub const fn tries(self, promise: Promise) -> bool {
         match promise {
             Promise::Durable
@@ -107,84 +111,90 @@ impl Load {
     }
 }
 
-/// How fresh plain reads are asked to be.
+/// The read level that the load uses for ordinary reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reads {
-    /// The newest.
+    /// Reads return the latest value.
     Linearizable,
-    /// Whatever the nearest replica has.
+    /// Reads return the value in the nearest replica, however old it is.
     Eventual,
 }
 
-/// A keyspace that is tried.
+/// A keyspace that an experiment tests.
 #[derive(Clone, Debug)]
 pub struct Keyspace {
-    /// What it is called in the report.
+    /// The name of the keyspace in the report.
     pub label: String,
-    /// Its settings; zones are numbered from 1 in the order of the file.
+    /// The keyspace's settings. Zones are numbered from 1, in file order.
     pub policy: Policy,
-    /// What is looked at.
+    /// The guarantees to check.
     pub promises: Vec<Promise>,
-    /// The file names these promises itself; else they are all that the mode makes.
+    /// Whether the file lists the guarantees explicitly, in `hold`. Otherwise they are all the
+    /// guarantees of the keyspace's mode.
     pub is_named: bool,
 }
 
 impl Keyspace {
-    /// Whether the exit code goes by a promise: by each that the file names, else by those that such a load always tries.
+    /// Returns whether the exit code depends on `guarantee` being exercised.
+    ///
+    /// If the file lists guarantees, each of them is required. Otherwise only those that `load`
+    /// always exercises are required.
     pub const fn asks(&self, promise: Promise, load: Load) -> bool {
         self.is_named || load.tries(promise)
     }
 }
 
-/// Something that goes wrong.
+/// A fault that an experiment injects at a scheduled time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fault {
-    /// When it begins.
+    /// The start time, relative to the start of the load.
     pub at_ms: u64,
-    /// How long it lasts; 0 for what happens in a moment.
+    /// The duration, or 0 for an instantaneous fault.
     pub for_ms: u64,
-    /// What it is.
+    /// The type of the fault, with its targets.
     pub deed: Deed,
 }
 
-/// What goes wrong. Links are pairs of zones, from the first to the second.
+/// The type of a fault, with its targets. A link is a directed pair of zones, `(from, to)`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Deed {
-    /// Nothing comes through; with a time, links go and come again and again, each time for so long.
+    /// A network partition: the links drop all messages. If an interval in milliseconds is given,
+    /// the links flap: they alternate between down and up for that long each.
     Cut(Vec<(usize, usize)>, Option<u64>),
-    /// A quarter of all messages is lost.
+    /// The links drop a quarter of all messages.
     Loss(Vec<(usize, usize)>),
-    /// Messages take longer by so many milliseconds.
+    /// The links delay messages by this many additional milliseconds.
     Slow(Vec<(usize, usize)>, u64),
-    /// The power goes, and comes back at the end.
+    /// The nodes lose power, and restart when the fault ends.
     Kill(Whom),
-    /// Nodes stand still, and go on at the end as if nothing had been.
+    /// The nodes are frozen, and resume with their state intact when the fault ends.
     Pause(Whom),
-    /// Nodes are started anew, one after the other.
+    /// The nodes are restarted one at a time.
     Restart(Vec<usize>),
-    /// A node is killed, and comes back with an empty disk.
+    /// The nodes are killed, and restart with empty disks.
     LoseDisk(Whom),
-    /// A disk has no room.
+    /// The nodes' disks run out of free space.
     FillDisk(Whom),
-    /// A wall clock is set, by so many milliseconds.
+    /// The nodes' wall clocks jump by this many milliseconds.
     SetClock(Vec<usize>, i64),
-    /// The keyspace gets another mode.
+    /// The keyspace is changed to this replication mode.
     Alter(meridian_core::catalog::Mode),
-    /// The mirror of a zone is made the home.
+    /// The mirror in this zone is promoted, so that the zone becomes the home zone.
     Promote(usize),
 }
 
-/// Whom it strikes.
+/// The nodes that a fault affects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Whom {
-    /// These nodes, from 0.
+    /// The nodes with these indexes, starting at 0.
     Nodes(Vec<usize>),
-    /// The one that leads the first shard then.
+    /// The node that leads the first shard when the fault starts.
     Leader,
 }
 
 impl Fault {
-    /// When it is over. A clock stays wrong and a keyspace altered for as long as the load lasts.
+    /// Returns the time at which the fault ends. A clock jump, a mode change and a promotion last
+    /// until the end of the load, at `length_ms`.
     pub const fn end_ms(&self, length_ms: u64) -> u64 {
         match self.deed {
             Deed::SetClock(..) | Deed::Alter(_) | Deed::Promote(_) => length_ms,
@@ -199,7 +209,7 @@ impl Fault {
         }
     }
 
-    /// In words, for people.
+    /// Returns a human-readable description of the fault.
     pub fn told(&self, place: &Place) -> String {
         match &self.deed {
             Deed::Cut(links, None) => format!("network partition: {}", told_links(links, place)),
@@ -238,7 +248,7 @@ impl Fault {
         }
     }
 
-    /// The zones whose clients feel it first.
+    /// Returns the zones whose clients the fault affects first.
     pub fn zones(&self, place: &Place) -> Vec<usize> {
         let mut zones: Vec<usize> = match &self.deed {
             Deed::Cut(links, _) | Deed::Loss(links) | Deed::Slow(links, _) => {
@@ -277,7 +287,7 @@ impl Whom {
     }
 }
 
-/// Links in words: `a – b` where both ways are meant, `a → b` where one is.
+/// Formats links as text: `a – b` if both directions are included, and `a → b` if only one is.
 fn told_links(links: &[(usize, usize)], place: &Place) -> String {
     let name = |zone: &usize| place.zones.get(*zone).map_or("", String::as_str);
     let told = links.iter().filter_map(|(from, to)| {

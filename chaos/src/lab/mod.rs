@@ -1,10 +1,17 @@
-//! The lab: partition experiments that are files, made on the simulator or on real nodes, with a verdict and a report.
+//! Fault-injection experiments. An experiment is defined in a file, runs on the simulator or on
+//! real nodes, and produces verdicts and a report.
 //!
-//! What it is not: a judge of its own. What was promised is held against histories by `checkers` and `serial`.
+//! This module has no checkers of its own. The `checkers` and `serializability` modules check the
+//! histories against the guarantees.
 //!
-//! Read `experiment` (what one is), `file` (how it is written), `promise` (what may hold), `evidence` (what it takes to say so),
-//! `simulated` and `real` (how it is made), `outcome` (what comes of it), `outages` and `summary` (how that is told), `command` (what people
-//! call).
+//! * `experiment`: the definition of an experiment;
+//! * `file`: the TOML format;
+//! * `guarantee`: the guarantees that an experiment can check;
+//! * `coverage`: the evidence needed to report that a guarantee held;
+//! * `simulated` and `real`: the two ways to run an experiment;
+//! * `outcome`: the results;
+//! * `outages` and `summary`: the outages and the summary line in the report;
+//! * `command`: the `kv-chaos` subcommands.
 
 mod command;
 mod evidence;
@@ -33,7 +40,7 @@ use experiment::{Experiment, Keyspace};
 use meridian_core::catalog::{Ack, Mode, OnZoneLoss};
 use outcome::{FaultTold, Run};
 
-/// What a report says of a run before it is made.
+/// Returns a `Run` with only the fields that are known before the experiment starts.
 fn run_of(experiment: &Experiment, keyspace: &Keyspace) -> Run {
     let place = &experiment.place;
     let names = |zones: Vec<usize>| {

@@ -1,7 +1,9 @@
-//! Writes that one zone alone had: what would be lost with it, if it were lost just then.
+//! Estimates how long acknowledged writes were stored in only one zone. Losing that zone at that
+//! moment would have lost these writes.
 //!
-//! Found by what the experiment cuts and kills, and by what was acknowledged meanwhile. Faults that only slow links down, or lose a part of
-//! what is sent, count for nothing.
+//! The estimate is derived from the experiment's partitions and node failures, and from the writes
+//! that were acknowledged during them. Faults that only delay messages or drop some of them are
+//! ignored.
 
 use std::ops::Range;
 
@@ -10,10 +12,11 @@ use meridian_core::catalog::Mode;
 use super::experiment::{Deed, Experiment, Fault, Keyspace, Place, Whom};
 use super::tried::Tried;
 
-/// Looked at so often.
+/// The interval at which the fault schedule is sampled.
 const STEP_MS: usize = 50;
 
-/// The longest stretch of acknowledged writes that no zone but their own had, in a load that began at `begin_ns`.
+/// Returns the longest period of acknowledged writes that were stored only in their own zone. The
+/// load started at `begin_ns`.
 pub(super) fn longest_ms(
     experiment: &Experiment,
     keyspace: &Keyspace,
@@ -34,13 +37,14 @@ pub(super) fn longest_ms(
     let zones = 0..experiment.place.zones.len();
     match zones.filter_map(of_zone).max().unwrap_or(0) {
         0 => 0,
-        // When a mirror is cut off, it may lack an interval already.
+        // A mirror may already be one snapshot interval behind when the partition starts.
         ms if keyspace.policy.mode == Mode::Snapshot => ms + keyspace.policy.interval_ms,
         ms => ms,
     }
 }
 
-/// From the first write to the last that were asked for and acknowledged then.
+/// Returns the time from the first call to the last acknowledgment, among the writes that were both
+/// called and acknowledged within `period`.
 fn stretch_ms(writes: &[(u64, u64)], time: &Range<u64>) -> u64 {
     let meant = writes
         .iter()
@@ -52,7 +56,7 @@ fn stretch_ms(writes: &[(u64, u64)], time: &Range<u64>) -> u64 {
         .map_or(0, |(first, last)| last.saturating_sub(first))
 }
 
-/// When nothing that a zone sends comes to another one.
+/// Returns the periods in which no message from `zone` reaches any other zone.
 fn times_alone(experiment: &Experiment, zone: usize) -> Vec<Range<u64>> {
     let Experiment {
         place,
@@ -79,7 +83,8 @@ fn times_alone(experiment: &Experiment, zone: usize) -> Vec<Range<u64>> {
     times
 }
 
-/// Whether a fault keeps what one zone sends from another one at this time.
+/// Returns whether `fault` keeps the messages of zone `from` from reaching zone `to` at the time
+/// `at_ms`.
 fn parts(fault: &Fault, place: &Place, from: usize, to: usize, at_ms: u64) -> bool {
     let Some(since_ms) = at_ms.checked_sub(fault.at_ms) else {
         return false;
@@ -114,7 +119,8 @@ mod tests {
     use crate::histories::samples::Sample;
     use crate::lab::file::read;
 
-    /// The longest stretch when a zone acknowledges a write each 100 ms, for 20 s.
+    /// Returns the longest unreplicated period under `faults`, if `zone` acknowledges one write
+    /// every 100 ms for 20 s.
     fn longest_of(zone: usize, faults: &str) -> u64 {
         let text = format!("about = \"\"\nlength = \"20s\"\n{faults}");
         let write = |n: u64| Tried {

@@ -1,17 +1,27 @@
-//! Outages: the times in which clients would say that a zone did not serve them. Whatever a report calls an outage is defined here.
+//! Detects outages: periods in which a zone did not serve its clients. This module defines the term
+//! "outage" for all reports.
 //!
-//! * Each [`Kind`] of operation has its own: a zone that answers eventual reads may have an outage of linearizable ones.
-//! * An operation *fails* if it is refused or not answered: from its call until its client knew, or gave up. Who is told at once that a
-//!   condition does not hold, or of a conflict, says nothing either way: that happens in calm, too.
-//! * A quarter of a second in which one was failing is *lost* if, together with the quarters beside it, it has seen more operations fail
-//!   than succeed, or none succeed.
-//! * An outage begins with the first operation that fails in lost time. It ends with the first success after which operations succeed
-//!   *steadily*: three at least, for two seconds without lost time. Single successes between failures do not end it, nor does silence. But
-//!   where at least half of its operations succeeded, each time without a success is an outage of its own.
-//! * It begins earlier, with an outage of another kind, if nobody could ask: all clients were held up there since the last success.
-//! * An operation that succeeds after a second or more was an outage for its client, if no other one succeeded meanwhile, and those before and
-//!   after it took half as long at most. Where all take long, the zone is slow, and serves.
-//! * An outage shorter than a second is not told.
+//! * Outages are measured separately for each [`OpKind`]. A zone that serves eventual reads may
+//!   still have an outage of linearizable reads.
+//! * An operation *fails* if it is rejected or gets no response. It counts as failing from its call
+//!   until the client receives the error or gives up. An immediate response that reports a false
+//!   condition or a conflict counts as neither failure nor success, because such responses also
+//!   occur without faults.
+//! * Time is divided into steps of a quarter of a second. A step in which an operation was failing
+//!   is *unavailable* if, in that step and its two neighbors, more operations failed than
+//!   succeeded, or none succeeded.
+//! * An outage starts with the first operation that fails in an unavailable step. It ends with the
+//!   first success after which operations succeed *steadily*: at least three successes, and two
+//!   seconds without an unavailable step. Neither isolated successes between failures nor an
+//!   absence of operations ends it. However, if at least half of the operations in that period
+//!   succeeded, each gap without a success is a separate outage.
+//! * If no client could send this kind of operation, because all were blocked by an outage of
+//!   another kind since the last success, the outage is extended back to the start of that other
+//!   outage.
+//! * An operation that takes a second or more to succeed is also an outage, if no other operation
+//!   succeeded in the meantime and the operations before and after it took at most half as long. A
+//!   zone in which all operations take long is slow, but available.
+//! * Outages shorter than one second are not reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +33,8 @@ const STEADY_MS: u64 = 2_000;
 const STEADY_COUNT: usize = 3;
 const OUTAGE_MS_MIN: u64 = 1_000;
 
-/// Refusals of a zone that serves. The simulator says `ABORTED` of every transaction that had no effect.
+/// Error reasons that an available zone also returns. The simulator reports `ABORTED` for every
+/// transaction that had no effect.
 const ANSWERS: [&str; 4] = [
     "VERSION_MISMATCH",
     "TOO_MANY_SIBLINGS",
@@ -31,7 +42,8 @@ const ANSWERS: [&str; 4] = [
     "ABORTED",
 ];
 
-/// The outages of a zone, for each kind that its clients asked for, under a load that began at `begin_ns`.
+/// Returns the outages of one zone, for each kind of operation that its clients sent. The load
+/// started at `begin_ns`.
 pub(super) fn of_zone(operations: &[&Tried], begin_ns: u64, length_ms: u64) -> Vec<Outages> {
     let mut kinds: BTreeMap<Kind, Seen> = BTreeMap::new();
     for one in operations {
@@ -59,7 +71,8 @@ pub(super) fn of_zone(operations: &[&Tried], begin_ns: u64, length_ms: u64) -> V
     outages.collect()
 }
 
-/// Operations of one kind, each from its call until its client knew, in the order of their ends.
+/// The operations of one kind, as intervals from the call until the client learned the result. Both
+/// lists are sorted by end time.
 #[derive(Default)]
 struct Seen {
     succeeded: Vec<Gap>,
@@ -98,12 +111,12 @@ impl Seen {
         outages
     }
 
-    /// Those that succeeded from one time until before another.
+    /// Returns the successful operations that ended in `from_ms..to_ms`.
     fn successes(&self, from_ms: u64, to_ms: u64) -> &[Gap] {
         ended(&self.succeeded, from_ms, to_ms)
     }
 
-    /// The numbers of the steps that are lost.
+    /// Returns the indexes of the unavailable steps.
     fn lost_steps(&self, length_ms: u64) -> Vec<u64> {
         let failing = self.failed.iter();
         let failing = failing.flat_map(|one| one.from_ms / STEP_MS..=one.to_ms / STEP_MS);
@@ -119,7 +132,8 @@ impl Seen {
             .collect()
     }
 
-    /// Whether operations succeeded steadily between two steps that are lost.
+    /// Returns whether operations succeeded steadily between the unavailable steps `previous` and
+    /// `next`.
     fn is_steady_between(&self, one: u64, next: u64) -> bool {
         let end_ms = next * STEP_MS;
         let successes = self.successes((one + 1) * STEP_MS, end_ms);
@@ -128,7 +142,8 @@ impl Seen {
             && first.is_some_and(|first| first.to_ms + STEADY_MS <= end_ms)
     }
 
-    /// One, unless as many operations succeeded in it as failed.
+    /// Returns a single outage that spans all of `steps`, if more operations failed than succeeded
+    /// in it. Otherwise returns one outage for each run of consecutive steps.
     fn outages_in(&self, steps: &[u64]) -> Vec<Gap> {
         let whole = self.outage(steps);
         let is_one = whole.is_some_and(|Gap { from_ms, to_ms }| {
@@ -142,7 +157,8 @@ impl Seen {
         runs.filter_map(|steps| self.outage(steps)).collect()
     }
 
-    /// The outage that these lost steps are: until the first success after them, or else until the last failure.
+    /// Returns the outage that covers these unavailable steps. It lasts until the first success
+    /// after them, or until the last failure if no success follows.
     fn outage(&self, steps: &[u64]) -> Option<Gap> {
         let (first, last) = (steps.first()? * STEP_MS, steps.last()? * STEP_MS);
         let before = self.successes(0, first).last().map_or(0, |one| one.to_ms);
@@ -154,7 +170,8 @@ impl Seen {
         Some(Gap { from_ms, to_ms })
     }
 
-    /// Times in which somebody waited for a success, unlike those before and after, and nobody else had one.
+    /// Returns the stalls: successful operations that took much longer than those before and after
+    /// them, while no other operation succeeded.
     fn waits(&self) -> impl Iterator<Item = Gap> {
         let late = self.succeeded.iter().copied();
         let late = late.filter(|one| one.ms() >= OUTAGE_MS_MIN);
@@ -170,7 +187,9 @@ impl Seen {
         })
     }
 
-    /// When an outage began, if these were under way in the same zone.
+    /// Returns the start of `outage`, moved earlier if another outage of the same zone, from `all`,
+    /// was already blocking the clients. The start never moves before the last success of this
+    /// kind.
     fn held_up_since<'a>(&self, outage: Gap, all: impl Iterator<Item = &'a Gap>) -> u64 {
         let before = self.successes(0, outage.from_ms + 1).last();
         let before_ms = before.map_or(0, |one| one.to_ms);
@@ -180,7 +199,7 @@ impl Seen {
     }
 }
 
-/// Those of them, sorted by their ends, that ended from one time until before another.
+/// Returns the operations that ended in `from_ms..to_ms`. `operations` must be sorted by end time.
 fn ended(operations: &[Gap], from_ms: u64, to_ms: u64) -> &[Gap] {
     let before = |ms: u64| operations.partition_point(|one| one.to_ms < ms);
     let times = before(from_ms)..before(to_ms);
@@ -209,7 +228,8 @@ mod tests {
         }
     }
 
-    /// Ten operations a second, each of 5 ms, that all succeed or all fail.
+    /// Returns ten operations per second, each taking 5 ms, that either all succeed or all fail
+    /// with `error`.
     fn steady(from_ms: u64, to_ms: u64, error: Option<&str>) -> Vec<Tried> {
         let calls = (from_ms..to_ms).step_by(100);
         calls.map(|at| ended(at, at + 5, error)).collect()

@@ -1,123 +1,128 @@
-//! What came of an experiment: verdicts, and what each zone lived through. The report is made of it, and so is its JSON.
+//! The results of an experiment: the verdicts and each zone's metrics over time. Both the report
+//! and the JSON output are built from these types.
 //!
-//! Times are in milliseconds from the beginning of the load; arrays have one entry for each step.
+//! Times are in milliseconds since the start of the load. Each time series has one entry per step.
 
 use serde::{Deserialize, Serialize};
 
 use super::summary;
 
-/// Whoever reads the JSON later knows by this what to expect.
+/// The version of the JSON format, by which later readers recognize the layout.
 pub const FORMAT: u32 = 1;
 
-/// An experiment that was made.
+/// The results of one execution of an experiment.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// [`FORMAT`].
+    /// The format version, [`FORMAT`].
     pub format: u32,
     /// The experiment's name.
     pub name: String,
-    /// What it teaches.
+    /// The experiment's one-line description.
     pub about: String,
-    /// `sim`, `local` or `docker`.
+    /// The backend that ran the experiment: `sim`, `local` or `docker`.
     pub on: String,
-    /// The seed.
+    /// The random seed.
     pub seed: u64,
     /// The version of Meridian.
     pub version: String,
-    /// The commit.
+    /// The Git commit of Meridian.
     pub commit: String,
-    /// The line that makes it again.
+    /// The command line that reproduces this outcome.
     pub repeat: String,
-    /// The file of the experiment.
+    /// The contents of the experiment file.
     pub experiment: String,
-    /// Of the whole: held if all that the file asks for was tried and held, in each keyspace.
+    /// The overall verdict. It is `Held` if, in every keyspace, all required guarantees were
+    /// exercised and held.
     #[serde(default)]
     pub verdict: Held,
-    /// One for each keyspace.
+    /// The results for each keyspace.
     pub runs: Vec<Run>,
 }
 
-/// What came of one keyspace.
+/// The results of an experiment for one keyspace.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Run {
-    /// What it is called.
+    /// The name of the keyspace in the report.
     pub label: String,
-    /// Its mode.
+    /// The keyspace's replication mode.
     pub mode: String,
-    /// Its settings, for people.
+    /// A human-readable description of the keyspace's settings.
     pub settings: String,
-    /// What clients did, for people.
+    /// A human-readable description of the client workload.
     pub load: String,
-    /// How long load and faults lasted.
+    /// The duration of the load and the fault schedule.
     pub length_ms: u64,
-    /// One entry of the arrays stands for so long.
+    /// The duration that one entry of a time series covers.
     pub step_ms: u64,
-    /// What came of it, in a sentence for people; older releases have none.
+    /// A one-sentence summary of the results. Empty in the output of older releases.
     #[serde(default)]
     pub summary: String,
-    /// The longest stretch of acknowledged writes that no zone but their own had; older releases do not say.
+    /// The longest period of acknowledged writes that were stored only in their own zone. `None` in
+    /// the output of older releases.
     #[serde(default)]
     pub one_zone_only_ms: Option<u64>,
-    /// How many keys clients have seen with versions of zones that did not know of one another; none where that was not looked at.
+    /// The number of keys for which clients read concurrent versions from different zones. `None`
+    /// if it was not measured.
     #[serde(default)]
     pub keys_in_conflict: Option<u64>,
-    /// What went wrong.
+    /// The faults that were injected.
     pub faults: Vec<FaultTold>,
-    /// What held.
+    /// The verdict for each guarantee.
     pub verdicts: Vec<Verdict>,
-    /// What each zone lived through.
+    /// The metrics of each zone over time.
     pub zones: Vec<ZoneSeries>,
 }
 
-/// A fault, for people.
+/// An injected fault, as the report displays it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct FaultTold {
-    /// What it was.
+    /// A human-readable description of the fault.
     pub what: String,
-    /// When it began.
+    /// The start time of the fault.
     pub from_ms: u64,
-    /// When it ended.
+    /// The end time of the fault.
     pub to_ms: u64,
-    /// The zones that it struck.
+    /// The zones that the fault affected.
     pub zones: Vec<String>,
 }
 
-/// Whether a promise held.
+/// Whether a guarantee held in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Held {
-    /// It did.
+    /// The run exercised the guarantee and found no violation.
     #[serde(rename = "held")]
     Held,
-    /// It did not.
+    /// The run found a violation.
     #[serde(rename = "broken")]
     Broken,
-    /// Nothing can be said.
+    /// The run provides no evidence either way.
     #[default]
     #[serde(rename = "not tried")]
     NotTried,
 }
 
-/// What is said of a promise.
+/// The result of checking one guarantee.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// Its name.
+    /// The name of the guarantee.
     pub promise: String,
-    /// What it says.
+    /// The statement of the guarantee, as one sentence.
     pub says: String,
-    /// Whether it held.
+    /// Whether the guarantee held.
     pub verdict: Held,
-    /// Whether the file asks for it: the exit code goes by that. Older releases do not say.
+    /// Whether the experiment requires the guarantee, in which case the exit code depends on it.
+    /// `None` in the output of older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asked: Option<bool>,
-    /// By what, or why nothing can be said.
+    /// The evidence for the verdict, or the reason why the guarantee was not exercised.
     pub why: String,
-    /// The piece of history that shows it broken.
+    /// The excerpt of the history that demonstrates a violation.
     pub proof: Vec<String>,
-    /// The line that shows it again, where it is another one than that of the experiment.
+    /// The command line that reproduces the violation, if it differs from that of the experiment.
     pub repeat: Option<String>,
 }
 
-/// What clients ask of a zone. One kind may fail while another succeeds.
+/// A kind of client operation. In the same zone, one kind may fail while another succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Kind {
     /// Puts and deletes.
@@ -126,74 +131,76 @@ pub enum Kind {
     /// Transactions, whether they write or not.
     #[serde(rename = "transactions")]
     Transactions,
-    /// Reads of the newest.
+    /// Linearizable reads, which return the latest value.
     #[serde(rename = "linearizable reads")]
     Linearizable,
-    /// Reads of whatever the zone has.
+    /// Eventual reads, which return the zone's value, however old it is.
     #[serde(rename = "eventual reads")]
     Eventual,
 }
 
-/// When a zone did not serve one kind of operation.
+/// The periods in which a zone did not serve one kind of operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outages {
-    /// The kind.
+    /// The kind of operation.
     pub of: Kind,
-    /// Each time, in their order; none if it was served throughout.
+    /// The outages in chronological order. Empty if the zone served this kind throughout the run.
     pub times: Vec<Gap>,
 }
 
-/// What a zone lived through.
+/// The metrics of one zone over time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ZoneSeries {
-    /// Its name.
+    /// The name of the zone.
     pub zone: String,
-    /// Its clients' writes.
+    /// The writes of the zone's clients.
     pub writes: KindSeries,
-    /// Its clients' reads.
+    /// The reads of the zone's clients.
     pub reads: KindSeries,
-    /// One entry for each kind that was asked for.
+    /// The outages, with one entry for each kind of operation that the zone's clients sent.
     #[serde(default)]
     pub outages: Vec<Outages>,
-    /// The age of the oldest change of the others that it lacks.
+    /// The replication lag: the age of the oldest change from another zone that this zone has not
+    /// received.
     pub lag_ms: Vec<Option<u64>>,
-    /// Reads that returned more than one value.
+    /// The number of reads that returned more than one value.
     pub conflicts: Vec<u64>,
 }
 
-/// One kind of operations over time.
+/// The metrics of a zone's reads, or of its writes, over time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct KindSeries {
-    /// How many succeeded.
+    /// The number of operations that succeeded.
     pub ok: Vec<u64>,
-    /// The median time of those.
+    /// The median latency of the successful operations.
     pub p50_ms: Vec<Option<f64>>,
-    /// The 99th percentile.
+    /// The 99th percentile latency of the successful operations.
     pub p99_ms: Vec<Option<f64>>,
-    /// How many did not, by reason.
+    /// The number of operations that failed, by error reason.
     pub errors: std::collections::BTreeMap<String, Vec<u64>>,
-    /// The longest outage, of whichever level of reads; [`ZoneSeries::outages`] has them all.
+    /// The longest outage; for reads, the longest at any read level. [`ZoneSeries::outages`] lists
+    /// all outages.
     pub longest_gap: Option<Gap>,
 }
 
-/// An outage, as `outages` defines it.
+/// A period of time, such as an outage as the `outages` module defines it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
-    /// When it began.
+    /// The start time.
     pub from_ms: u64,
-    /// When it was over, or the end.
+    /// The end time. For an outage that did not end earlier, this is the end of the run.
     pub to_ms: u64,
 }
 
 impl Gap {
-    /// How long it was.
+    /// Returns the length of the interval.
     pub const fn ms(self) -> u64 {
         self.to_ms.saturating_sub(self.from_ms)
     }
 }
 
 impl Kind {
-    /// Its name, as in the JSON.
+    /// Returns the name that the JSON output uses for this kind.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Writes => "writes",
@@ -205,19 +212,20 @@ impl Kind {
 }
 
 impl Outages {
-    /// The longest one.
+    /// Returns the longest outage, if there is any.
     pub fn longest(&self) -> Option<Gap> {
         self.times.iter().copied().max_by_key(|one| one.ms())
     }
 }
 
 impl ZoneSeries {
-    /// The outages of a kind, if it was asked for.
+    /// Returns the outages of `kind`, or `None` if the zone's clients sent no such operation.
     pub fn outages_of(&self, kind: Kind) -> Option<&Outages> {
         self.outages.iter().find(|one| one.of == kind)
     }
 
-    /// With the outages that older releases told: for how long none of all writes succeeded, and none of all reads.
+    /// Fills in `outages` for the output of older releases. These recorded only the longest period
+    /// without a successful write, and the longest without a successful read.
     #[must_use]
     pub fn filled(mut self) -> Self {
         if self.outages.is_empty() {
@@ -243,7 +251,8 @@ impl KindSeries {
 }
 
 impl Outcome {
-    /// The same with the verdict of the whole, and what came of each keyspace in a sentence.
+    /// Returns this outcome with the overall verdict and the summary sentence of each run filled
+    /// in.
     #[must_use]
     pub fn judged(mut self) -> Self {
         let each: Vec<Held> = self.runs.iter().map(Run::verdict).collect();
@@ -258,7 +267,8 @@ impl Outcome {
 }
 
 impl Run {
-    /// Of everything that is asked for; a broken promise counts in any case.
+    /// Returns the combined verdict of all required guarantees. A broken guarantee counts even if
+    /// it is not required.
     pub fn verdict(&self) -> Held {
         let counts = |one: &&Verdict| one.is_asked() || one.verdict == Held::Broken;
         let each: Vec<Held> = self
@@ -270,7 +280,7 @@ impl Run {
         Held::of_all(&each)
     }
 
-    /// What is asked for and was not tried.
+    /// Returns the verdicts of the required guarantees that were not exercised.
     pub fn untried(&self) -> impl Iterator<Item = &Verdict> {
         let verdicts = self.verdicts.iter();
         verdicts.filter(|one| one.is_asked() && one.verdict == Held::NotTried)
@@ -278,14 +288,16 @@ impl Run {
 }
 
 impl Verdict {
-    /// An older release has asked for all that it could say something of.
+    /// Returns whether the guarantee is required. In the output of older releases, every guarantee
+    /// that held or was broken counts as required.
     fn is_asked(&self) -> bool {
         self.asked.unwrap_or(self.verdict != Held::NotTried)
     }
 }
 
 impl Held {
-    /// Broken if one is; held if there are any, and all held.
+    /// Combines several statuses: `Broken` if any is broken, `Held` if there is at least one and
+    /// all held, and `NotTried` otherwise.
     fn of_all(each: &[Self]) -> Self {
         if each.contains(&Self::Broken) {
             Self::Broken

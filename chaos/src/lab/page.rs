@@ -1,17 +1,18 @@
-//! The report as one HTML file: the page with the outcome in it.
+//! Renders the report as one self-contained HTML file, by embedding the outcome in a page template.
 
 use super::outcome::Outcome;
 
 const PAGE: &str = include_str!("page.html");
 
-/// Charts are those of the console.
+/// The report reuses the chart code of the web console.
 const CHART_SCRIPT: &str = include_str!("../../../node/src/console/page/chart.js");
 const CHART_STYLE: &str = include_str!("../../../node/src/console/page/chart.css");
 
-/// Where the outcome goes.
+/// The placeholder in the template that is replaced by the outcome.
 const PLACE: &str = "__DATA__";
 
-/// The page. The outcome is data in a script element, which only `<` could end.
+/// Renders the HTML report. The outcome is embedded as JSON in a script element, so `<`, the only
+/// character that could end the element, is escaped.
 pub(super) fn html(outcome: &Outcome) -> Result<String, serde_json::Error> {
     let data = serde_json::to_string(outcome)?.replace('<', "\\u003c");
     let page = PAGE.replacen("__CHART_STYLE__", CHART_STYLE, 1).replacen(

@@ -1,42 +1,43 @@
-//! What Meridian promises, as an experiment can hold it against a run.
+//! The guarantees of Meridian that an experiment can check.
 //!
-//! What it is not: the checkers. Each promise names those that find it broken.
+//! The checks themselves are in the `checkers` and `serializability` modules. This module maps each
+//! checker to the guarantee whose violations it detects.
 
 use meridian_core::catalog::Mode;
 
-/// One promise.
+/// A guarantee that an experiment can check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Promise {
-    /// Nothing acknowledged is lost.
+    /// No acknowledged write is lost.
     Durable,
     /// Reads return every conflicting version, and none that was replaced.
     Siblings,
-    /// Reads show the newest.
+    /// Reads return the latest acknowledged write.
     Linearizable,
     /// Transactions are strictly serializable.
     Serializable,
-    /// A session sees what it has seen and written.
+    /// A session's reads reflect its earlier reads and writes.
     Sessions,
-    /// Bounded reads are as fresh as they say.
+    /// Bounded-staleness reads are no older than their bound.
     Staleness,
-    /// A mirror shows one cut, whole.
+    /// A mirror serves one complete cut.
     Mirrors,
-    /// What is sent twice takes effect once.
+    /// A retried write takes effect only once.
     Once,
-    /// The zones that a receipt names hold the write.
+    /// Every zone that a receipt lists stores the write.
     Receipts,
-    /// What was deleted, or has expired, does not come back.
+    /// Deleted and expired values do not reappear.
     Deleted,
-    /// An altered keyspace, or a promoted mirror, has everything it should.
+    /// A keyspace has all the data that it should after a mode change or a mirror promotion.
     Moves,
-    /// All replicas are equal after healing.
+    /// All replicas converge after the faults end.
     Equal,
-    /// Everything goes on after healing.
+    /// The cluster resumes normal operation after the faults end.
     Recovers,
 }
 
 impl Promise {
-    /// All, in the order of reports.
+    /// All guarantees, in the order in which reports list them.
     pub const ALL: [Self; 13] = [
         Self::Durable,
         Self::Siblings,
@@ -53,7 +54,7 @@ impl Promise {
         Self::Recovers,
     ];
 
-    /// Its name in files and reports.
+    /// Returns the guarantee's name in experiment files and reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Durable => "durable",
@@ -72,7 +73,7 @@ impl Promise {
         }
     }
 
-    /// What it says of a keyspace in this mode.
+    /// Returns a sentence that states the guarantee for a keyspace in `mode`.
     pub const fn says(self, mode: Mode) -> &'static str {
         match (self, mode) {
             (Self::Durable, _) => "No acknowledged write is lost.",
@@ -114,7 +115,7 @@ impl Promise {
         }
     }
 
-    /// What is wrong where it is broken.
+    /// Returns a phrase that describes a violation of the guarantee.
     pub const fn broken(self) -> &'static str {
         match self {
             Self::Durable => "acknowledged writes were lost",
@@ -135,12 +136,12 @@ impl Promise {
         }
     }
 
-    /// The promise of this name.
+    /// Returns the guarantee with this name, if there is one.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|promise| promise.name() == name)
     }
 
-    /// What a keyspace in this mode promises.
+    /// Returns the guarantees that a keyspace in `mode` provides.
     pub fn of(mode: Mode) -> Vec<Self> {
         let all = Self::ALL.into_iter();
         all.filter(|promise| match promise {
@@ -160,7 +161,8 @@ impl Promise {
         .collect()
     }
 
-    /// The promise that a checker of the simulator has found broken.
+    /// Returns the guarantee that is broken when the simulator's checker `check` reports a
+    /// violation.
     pub fn broken_by(check: &str) -> Self {
         match check {
             "durability" | "damage" => Self::Durable,
@@ -175,7 +177,7 @@ impl Promise {
             "moves" | "promotion" | "fence" => Self::Moves,
             "convergence" | "divergence" | "apply" | "leaders" => Self::Equal,
             "liveness" | "open" | "panic" | "trace" => Self::Recovers,
-            // Anomalies of transactions have names of their own.
+            // A transaction anomaly is reported under the name of the anomaly.
             _ => Self::Serializable,
         }
     }

@@ -1,6 +1,8 @@
-//! The history that shows a promise broken, with the times of the report instead of those of the checkers.
+//! Formats the history that demonstrates a violation, converting the checkers' timestamps to the
+//! time scale of the report.
 
-/// Lines with every time in nanoseconds told in seconds from the beginning of the load.
+/// Returns `lines` with every timestamp in nanoseconds replaced by the seconds since the start of
+/// the load, at `begin_ns`.
 pub(super) fn proof<'a>(lines: impl Iterator<Item = &'a String>, begin_ns: u64) -> Vec<String> {
     lines.map(|line| told(line, begin_ns)).collect()
 }

@@ -1,4 +1,4 @@
-//! Single operations made into what a report shows of each zone over time.
+//! Aggregates individual operations into the time series that the report displays for each zone.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,16 @@ use super::outcome::{Gap, Kind, KindSeries, Outages, ZoneSeries};
 use super::tried::Tried;
 use crate::histories::samples::Sample;
 
-/// Charts have about so many steps.
+/// The approximate number of steps in a chart.
 const STEPS: u64 = 100;
 const STEP_MS_MIN: u64 = 100;
 
-/// How long a step is in a run of this length.
+/// Returns the duration of one step in a run of `length_ms`.
 pub(super) fn step_ms(length_ms: u64) -> u64 {
     (length_ms / STEPS).max(STEP_MS_MIN).next_multiple_of(100)
 }
 
-/// What each zone lived through; times are from `begin_ns` on.
+/// Builds the time series of each zone. Times are relative to `begin_ns`.
 pub(super) fn zones(
     names: &[String],
     operations: &[Tried],
@@ -58,7 +58,7 @@ pub(super) fn zones(
     names.iter().enumerate().map(of_zone).collect()
 }
 
-/// The longest outage of any of these kinds.
+/// Returns the longest outage of any of `kinds`.
 fn longest(outages: &[Outages], kinds: &[Kind]) -> Option<Gap> {
     let meant = outages.iter().filter(|one| kinds.contains(&one.of));
     let each = meant.filter_map(Outages::longest);
@@ -77,7 +77,8 @@ impl Span {
         ns.saturating_sub(self.begin_ns) / 1_000_000
     }
 
-    /// The step in which an operation ended; what ends before the load or after it belongs to none.
+    /// Returns the step in which an operation ended, or `None` if it ended before or after the
+    /// load.
     fn step(self, sample: &Sample) -> Option<usize> {
         if sample.return_ns < self.begin_ns {
             return None;
@@ -133,7 +134,7 @@ impl Span {
     }
 }
 
-/// With the digits that anybody reads.
+/// Converts nanoseconds to milliseconds, truncated to two decimal places for readability.
 fn milliseconds(ns: u64) -> f64 {
     let micros = u32::try_from(ns / 1_000).unwrap_or(u32::MAX);
     f64::from(micros / 10) / 100.0

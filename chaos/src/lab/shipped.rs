@@ -1,13 +1,13 @@
-//! The experiments that come with the program.
+//! The built-in experiments, which are compiled into `kv-chaos`.
 
-/// Name and text, by the name of the file.
+/// Expands a list of experiment names to an array of `(name, file contents)` pairs.
 macro_rules! experiments {
     ($($name:literal),* $(,)?) => {
         [$(($name, include_str!(concat!("../../experiments/", $name, ".toml")))),*]
     };
 }
 
-/// Name and text of each.
+/// The name and TOML definition of each built-in experiment.
 pub(super) const ALL: [(&str, &str); 19] = experiments![
     "zone-cut",
     "one-way",
@@ -30,7 +30,7 @@ pub(super) const ALL: [(&str, &str); 19] = experiments![
     "home-lost",
 ];
 
-/// The text of one.
+/// Returns the TOML definition of the built-in experiment `name`.
 pub(super) fn named(name: &str) -> Option<&'static str> {
     let found = ALL.iter().find(|(other, _)| *other == name);
     found.map(|(_, text)| *text)

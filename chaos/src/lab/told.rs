@@ -1,4 +1,4 @@
-//! An outcome in words, and as an exit code.
+//! Prints the outcome of an experiment and converts it to an exit code.
 #![expect(
     clippy::print_stderr,
     reason = "a command line tool tells what is amiss on standard error"
@@ -12,13 +12,14 @@ use std::process::ExitCode;
 use super::outcome::{Held, Outages, Outcome, Run, Verdict};
 use super::page;
 
-/// Of a proof, so many lines are shown; the report has them all.
+/// Maximum number of counterexample lines to print. The HTML report contains all of them.
 const PROOF_LINES_MAX: usize = 12;
 
-/// The exit code when nothing was broken, and something that is asked for was not tried.
+/// The exit code when no guarantee was broken, but a required one was not exercised.
 const NOT_TRIED: u8 = 3;
 
-/// Told before an experiment is made, not after it. What the file holds stays until there is a report.
+/// Checks that the report file is writable, so that an error appears before the experiment runs
+/// instead of after it. An existing file keeps its contents until the new report is written.
 pub(super) fn can_write(report: Option<&Path>) -> Result<(), String> {
     let Some(path) = report else { return Ok(()) };
     let opened = OpenOptions::new().create(true).append(true).open(path);
@@ -26,7 +27,8 @@ pub(super) fn can_write(report: Option<&Path>) -> Result<(), String> {
     opened.map_err(|error| format!("cannot write the report {}: {error}", path.display()))
 }
 
-/// Prints an outcome, and gives the exit code that says the same.
+/// Prints an outcome, writes the HTML report if a path is given, and returns the exit code for the
+/// verdict.
 pub(super) fn tell(
     outcome: &Outcome,
     report: Option<&Path>,
@@ -52,7 +54,8 @@ pub(super) fn tell(
     })
 }
 
-/// Whoever reads the first lines only, as `head` does, has what they want.
+/// Prints `text` to standard output. A broken pipe is not an error, because a reader such as `head`
+/// may want only the first lines.
 fn print(text: &str) -> Result<(), String> {
     match writeln!(std::io::stdout(), "{text}") {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.to_string()),
@@ -60,7 +63,8 @@ fn print(text: &str) -> Result<(), String> {
     }
 }
 
-/// The lines for people: a sentence for each keyspace, a broken promise first; then everything.
+/// Formats the human-readable report: a summary sentence for each keyspace, with broken guarantees
+/// first, followed by the details.
 fn text(outcome: &Outcome) -> Vec<String> {
     let (broken, others): (Vec<_>, Vec<_>) = outcome
         .runs
@@ -77,7 +81,7 @@ fn text(outcome: &Outcome) -> Vec<String> {
     lines
 }
 
-/// What is missing, and what would be right.
+/// Prints the required guarantees that the run did not exercise, and how to fix the experiment.
 fn say_untried(run: &Run) {
     let missing: Vec<&str> = run.untried().map(|one| one.promise.as_str()).collect();
     if !missing.is_empty() {
@@ -119,7 +123,7 @@ fn verdict(verdict: &Verdict) -> Vec<String> {
     std::iter::once(first).chain(below).collect()
 }
 
-/// The longest one.
+/// Formats the longest of `outages`, or returns `None` if there was no outage.
 fn outage(outages: &Outages) -> Option<String> {
     let longest = outages.longest()?;
     let [lasted, from] = [longest.ms(), longest.from_ms].map(|ms| {

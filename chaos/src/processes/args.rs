@@ -1,4 +1,4 @@
-//! What `kv-chaos local` is asked to do, and the line that asks for the same again.
+//! The command-line arguments of `kv-chaos local`.
 
 use std::path::PathBuf;
 
@@ -43,7 +43,7 @@ pub struct LocalArgs {
 }
 
 impl LocalArgs {
-    /// The line that repeats the run.
+    /// Returns the command line that repeats this run.
     pub fn line(&self) -> String {
         let Self {
             seed,

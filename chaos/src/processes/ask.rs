@@ -1,4 +1,5 @@
-//! One request to one node, told by how long it took: no retries, no other node.
+//! Sends single requests to one node and measures their latency. A request is never retried or sent
+//! to another node.
 
 use std::time::{Duration, Instant};
 
@@ -9,10 +10,10 @@ use wire::kv_client::KvClient;
 
 use super::table::ms;
 
-/// What a request comes to.
+/// The latency and the result of one request.
 pub(super) type Told<T> = (Duration, Result<T, Error>);
 
-/// What became of a request, and how fast.
+/// Formats the outcome and the latency of a request.
 pub(super) fn told<T>((time, answer): &Told<T>) -> String {
     match answer {
         Ok(_) => format!("succeeded in {}", ms(*time)),
@@ -20,7 +21,7 @@ pub(super) fn told<T>((time, answer): &Told<T>) -> String {
     }
 }
 
-/// A node, for the clients of its zone.
+/// A connection to one node, which sends timed requests as a client in the node's zone would.
 #[derive(Clone, Debug)]
 pub(super) struct Asker {
     client: KvClient<Channel>,
@@ -83,7 +84,7 @@ impl Asker {
     }
 }
 
-/// A level without numbers.
+/// Builds a read level of a kind that has no numeric parameter.
 pub(super) fn level(kind: wire::read_level::Kind) -> wire::ReadLevel {
     wire::ReadLevel {
         kind: kind.into(),

@@ -1,4 +1,5 @@
-//! What zones have and others have not yet said to have received, as the zones tell it.
+//! Polls the replication backlog that the zones report: the writes that one zone has and another
+//! zone has not yet acknowledged.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -8,10 +9,12 @@ use meridian_client::proto::admin::v1 as admin;
 
 use super::zones::Zones;
 
-/// Between two questions. Each asks every shard of every zone, so an experiment that compares two times asks as often in both.
+/// The interval between two polls. Each poll queries every shard of every zone, so an experiment
+/// that compares two phases must poll at the same rate in both.
 pub(super) const POLL: Duration = Duration::from_millis(200);
 
-/// Effects of the keyspace `default` that some zone lacks, over all pairs; `None` when a zone did not answer.
+/// Returns the number of effects in the keyspace `default` that some zone is missing, summed over
+/// all pairs of zones. Returns `None` if a zone did not respond.
 pub(super) async fn entries(zones: &Zones) -> Option<u64> {
     let request = admin::LagRequest {
         keyspace: DEFAULT_KEYSPACE.to_owned(),
@@ -28,7 +31,7 @@ pub(super) async fn entries(zones: &Zones) -> Option<u64> {
     Some(entries)
 }
 
-/// Waits until there are at most so many; how long that took.
+/// Waits until the backlog has at most `limit` entries, and returns how long that took.
 pub(super) async fn shrinks_to(
     zones: &Zones,
     most: u64,
@@ -50,12 +53,13 @@ pub(super) async fn shrinks_to(
     }
 }
 
-/// Waits until there is none.
+/// Waits until the backlog is empty, and returns how long that took.
 pub(super) async fn drained(zones: &Zones, within: Duration) -> Result<Duration, String> {
     shrinks_to(zones, 0, within).await
 }
 
-/// Whether all zones hold the same, once nothing is left; what they hold when not.
+/// Waits until all zones have the same digest. Call this after the backlog has drained. On timeout,
+/// the error lists the digests.
 pub(super) async fn converged(zones: &Zones, within: Duration) -> Result<(), String> {
     let until = Instant::now() + within;
     loop {

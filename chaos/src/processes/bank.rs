@@ -1,7 +1,10 @@
-//! `kv-chaos bank`: money moves on a cluster of real processes, one of which is killed again and again.
+//! `kv-chaos bank`: runs the bank workload of the `workloads` module on a cluster of real
+//! processes, and repeatedly kills one of the nodes.
 //!
-//! The promises: every read of all accounts shows the same total; every acknowledged transfer has its receipt at the end, and
-//! the balances are what the receipts make of them. What clients do is `drive`'s bank; here nodes die under it.
+//! The experiment checks these guarantees:
+//! * Every read of all accounts returns the same total.
+//! * Every acknowledged transfer has its receipt at the end.
+//! * The final balances equal those computed from the receipts.
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool reports on standard output"
@@ -28,9 +31,9 @@ use crate::histories::{journal, money};
 use crate::serial::Anomaly;
 use crate::serial::finding::Finding;
 
-/// Deadline of a client's call: longer than a zone needs for another leader.
+/// The timeout of a client call. It is longer than a zone needs to elect a new leader.
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
-/// A killed node stays down between these times, in milliseconds.
+/// The range of times for which a killed node stays down, in milliseconds.
 const DOWN_MS: std::ops::RangeInclusive<u64> = 1000..=2000;
 
 /// Moves money on a cluster of real processes while nodes are killed, and counts it.
@@ -84,7 +87,8 @@ impl BankArgs {
     }
 }
 
-/// Runs the experiment: 0 every promise held, 1 one was broken, 2 it could not be made.
+/// Runs the experiment. The exit code is 0 if all guarantees held, 1 if one was violated, and 2 if
+/// the experiment could not be run.
 pub fn main(args: &BankArgs) -> ExitCode {
     println!("seed {}", args.seed);
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -109,7 +113,7 @@ pub fn main(args: &BankArgs) -> ExitCode {
 async fn experiment(args: &BankArgs) -> Result<Judgement, String> {
     let folder = tempfile::Builder::new().prefix("kv-chaos-bank-").tempdir();
     let folder = folder.map_err(|error| error.to_string())?;
-    // Whoever ends the experiment early leaves no process behind.
+    // Handle signals, so that an interrupted experiment leaves no process behind.
     let mut ends = Ends::new().map_err(|error| error.to_string())?;
     tokio::select! {
         outcome = experiment_in(args, folder.path()) => outcome,
@@ -159,7 +163,8 @@ async fn start(args: &BankArgs, folder: &Path) -> Result<Cluster, String> {
     Ok(cluster)
 }
 
-/// Kills and restarts until the time is over. `Err` is a finding: a node that ended by itself, or did not start again.
+/// Kills and restarts random nodes until the experiment's time is over. `Err` is a violation: a
+/// node exited unexpectedly or failed to restart.
 async fn disturb(args: &BankArgs, cluster: &mut Cluster, session: &Session) -> Result<(), String> {
     let until = Instant::now() + args.time();
     let every = Duration::from_secs(args.kill_every.max(1));

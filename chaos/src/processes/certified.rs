@@ -1,4 +1,5 @@
-//! A cluster that speaks TLS: its CA, and a certificate for each node and for the experiment.
+//! TLS setup for a test cluster: creates a CA, a certificate for each node, and an operator
+//! certificate for the experiment.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -8,15 +9,15 @@ use meridian_tls::{Identity, Role, TlsError};
 
 use super::plan::{CLUSTER, Plan};
 
-/// Longer than any experiment.
+/// The validity period of the certificates. It is longer than any experiment.
 const LASTS: Duration = Duration::from_hours(24);
 
-/// Where the files of a cluster with certificates lie.
+/// The paths of the files that a cluster with TLS needs.
 #[derive(Clone, Debug)]
 pub(super) struct Certified {
-    /// The nodes' configuration.
+    /// The node configuration file, which requires TLS.
     pub(super) config: PathBuf,
-    /// Whoever experiments.
+    /// The operator certificate that the experiment's clients use.
     pub(super) operator: PathBuf,
 }
 

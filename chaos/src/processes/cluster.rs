@@ -1,6 +1,7 @@
-//! A cluster of real `kv-node` processes in a folder of its own.
+//! A cluster of real `kv-node` processes that keeps its files in its own directory.
 //!
-//! Also used by the load generator. What it is not: it injects no faults but death; it knows nothing of data.
+//! The load generator `kv-bench` also uses this module. It only starts, pauses and kills processes,
+//! and knows nothing about the data. `three_zones` adds network faults.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,28 +16,30 @@ use super::process::{Places, Process};
 const READY_TIME_MAX: Duration = Duration::from_mins(1);
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(20);
-/// Enough keys that each of 8 shards has one, but for once in a hundred thousand times.
+/// The number of keys that the readiness probe reads. With this many, each of 8 shards has a key
+/// except in about one case in 100,000.
 const PROBE_KEYS: u32 = 100;
 
-/// What is to be started, and where.
+/// The parameters for creating a cluster.
 #[derive(Clone, Debug)]
 pub struct Setting {
-    /// Zones and nodes.
+    /// The number of zones, and of nodes per zone.
     pub shape: Shape,
-    /// The program; `KV_NODE_BIN`, or `kv-node` beside the running program, when absent.
+    /// The path of the node binary. `None` selects `KV_NODE_BIN`, or else `kv-node` in the
+    /// directory of the running program.
     pub program: Option<PathBuf>,
-    /// Everything of the cluster lies below it.
+    /// The directory that contains all files of the cluster.
     pub folder: PathBuf,
-    /// Core threads of each node.
+    /// The number of core threads per node.
     pub core_threads: u32,
-    /// Where the search for free addresses begins.
+    /// The loopback subnet at which the search for free addresses starts.
     pub first_subnet: u8,
 }
 
-/// A cluster. Its processes end with it.
+/// A cluster of node processes. Dropping it kills the processes.
 #[derive(Debug)]
 pub struct Cluster {
-    /// Its zones, nodes and addresses.
+    /// The zones, nodes and addresses of the cluster.
     pub plan: Plan,
     program: PathBuf,
     folder: PathBuf,
@@ -49,7 +52,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Writes the cluster file; nothing is started yet.
+    /// Writes the cluster file and creates the data directories. No node is started yet.
     pub fn create(setting: &Setting) -> Result<Self, String> {
         let plan = Plan::free(setting.shape, setting.first_subnet)
             .ok_or("cannot start the test cluster: no loopback subnet in 127.78.0.0/16 is free")?;
@@ -71,20 +74,20 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts nodes so that their links may be disturbed.
+    /// Makes the nodes start with network fault injection enabled.
     #[must_use]
     pub const fn allow_faults(mut self) -> Self {
         self.faults = true;
         self
     }
 
-    /// Starts nodes that speak TLS alone.
+    /// Makes the nodes start with TLS required, and creates their certificates.
     pub fn by_tls(self) -> Result<Self, String> {
         let certified = Some(Certified::make(&self.folder, self.plan)?);
         Ok(Self { certified, ..self })
     }
 
-    /// Starts nodes that serve `keyspace` to Redis clients as database 0, without TLS.
+    /// Makes the nodes serve `keyspace` to Redis clients as database 0, without TLS.
     pub fn with_redis(self, keyspace: &str) -> Result<Self, String> {
         let path = self.folder.join("redis.toml");
         let config = format!("redis_databases = [{keyspace:?}]\n");
@@ -99,7 +102,7 @@ impl Cluster {
         self.folder.join("cluster.toml")
     }
 
-    /// The data directory of a node.
+    /// Returns the data directory of a node.
     pub fn data(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }
@@ -119,12 +122,12 @@ impl Cluster {
         }
     }
 
-    /// The log of a node.
+    /// Returns the path of a node's log file.
     pub fn log(&self, name: &str) -> PathBuf {
         self.folder.join(format!("{name}.log"))
     }
 
-    /// Starts every node, and waits until every zone serves.
+    /// Starts all nodes, and waits until every zone serves requests.
     pub async fn start_all(&mut self) -> Result<(), String> {
         for node in self.plan.nodes() {
             self.spawn(&node)?;
@@ -162,7 +165,8 @@ impl Cluster {
         self.wait_ready(node).await
     }
 
-    /// Starts nodes that may need one another, and waits until all are ready.
+    /// Starts several nodes, and then waits until all are ready. Use this for nodes that may need
+    /// each other to become ready.
     pub async fn start_several(&mut self, nodes: &[Node]) -> Result<(), String> {
         for node in nodes {
             self.spawn(node)?;
@@ -173,14 +177,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets a node stand still, or go on.
+    /// Pauses a node with SIGSTOP (`paused` is `true`), or resumes it with SIGCONT.
     pub fn pause(&self, name: &str, still: bool) -> Result<(), String> {
         let process = self.processes.get(name);
         let process = process.ok_or_else(|| format!("node {name} is not running"))?;
         process.pause(still).map_err(|error| error.to_string())
     }
 
-    /// Ends a node without warning.
+    /// Kills a node with SIGKILL.
     pub fn kill(&mut self, name: &str) -> Result<(), String> {
         let Some(mut process) = self.processes.remove(name) else {
             return Err(format!("node {name} is not running"));
@@ -191,7 +195,7 @@ impl Cluster {
         process.kill().map_err(|error| error.to_string())
     }
 
-    /// Names of nodes that ended by themselves.
+    /// Returns the names of the nodes that have exited without being killed.
     pub fn ended(&mut self) -> Vec<String> {
         let ended = self
             .processes
@@ -200,12 +204,12 @@ impl Cluster {
         ended.collect()
     }
 
-    /// Process ids, by node.
+    /// Returns the process ids of the nodes, ordered by node name.
     pub fn pids(&self) -> Vec<u32> {
         self.processes.values().map(Process::pid).collect()
     }
 
-    /// A client of one zone, which never asks another.
+    /// Connects a client that sends requests only to the nodes of `zone`.
     pub async fn client(
         &self,
         zone: &str,
@@ -214,7 +218,7 @@ impl Cluster {
         self.builder(zone).timeout(timeout).connect().await
     }
 
-    /// A client of a zone, before it is connected.
+    /// Returns a builder for a client that sends requests only to the nodes of `zone`.
     pub fn builder(&self, zone: &str) -> ClientBuilder {
         let nodes = self.plan.nodes().into_iter();
         let of_zone = nodes.filter(|node| node.zone == zone);
@@ -253,7 +257,8 @@ impl Cluster {
     }
 }
 
-/// The program asked for, `KV_NODE_BIN`, or `kv-node` beside this program.
+/// Returns the path of the node binary: `explicit` if given, else `KV_NODE_BIN`, else `kv-node` in
+/// this program's directory.
 fn find_program(asked: Option<&Path>) -> Result<PathBuf, String> {
     if let Some(program) = asked {
         return Ok(program.to_owned());

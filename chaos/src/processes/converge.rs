@@ -1,4 +1,5 @@
-//! What zones hold once nothing disturbs them: the same everywhere, and what their writers were told.
+//! The checks that run after faults have stopped: all zones must have the same data, and that data
+//! must agree with the responses that the writers received.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -12,10 +13,11 @@ use super::workload::held;
 
 const CONVERGED_TIME_MAX: Duration = Duration::from_mins(2);
 const POLL: Duration = Duration::from_millis(100);
-/// Keys read in one go.
+/// The number of keys in one batch read.
 const READ_CHUNK: usize = 512;
 
-/// Waits until no zone has anything left for another and all hold the same; gives the number of keys.
+/// Waits until the replication backlog is empty and all zones have the same digest. Returns the
+/// number of keys.
 pub(crate) async fn converged(admin: &Admin, keyspace: &str) -> Result<u64, String> {
     let until = Instant::now() + CONVERGED_TIME_MAX;
     loop {
@@ -39,7 +41,8 @@ pub(crate) async fn converged(admin: &Admin, keyspace: &str) -> Result<u64, Stri
     }
 }
 
-/// `None` when a zone did not answer.
+/// Returns the number of log entries that are not yet replicated, over all pairs of zones, or
+/// `None` if a zone did not respond.
 async fn unshipped(admin: &Admin, keyspace: &str) -> Option<u64> {
     let request = wire::LagRequest {
         keyspace: keyspace.to_owned(),
@@ -55,7 +58,8 @@ async fn unshipped(admin: &Admin, keyspace: &str) -> Option<u64> {
     Some(entries)
 }
 
-/// Digest and number of keys, once when all zones hold the same. `None` when a zone did not answer.
+/// Returns the distinct pairs of digest and key count that the zones report, or `None` if a zone
+/// did not respond. There is exactly one pair if all zones have the same data.
 async fn digests(admin: &Admin, keyspace: &str) -> Option<BTreeSet<(String, u64)>> {
     let request = wire::DigestRequest {
         keyspace: keyspace.to_owned(),
@@ -72,7 +76,7 @@ async fn digests(admin: &Admin, keyspace: &str) -> Option<BTreeSet<(String, u64)
     Some(digests)
 }
 
-/// What is wrong with what a zone holds.
+/// Reads every key of `ledger` in one zone, and returns the violations.
 pub(crate) async fn check_zone(
     zone: &str,
     client: &Client,

@@ -1,8 +1,9 @@
-//! Requests to end: what was started is ended in order, by dropping it.
+//! Handles SIGINT and SIGTERM, so that an interrupted experiment can shut down cleanly by dropping
+//! everything that it started.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Interrupts and terminations, from when it is made.
+/// Receives the SIGINT and SIGTERM signals that arrive after its creation.
 #[derive(Debug)]
 pub struct Ends {
     interrupt: Signal,
@@ -10,7 +11,7 @@ pub struct Ends {
 }
 
 impl Ends {
-    /// Takes the signals over; within a runtime.
+    /// Installs the signal handlers. Must be called inside a Tokio runtime.
     pub fn new() -> std::io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
@@ -18,7 +19,7 @@ impl Ends {
         })
     }
 
-    /// Waits for one.
+    /// Waits for either signal.
     pub async fn any(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}

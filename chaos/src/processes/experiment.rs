@@ -1,10 +1,15 @@
-//! How an experiment that measures begins and ends: a runtime, a folder, a bound on its time, and one line to paste when
-//! something did not hold.
+//! The harness for experiments that take measurements. It provides a runtime, a temporary directory
+//! and a time limit. On failure it prints one line with the command that reproduces the run.
 //!
-//! Two things may be wrong: a promise was *broken* (something is lost, mixed, or answered that must not be), or a bar was
-//! *missed* (something took longer than is wanted). Both make exit code 1; a report as JSON tells them apart.
+//! There are two kinds of failure:
+//! * A guarantee is *broken*: data is lost or inconsistent, or a request succeeded that must not
+//!   succeed.
+//! * A target is *missed*: something took longer than it should.
 //!
-//! Invariant: whatever ends it, processes and folders of the experiment are gone before the exit code is.
+//! Both result in exit code 1. The JSON report lists them separately.
+//!
+//! Invariant: however the experiment ends, its processes and directories are removed before the
+//! exit code is returned.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -20,20 +25,20 @@ use serde::Serialize;
 use super::ends::Ends;
 use crate::sim::run::commit;
 
-/// Of what is wrong, so many lines are shown.
+/// The maximum number of failures of each kind that are printed.
 const SHOWN_MAX: usize = 20;
 
-/// What was found to be wrong.
+/// The failures that an experiment found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Wrong {
-    /// Promises that did not hold.
+    /// One message for each violated guarantee.
     pub(super) broken: Vec<String>,
-    /// Bars that were not reached.
+    /// One message for each missed target.
     pub(super) missed: Vec<String>,
 }
 
 impl Wrong {
-    /// Notes a bar that was not reached.
+    /// Records a missed target with the text from `message`, unless `reached` is `true`.
     pub(super) fn expect(&mut self, reached: bool, otherwise: impl FnOnce() -> String) {
         if !reached {
             self.missed.push(otherwise());
@@ -41,32 +46,36 @@ impl Wrong {
     }
 }
 
-/// One experiment.
+/// The settings for running one experiment.
 pub(super) struct Experiment {
-    /// Its name on the command line.
+    /// The name of the experiment's subcommand.
     pub(super) name: &'static str,
-    /// The command that makes it again; a seed stands in it where there is one.
+    /// The command that reproduces the run, including the seed if the experiment has one.
     pub(super) command: String,
-    /// It is given up after this.
+    /// The time after which the experiment is aborted.
     pub(super) time_max: Duration,
-    /// Print the report as one JSON object.
+    /// Whether to print the report as one JSON object.
     pub(super) json: bool,
 }
 
-/// A report that can be printed, and what is wrong with it.
+/// The result of an experiment, which can be printed as text or as JSON.
 pub(super) trait Findings: Serialize {
-    /// What is wrong.
+    /// Returns the violated guarantees and the missed targets.
     fn wrong(&self) -> &Wrong;
-    /// Prints it for people.
+    /// Prints the report as human-readable text.
     fn show(&self);
 }
 
-/// How much sooner than a node's threads the one that asks gets a processor.
+/// The adjustment to the client thread's nice value, which gives it a higher CPU priority than the
+/// threads of the nodes.
 const NICER: i32 = -10;
 
-/// Lets this thread go before those of the nodes. Clients have processors of their own elsewhere; where they share them with the nodes, a
-/// latency tells besides how long its clock waited for one. To be called once the nodes run, as those started later would go first
-/// as well. Where it is not permitted, latencies are longer.
+/// Raises the CPU priority of the current thread above that of the nodes.
+///
+/// In production, clients have their own CPUs. Here they share the CPUs with the nodes, so a
+/// measured latency also includes the time for which the measuring thread waited for a CPU. Call
+/// this after the nodes have started, because nodes that start later inherit the priority. If the
+/// process is not permitted to raise its priority, measured latencies are higher.
 pub(super) fn go_first() {
     if let Err(error) = rustix::process::nice(NICER) {
         eprintln!(
@@ -76,12 +85,14 @@ pub(super) fn go_first() {
 }
 
 impl Experiment {
-    /// Runs it: 0 everything held, 1 something did not, 2 it could not be made.
+    /// Runs `measure` in a temporary directory and prints its report. The exit code is 0 without
+    /// failures, 1 with failures, and 2 if the experiment could not be run.
     pub(super) fn run<R: Findings>(
         &self,
         make: impl AsyncFnOnce(&Path) -> Result<R, String>,
     ) -> ExitCode {
-        // One thread: what the clients cost is small and even, and counting needs no locks.
+        // A single thread keeps the clients' CPU cost low and steady, and their counters need no
+        // locks.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
@@ -133,7 +144,8 @@ impl Experiment {
         })
     }
 
-    /// What to print, the line to paste last; nothing when nothing is wrong.
+    /// Returns the lines that describe `failures`, or no lines if there are none. The last line has
+    /// the command that reproduces the run.
     fn lines(&self, wrong: &Wrong) -> Vec<String> {
         let Wrong { broken, missed } = wrong;
         if broken.is_empty() && missed.is_empty() {

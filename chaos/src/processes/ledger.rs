@@ -1,86 +1,91 @@
-//! What every writer was told, and whether a zone holds what that promises.
+//! Records the outcome of every write, and checks that the data in a zone is consistent with those
+//! outcomes.
 //!
-//! Every write of the experiment carries a context, so it is known exactly which values it replaces. That makes the
-//! promise checkable without knowing anything of the order in which writes took effect:
-//! * an acknowledged write is readable, with the dot it was acknowledged under, or replaced by a write that took effect;
-//! * a write took effect if it was acknowledged, or if anybody has read it;
-//! * nothing is readable that an acknowledged write has replaced, that was surely refused, or that nobody wrote.
+//! Every write of the experiment carries a causal context, so the values that it replaces are known
+//! exactly. The guarantee can therefore be checked without knowing the order in which the writes
+//! took effect:
+//! * An acknowledged write is either readable, with the dot from its acknowledgment, or replaced by
+//!   a write that took effect.
+//! * A write took effect if it was acknowledged, or if any client has read its value.
+//! * A value is not readable if an acknowledged write replaced it, if its write was definitely
+//!   rejected, or if no client wrote it.
 //!
-//! Pure: what zones hold comes in.
+//! This module does no I/O. The caller passes in the data that it read from a zone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the writer was told.
+/// The outcome of a write, as reported to the writer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Told {
-    /// It stands, under this dot.
+    /// The write took effect, with this dot.
     Acknowledged(String),
-    /// It may stand.
+    /// The write may or may not have taken effect.
     Unknown,
-    /// It surely does not.
+    /// The write definitely had no effect.
     Refused,
 }
 
-/// One write.
+/// One write and its outcome.
 #[derive(Clone, Debug)]
 pub struct Attempt {
-    /// The key.
+    /// The key that was written.
     pub key: String,
-    /// Unique among all writes of the experiment.
+    /// The value that was written. It is unique among all writes of the experiment.
     pub value: String,
-    /// Values that its context covers.
+    /// The values that the write's context covers.
     pub replaces: Vec<String>,
-    /// What the writer was told.
+    /// The outcome that the writer received.
     pub told: Told,
-    /// When it asked, and when it was told, on the clock of its session, if it has one.
+    /// The times of the request and of the response on the clock of the writer's session, or `None`
+    /// if the writer has no session.
     pub times_ns: Option<(u64, u64)>,
 }
 
-/// One sibling that a zone holds.
+/// One sibling that was read from a zone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// Its value.
+    /// The value of the sibling.
     pub value: String,
-    /// Its dot.
+    /// The dot of the sibling.
     pub dot: String,
 }
 
-/// All writes to one key.
+/// All writes to one key, by value.
 #[derive(Debug, Default)]
 struct KeyRecord {
     writes: BTreeMap<String, Attempt>,
 }
 
-/// All writes.
+/// All writes of an experiment with their outcomes, by key.
 #[derive(Debug, Default)]
 pub struct Ledger {
     keys: BTreeMap<String, KeyRecord>,
 }
 
-/// How many writes were told what.
+/// The number of writes, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Acknowledged.
+    /// Writes that were acknowledged.
     pub acknowledged: usize,
-    /// With unknown outcome.
+    /// Writes with an unknown outcome.
     pub unknown: usize,
-    /// Surely without effect.
+    /// Writes that definitely had no effect.
     pub refused: usize,
 }
 
 impl Ledger {
-    /// Notes a write.
+    /// Records a write and its outcome.
     pub fn note(&mut self, attempt: Attempt) {
         let record = self.keys.entry(attempt.key.clone()).or_default();
         record.writes.insert(attempt.value.clone(), attempt);
     }
 
-    /// The keys written.
+    /// Returns the keys of all recorded writes.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         self.keys.keys().map(String::as_str)
     }
 
-    /// How many writes were told what.
+    /// Returns the number of writes, by outcome.
     pub fn totals(&self) -> Totals {
         let mut totals = Totals::default();
         for attempt in self.keys.values().flat_map(|record| record.writes.values()) {
@@ -93,7 +98,8 @@ impl Ledger {
         totals
     }
 
-    /// How many writes were acknowledged of those that were asked for and told at such times.
+    /// Counts the acknowledged writes for whose request time and response time `covers` returns
+    /// `true`.
     pub fn acknowledged_when(&self, covers: impl Fn(u64, u64) -> bool) -> usize {
         let writes = self.keys.values().flat_map(|record| record.writes.values());
         let counts = writes.filter(|attempt| {
@@ -106,7 +112,7 @@ impl Ledger {
         counts.count()
     }
 
-    /// What is wrong with what a zone holds of a key.
+    /// Checks the siblings that a zone returned for `key`, and returns the violations.
     pub fn check(&self, key: &str, held: &[Held]) -> Vec<String> {
         let Some(record) = self.keys.get(key) else {
             return vec![format!("{key}: the key exists, but no client wrote it")];
@@ -121,12 +127,14 @@ impl Ledger {
 }
 
 impl KeyRecord {
-    /// Whether a write certainly took effect.
+    /// Returns whether a write definitely took effect: it was acknowledged, or its value is in
+    /// `observed`.
     fn took_effect(attempt: &Attempt, read: &BTreeSet<&str>) -> bool {
         matches!(attempt.told, Told::Acknowledged(_)) || read.contains(attempt.value.as_str())
     }
 
-    /// Values that somebody has read, during the experiment or now.
+    /// Returns the values that a client has read, during the experiment or in the final read
+    /// (`siblings`).
     fn read<'a>(&'a self, held: &'a [Held]) -> BTreeSet<&'a str> {
         let earlier = self
             .writes
@@ -137,7 +145,7 @@ impl KeyRecord {
             .collect()
     }
 
-    /// Values replaced by writes that took effect.
+    /// Returns the values that were replaced by writes that took effect.
     fn replaced<'a>(&'a self, read: &BTreeSet<&str>) -> BTreeSet<&'a str> {
         let effective = self
             .writes
@@ -205,7 +213,7 @@ mod tests {
         Told::Acknowledged(format!("dot-{value}"))
     }
 
-    /// What is wrong when these writes were made and this is held.
+    /// Returns the violations for a key that has the values `stored` after `writes`.
     fn check(writes: &[(&str, &[&str], Told)], held: &[&str]) -> String {
         let mut ledger = Ledger::default();
         for (value, replaces, told) in writes {

@@ -1,22 +1,27 @@
-//! Experiments on real processes: `kv-node` killed without warning, again and again, under load.
+//! Experiments on real `kv-node` processes.
 //!
-//! What it is for: the simulator runs the core on a simulated disk; here the whole program runs on RocksDB, and with
-//! `--lossy` on a file system that forgets what was not synced. What it is not: repeatable to the byte; the seed decides
-//! which node is killed when, the machine decides the rest.
+//! The basic experiment, `kv-chaos local`, repeatedly kills nodes with SIGKILL under load. The
+//! simulator runs only the core, on a simulated disk. This experiment runs the complete server on
+//! RocksDB, and with `--lossy` on a file system that discards data that was not fsynced. Runs are
+//! not exactly reproducible: the seed determines which node is killed and when, but everything else
+//! depends on the machine.
 //!
-//! Invariants checked, after everything has converged: those of `ledger`, in every zone; equal digests in all zones; no
-//! node ended by itself, failed to start again, or panicked.
+//! After the zones have converged, the experiment checks that:
+//! * the invariants of `acked_writes` hold in every zone;
+//! * all zones have equal digests;
+//! * no node exited unexpectedly, failed to restart, or panicked.
 //!
-//! `bank` and `watch` are other experiments on the same processes: transactions that move money while nodes are killed, and the
-//! exact sequence shown to a watcher.
+//! Start with `acked_writes` (the guarantee), `workload` (the writers), `run` (the sequence of
+//! steps) and `lossy_fs` (the disk).
 //!
-//! `redis` checks that commands of the Redis protocol take effect at most once under kills and partitions.
-//!
-//! `modes` measures what each mode of a keyspace promises, with slow links and a zone cut off and lost.
-//!
-//! `cache`, `lag`, `drain`, `leader` and `mirrors` measure single promises on three zones that are far apart.
-//!
-//! Read `ledger` (the promise), `workload` (the writers), `run` (the order of events), `lossy` (the disk).
+//! The other experiments use the same kind of cluster:
+//! * `bank` runs transactions that transfer money while nodes are killed.
+//! * `watch` checks the exact sequence of changes that a watcher receives.
+//! * `redis` checks that Redis commands take effect at most once under kills and partitions.
+//! * `modes` measures the guarantees of each replication mode, with slow links and a zone that is
+//!   partitioned and then lost.
+//! * `cache`, `lag`, `catch_up`, `failover` and `mirrors` each measure one guarantee, on three
+//!   zones with network delays between them.
 
 mod args;
 mod ask;

@@ -1,16 +1,16 @@
-//! A figure of an experiment that is made several times: its median decides.
+//! Summarizes a measurement over several runs of an experiment by its median.
 //!
-//! One machine carries nodes, clients and disks, and its speed changes from minute to minute: one run says as much of it as of
-//! the store.
+//! The nodes, clients and disks share one machine, whose speed changes from minute to minute. A
+//! single run therefore measures the machine as much as the store.
 
 use serde::Serialize;
 
-/// Of each run, and the median.
+/// The value of one measurement in each run, and the median of those values.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Over {
-    /// The upper one of two in the middle.
+    /// The median. For an even number of runs, it is the larger of the two middle values.
     pub(super) median: f64,
-    /// In the order of the runs.
+    /// The value of each run, in the order of the runs.
     pub(super) runs: Vec<f64>,
 }
 
@@ -22,7 +22,7 @@ impl Over {
         Self { median, runs }
     }
 
-    /// The median, and the runs in brackets.
+    /// Formats the median, followed by the values of all runs in parentheses.
     pub(super) fn told(&self, decimals: usize, unit: &str) -> String {
         let runs = self.runs.iter().map(|run| format!("{run:.decimals$}"));
         let runs = runs.collect::<Vec<_>>().join(", ");

@@ -1,27 +1,30 @@
-//! Which zones, nodes and addresses a cluster of real processes has, and its cluster file.
+//! The zones, nodes and addresses of a cluster of real processes, and the cluster file that
+//! describes them.
 //!
-//! A cluster takes a /24 of its own inside 127.78.0.0/16, proven free by binding every address of it at once.
+//! Each cluster uses its own /24 subnet inside 127.78.0.0/16. A subnet is considered free if all of
+//! the cluster's addresses in it can be bound at the same time.
 
 use std::fmt;
 use std::net::TcpListener;
 use std::str::FromStr;
 
-/// The name of every cluster.
+/// The name of every test cluster.
 pub(super) const CLUSTER: &str = "experiment";
 
 const CLIENT_PORT: u16 = 7400;
 const PEER_PORT: u16 = 7401;
 const REDIS_PORT: u16 = 7403;
 const METRICS_PORT: u16 = 7402;
-/// Zones and nodes per zone at most; a host number is ten times the zone and the node.
+/// The maximum number of zones, and of nodes per zone. The last byte of a node's IP address is
+/// `10 * zone + node`.
 const SIDE_MAX: u8 = 9;
 
-/// How many zones, and nodes in each.
+/// The size of a cluster, written as `ZONESxNODES`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
-    /// Zones.
+    /// The number of zones.
     pub zones: u8,
-    /// Nodes of each zone.
+    /// The number of nodes in each zone.
     pub nodes_per_zone: u8,
 }
 
@@ -50,24 +53,25 @@ impl fmt::Display for Shape {
     }
 }
 
-/// One node of a plan.
+/// One node of a cluster's topology.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its name.
+    /// The name of the node.
     pub name: String,
-    /// The zone it stands in.
+    /// The name of the node's zone.
     pub zone: String,
     id: u8,
     host: String,
 }
 
 impl Node {
-    /// Where clients reach it.
+    /// Returns the address to which clients connect.
     pub fn addr(&self) -> String {
         format!("{}:{CLIENT_PORT}", self.host)
     }
 
-    /// Where Redis clients reach it, if the cluster was started for them.
+    /// Returns the address to which Redis clients connect, if the cluster was started with Redis
+    /// support.
     pub fn redis_addr(&self) -> String {
         format!("{}:{REDIS_PORT}", self.host)
     }
@@ -77,7 +81,7 @@ impl Node {
     }
 }
 
-/// A cluster on 127.78.`subnet`.0/24.
+/// The zones, nodes and addresses of a cluster on 127.78.`subnet`.0/24.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
     shape: Shape,
@@ -85,7 +89,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// A plan whose addresses nobody listens on, looked for from subnet `first`.
+    /// Finds a topology whose addresses are all unused. The search starts at subnet `first`.
     pub fn free(shape: Shape, first: u8) -> Option<Self> {
         let plans = (0..=u8::MAX).map(|step| Self {
             shape,
@@ -94,21 +98,22 @@ impl Plan {
         plans.into_iter().find(|plan| plan.is_free())
     }
 
-    /// All addresses are held at once, so that none is counted twice.
+    /// Returns whether all addresses can be bound. They are bound at the same time, so that no
+    /// address is counted twice.
     fn is_free(self) -> bool {
         let addrs = self.nodes().into_iter().flat_map(|node| node.addrs());
         let held: Result<Vec<_>, _> = addrs.map(TcpListener::bind).collect();
         held.is_ok()
     }
 
-    /// Names of the zones.
+    /// Returns the names of the zones.
     pub fn zones(self) -> Vec<String> {
         (1..=self.shape.zones)
             .map(|zone| format!("zone-{zone}"))
             .collect()
     }
 
-    /// Nodes n1, n2, …, zone after zone.
+    /// Returns the nodes, which are named n1, n2, … and ordered by zone.
     pub fn nodes(self) -> Vec<Node> {
         let places = (1..=self.shape.zones)
             .flat_map(|zone| (1..=self.shape.nodes_per_zone).map(move |node| (zone, node)));
@@ -121,7 +126,7 @@ impl Plan {
         nodes.collect()
     }
 
-    /// The cluster file.
+    /// Returns the contents of the cluster file.
     pub fn cluster_file(self) -> String {
         let mut lines = vec![format!("cluster = \"{CLUSTER}\"")];
         lines.extend(

@@ -1,7 +1,7 @@
-//! One `kv-node` process: started, waited for, killed without warning.
+//! Starts one `kv-node` process, waits until it is ready, and kills it.
 //!
-//! Invariant: only the process that was started here is ever killed, through its own handle, so that a number given to
-//! somebody else's process is never meant.
+//! Invariant: only a process that this module started is ever killed, and only through its child
+//! handle. A signal therefore never reaches an unrelated process that has reused the pid.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -16,37 +16,37 @@ use super::plan::Node;
 const POLL: Duration = Duration::from_millis(10);
 const LOG_LINES_SHOWN: usize = 12;
 
-/// Where a node finds and keeps its files.
+/// The paths and options with which a node process is started.
 #[derive(Clone, Debug)]
 pub struct Places {
-    /// The program.
+    /// The path of the `kv-node` binary.
     pub program: PathBuf,
-    /// The cluster file.
+    /// The path of the cluster file.
     pub cluster_file: PathBuf,
-    /// The data directory.
+    /// The node's data directory.
     pub data: PathBuf,
-    /// What it prints.
+    /// The file that receives the node's standard output.
     pub output: PathBuf,
-    /// What it logs; a restart appends.
+    /// The file that receives the node's log. A restarted node appends to it.
     pub log: PathBuf,
-    /// Core threads of the node.
+    /// The number of core threads.
     pub core_threads: u32,
-    /// Links may be disturbed.
+    /// Whether the node allows network fault injection.
     pub faults: bool,
-    /// It listens for Redis clients.
+    /// Whether the node listens for Redis clients.
     pub redis: bool,
-    /// Its configuration file, if it has one.
+    /// The node's configuration file, if it has one.
     pub config: Option<PathBuf>,
 }
 
-/// A process.
+/// A `kv-node` child process. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
 }
 
 impl Process {
-    /// Starts a node.
+    /// Spawns the process for `node`, without waiting until it is ready.
     pub fn start(node: &Node, places: &Places) -> io::Result<Self> {
         let log = OpenOptions::new()
             .create(true)
@@ -78,30 +78,30 @@ impl Process {
         Ok(Self { child })
     }
 
-    /// Its process id.
+    /// Returns the process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Whether it has not ended by itself.
+    /// Returns whether the process has not exited yet.
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Lets it stand still, or go on.
+    /// Pauses the process with SIGSTOP (`paused` is `true`), or resumes it with SIGCONT.
     pub fn pause(&self, still: bool) -> io::Result<()> {
         let pid = rustix::process::Pid::from_child(&self.child);
         let signal = if still { Signal::STOP } else { Signal::CONT };
         rustix::process::kill_process(pid, signal).map_err(io::Error::from)
     }
 
-    /// Ends it as a crash would, and waits until nothing of it is left.
+    /// Kills the process with SIGKILL, as in a crash, and waits until it has exited.
     pub fn kill(&mut self) -> io::Result<()> {
         self.child.kill()?;
         self.child.wait().map(drop)
     }
 
-    /// Waits for the line `READY …`.
+    /// Waits until the node prints the line `READY …`.
     pub async fn ready(&mut self, places: &Places, within: Duration) -> Result<(), String> {
         let until = Instant::now() + within;
         loop {
@@ -126,13 +126,14 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         if self.is_running() {
-            // Whoever drops it has no further use for it; a process that cannot be killed has ended.
+            // Ignore the error: the process is no longer needed, and a process that cannot be
+            // killed has already exited.
             drop(self.kill());
         }
     }
 }
 
-/// The end of a log, for a report.
+/// Returns the last lines of a log file, for use in an error message.
 pub fn last_lines(log: &Path) -> String {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<_> = text.lines().collect();

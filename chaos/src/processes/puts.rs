@@ -1,10 +1,12 @@
-//! Puts in all zones at one time: as fast as answers come (closed loop), or as many per second as asked for, due whether or
-//! not earlier ones are answered (open loop).
+//! Generates a load of puts in all zones concurrently.
 //!
-//! In an open loop a latency counts from when the put was due, so that a stall is seen by every put it delayed. Each zone
-//! writes keys of its own, so that nothing falls into conflict.
+//! In a closed loop, each put starts as soon as the previous one completes. In an open loop, puts
+//! are scheduled at a fixed rate, whether or not earlier puts have completed. An open loop measures
+//! latency from the scheduled time, so that a stall is reflected in every put that it delayed. Each
+//! zone writes its own keys, so there are no conflicts.
 //!
-//! What it is not: it checks nothing; `kv-bench` measures more of a cluster without delays.
+//! This module checks nothing. `kv-bench` takes more detailed measurements, on a cluster without
+//! network delays.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,41 +19,42 @@ use rand::{Rng, SeedableRng};
 use tokio::sync::watch;
 use wire::operation::Operation;
 
-/// Puts in flight in one zone at most, in an open loop: past it they are late, and their latency says so.
+/// The maximum number of puts in flight per zone in an open loop. Further puts start late, and the
+/// delay is included in their latency.
 const IN_FLIGHT_MAX: usize = 1024;
 
-/// What is put.
+/// The parameters of a load of puts.
 #[derive(Clone)]
 pub(super) struct Puts {
-    /// One per zone.
+    /// One client per zone.
     pub(super) clients: Vec<Client>,
-    /// Keys in all.
+    /// The total number of keys, over all zones.
     pub(super) keys: u64,
     pub(super) value: Bytes,
     pub(super) seed: u64,
 }
 
-/// One put that was answered.
+/// One acknowledged put.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Answered {
-    /// Which zone it was put in.
+    /// The index of the zone that received the put.
     pub(super) zone: usize,
     pub(super) at: Instant,
-    /// Since it was due.
+    /// The time from the scheduled start of the put to its acknowledgment.
     pub(super) latency: Duration,
 }
 
-/// What came of a load.
+/// The results of all puts of a load.
 #[derive(Debug, Default)]
 pub(super) struct Outcomes {
-    /// Acknowledged, in order of slots, not of time.
+    /// The acknowledged puts, ordered by slot and not by time.
     pub(super) answered: Vec<Answered>,
-    /// By reason.
+    /// The number of failed puts, by error reason.
     pub(super) errors: BTreeMap<String, u64>,
 }
 
 impl Outcomes {
-    /// Those acknowledged in a span of time.
+    /// Returns the puts that were acknowledged in the time range `from..to`.
     pub(super) fn within(&self, from: Instant, to: Instant) -> Vec<Answered> {
         let within = self.answered.iter();
         let within = within.filter(|put| (from..to).contains(&put.at));
@@ -77,23 +80,23 @@ impl Outcomes {
     }
 }
 
-/// When puts are due.
+/// The schedule on which a slot sends its puts.
 #[derive(Clone, Copy, Debug)]
 enum Pace {
-    /// As soon as the one before is answered.
+    /// Each put starts as soon as the previous one completes.
     Closed,
-    /// This slot's first put, and the time from one to the next.
+    /// The first put is due at `first`, and the following puts at a fixed `interval`.
     Open { first: Instant, every: Duration },
 }
 
-/// A load under way; it ends when it is told to.
+/// A load that runs until `finish` is called.
 pub(super) struct Running {
     stop: watch::Sender<bool>,
     slots: Vec<tokio::task::JoinHandle<Outcomes>>,
 }
 
 impl Running {
-    /// Ends the load, and gives what came of it.
+    /// Stops the load, and returns the results of all puts.
     pub(super) async fn end(self) -> Result<Outcomes, String> {
         self.stop.send_replace(true);
         let mut all = Outcomes::default();
@@ -105,17 +108,17 @@ impl Running {
 }
 
 impl Puts {
-    /// Begins a closed loop with so many puts in flight in all.
+    /// Starts a closed loop with a total of `in_flight` concurrent puts.
     pub(super) fn closed(&self, in_flight: usize) -> Running {
         self.start((0..in_flight).map(|_| Pace::Closed))
     }
 
-    /// Begins an open loop of so many puts per second in all.
+    /// Starts an open loop with a total rate of `per_second` puts per second.
     pub(super) fn open(&self, per_second: f64) -> Running {
         let slots = self.clients.len() * IN_FLIGHT_MAX;
         let every = Duration::from_secs_f64(slots as f64 / per_second.max(1.0));
         let begun = Instant::now();
-        // Slots take turns, so that together they are due evenly.
+        // Stagger the slots, so that their puts are evenly spaced in time.
         let first = move |slot: usize| begun + every.mul_f64(slot as f64 / slots as f64);
         self.start((0..slots).map(move |slot| Pace::Open {
             first: first(slot),
@@ -144,11 +147,11 @@ impl Puts {
     }
 }
 
-/// Puts one after the other.
+/// A task that sends puts sequentially, with at most one in flight.
 struct Slot {
     puts: Puts,
     client: Client,
-    /// Which of the clients it has.
+    /// The index of this slot's zone, and of its client in `PutLoad::clients`.
     place: usize,
     rng: SmallRng,
     stopped: watch::Receiver<bool>,
@@ -172,7 +175,7 @@ impl Slot {
         outcomes
     }
 
-    /// Waits until a put is due; true when the load ends before.
+    /// Waits until `due`. Returns `true` if the load is stopped before then.
     async fn ends_before(&mut self, due: Instant) -> bool {
         if due > Instant::now() {
             let ended = self.stopped.wait_for(|stop| *stop);
@@ -189,7 +192,7 @@ impl Slot {
     }
 }
 
-/// One put without a context.
+/// Sends one put without a causal context.
 pub(super) async fn put(client: &Client, key: Bytes, value: Bytes) -> Result<(), Error> {
     let put = wire::Put {
         key,
@@ -199,7 +202,8 @@ pub(super) async fn put(client: &Client, key: Bytes, value: Bytes) -> Result<(),
     client.operate(Operation::Put(put)).await.map(drop)
 }
 
-/// A percentile of some times, in thousandths: the least that so many of all do not exceed. Nothing of none.
+/// Returns a percentile of `times`: the smallest value that at least `thousandths` / 1000 of all
+/// values do not exceed. Returns `None` if `times` is empty.
 pub(super) fn percentile(times: &mut [Duration], thousandths: usize) -> Option<Duration> {
     times.sort_unstable();
     let rank = (times.len() * thousandths).div_ceil(1000).max(1);

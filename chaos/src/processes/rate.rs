@@ -1,8 +1,11 @@
-//! The maximal rate of puts: what a short closed loop comes to, all zones together, links as slow as they are.
+//! Measures the maximum put rate of all zones combined, with a short closed loop and with the
+//! network delays in effect.
 //!
-//! Two rates. What is *taken* is acknowledged; what is *carried* is in every zone besides. Where processors are short a load can be
-//! taken for a while that is not carried: the backlog grows as long as it lasts. The maximal rate that a share of is a load which
-//! goes on is the carried one: the puts of the loop over the time until all of them are everywhere.
+//! There are two rates. The *acknowledged* rate counts a put when it is acknowledged. The
+//! *replicated* rate counts a put only when it is also in every zone. If CPU is scarce, the cluster
+//! can temporarily acknowledge puts faster than it replicates them, and the backlog grows for as
+//! long as that load lasts. A sustained load must therefore be a fraction of the replicated rate,
+//! which is the number of puts in the loop divided by the time until all of them are in every zone.
 
 use std::time::{Duration, Instant};
 
@@ -10,21 +13,21 @@ use super::backlog;
 use super::puts::Puts;
 use super::zones::Zones;
 
-/// Not counted at the beginning.
+/// The initial period that is excluded from the acknowledged rate.
 const WARM_UP: Duration = Duration::from_secs(2);
-/// How long it may take until everything is everywhere.
+/// The maximum time to wait until all puts are replicated to every zone.
 const DRAIN_TIME_MAX: Duration = Duration::from_mins(3);
 
-/// Puts per second.
+/// The maximum put rates of a cluster, in puts per second.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MaximalRate {
-    /// Acknowledged, while the load lasted.
+    /// The rate at which puts were acknowledged while the load ran.
     pub(super) taken: f64,
-    /// In every zone.
+    /// The rate at which puts were replicated to every zone.
     pub(super) carried: f64,
 }
 
-/// Finds both rates.
+/// Measures the maximum acknowledged rate and the maximum replicated rate.
 pub(super) async fn maximal_rate(
     zones: &Zones,
     puts: &Puts,

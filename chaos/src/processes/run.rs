@@ -1,4 +1,5 @@
-//! The order of events: start, load, kills and restarts, rest, convergence, judgement.
+//! The entry point of `kv-chaos local`: starts the cluster and the writers, kills and restarts
+//! nodes, lets the cluster settle and converge, and checks the data.
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool reports on standard output"
@@ -26,16 +27,17 @@ use super::plan::Node;
 use super::process::last_lines;
 use super::workload::Writer;
 
-/// Deadline of a writer's operation.
+/// The timeout of a writer's operation.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(3);
-/// Deadline of the calls that judge.
+/// The timeout of the calls that the final checks make.
 const CALL_TIME_MAX: Duration = Duration::from_secs(30);
-/// A killed node stays down so long at most, in milliseconds.
+/// The maximum time for which a killed node stays down, in milliseconds.
 const DOWN_MS_MAX: u64 = 1500;
-/// Of what is wrong, so many lines are shown.
+/// The maximum number of violations that are printed.
 const SHOWN_MAX: usize = 20;
 
-/// Runs the experiment: 0 every promise held, 1 one was broken, 2 it could not be made.
+/// Runs the experiment. The exit code is 0 if all guarantees held, 1 if one was violated, and 2 if
+/// the experiment could not be run.
 pub fn main(args: &LocalArgs) -> ExitCode {
     if args.lossy
         && let Some(why) = unavailable()
@@ -76,7 +78,7 @@ fn cannot(why: &str) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// A cluster, and the disks its nodes lie on.
+/// The state of one run: the cluster and, with `--lossy`, the disks of its nodes.
 struct World<'a> {
     args: &'a LocalArgs,
     rng: SmallRng,
@@ -85,13 +87,13 @@ struct World<'a> {
     lost: Lost,
 }
 
-/// What is wrong; `Err` when the experiment could not be made.
+/// Runs the experiment and returns the violations, or `Err` if the experiment could not be run.
 async fn experiment(args: &LocalArgs) -> Result<Vec<String>, String> {
     let folder = tempfile::Builder::new()
         .prefix("kv-chaos-local-")
         .tempdir()
         .map_err(|error| error.to_string())?;
-    // Whoever ends the experiment early leaves no process and no mount behind.
+    // Handle signals, so that an interrupted experiment leaves no process and no mount behind.
     let mut ends = Ends::new().map_err(|error| error.to_string())?;
     let outcome = tokio::select! {
         outcome = experiment_in(args, folder.path()) => outcome,
@@ -171,7 +173,8 @@ impl<'a> World<'a> {
         Ok(world)
     }
 
-    /// Only now: what a node writes before it is ready, it finds again.
+    /// Makes the disks ignore fsync if `--deaf` is set. Call this only when the nodes are ready, so
+    /// that the data that a node wrote during startup survives the next crash.
     fn deafen(&self) {
         if self.args.deaf {
             self.disks.values().for_each(LossyDisk::deafen);
@@ -198,7 +201,8 @@ impl<'a> World<'a> {
         Ok(writers)
     }
 
-    /// Kills and restarts. `Err` is a finding: a node that ended by itself, or did not start again.
+    /// Kills and restarts random nodes. `Err` is a violation: a node exited unexpectedly or failed
+    /// to restart.
     async fn disturb(&mut self) -> Result<(), String> {
         let nodes = self.cluster.plan.nodes();
         for number in 1..=self.args.kills {
@@ -235,8 +239,9 @@ impl<'a> World<'a> {
         tokio::time::sleep(Duration::from_millis(time)).await;
     }
 
-    /// The node goes; on a lossy disk what it had not synced goes too. Half of the time nothing unsynced stays, else any part of each
-    /// file and folder.
+    /// Kills a node and, if it has a lossy disk, discards changes that it had not fsynced. In half
+    /// of the kills all unsynced changes are lost. Otherwise a random part of them survives in each
+    /// file and directory.
     fn kill(&mut self, node: &Node) -> Result<(), String> {
         self.cluster.kill(&node.name)?;
         let Some(disk) = self.disks.get_mut(&node.name) else {
@@ -258,7 +263,8 @@ impl<'a> World<'a> {
         Ok(())
     }
 
-    /// Waits for convergence, then holds the ledger against every zone.
+    /// Waits for convergence, checks every zone against the ledger, and searches the node logs for
+    /// panics. Returns the violations.
     async fn judge(&self, ledger: &Ledger) -> Result<Vec<String>, String> {
         let mut wrong = Vec::new();
         let zones = self.cluster.plan.zones();

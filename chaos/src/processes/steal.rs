@@ -1,16 +1,17 @@
-//! Time of the processors that the host gave to others while an experiment ran.
+//! Measures CPU steal time: the CPU time that the hypervisor gave to other virtual machines while
+//! an experiment ran.
 //!
-//! On a virtual machine a latency tells as much of the host as of the store once part of the processors is withheld, and nothing on the
-//! machine shows it but this. So reports say how much it was.
+//! When the host withholds CPU time, a latency measures the host as much as the store, and steal
+//! time is the only sign of this inside the virtual machine. Reports therefore include it. It is
+//! informational only: a run is checked against its targets regardless of steal time.
 //!
-//! What it is not: a judge. A run is held against its bars whatever was withheld.
-//!
-//! Source: "steal" of the first line of `/proc/stat` (proc(5)).
+//! The source is the "steal" column in the first line of `/proc/stat`; see proc(5).
 
-/// User, nice, system, idle, iowait, irq, softirq, steal. What follows is counted in the first two as well.
+/// The number of columns to sum: user, nice, system, idle, iowait, irq, softirq and steal. The
+/// remaining columns are already included in the first two.
 const TIMES: usize = 8;
 
-/// Of all processors, since the machine started, in the kernel's ticks.
+/// The total time and the steal time of all CPUs since boot, in kernel ticks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ticks {
     all: u64,
@@ -18,13 +19,14 @@ pub(super) struct Ticks {
 }
 
 impl Ticks {
-    /// Nothing where the kernel does not count it.
+    /// Reads the current values. Returns `None` if the kernel does not report steal time.
     pub(super) fn now() -> Option<Self> {
         parsed(&std::fs::read_to_string("/proc/stat").ok()?)
     }
 }
 
-/// Of the time between two looks, the part that was stolen, in percent; no number when one of them saw nothing.
+/// Returns the percentage of CPU time that was stolen between two readings, or NaN if either
+/// reading is `None`.
 pub(super) fn stolen_percent(from: Option<Ticks>, to: Option<Ticks>) -> f64 {
     let (Some(from), Some(to)) = (from, to) else {
         return f64::NAN;

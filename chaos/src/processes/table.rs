@@ -1,4 +1,4 @@
-//! How measurements are told: tables that can be pasted into a page.
+//! Formats measurements as Markdown tables that can be pasted into the documentation.
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool reports on standard output"
@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-/// Prints a table, and a line of nothing.
+/// Prints a Markdown table, followed by an empty line.
 pub(super) fn print<const N: usize>(head: [&str; N], rows: &[[String; N]]) {
     println!("| {} |", head.join(" | "));
     println!("|{}", "---|".repeat(N));
@@ -16,7 +16,7 @@ pub(super) fn print<const N: usize>(head: [&str; N], rows: &[[String; N]]) {
     println!();
 }
 
-/// Milliseconds, with a digit where that says something.
+/// Formats a duration in milliseconds, with one decimal place if it is below 10 ms.
 pub(super) fn ms(time: Duration) -> String {
     let ms = time.as_secs_f64() * 1000.0;
     if ms < 10.0 {
@@ -26,7 +26,7 @@ pub(super) fn ms(time: Duration) -> String {
     }
 }
 
-/// The middle and the worst of some times.
+/// Formats the median of `times`, followed by the maximum in parentheses.
 pub(super) fn median_and_most(mut times: Vec<Duration>) -> String {
     times.sort();
     match (times.get(times.len() / 2), times.last()) {

@@ -1,7 +1,9 @@
-//! Writers: each asks one zone, writes keys of its own in a chain, and now and then a key that all write.
+//! The writers of the kill experiment. Each writer uses one zone. It repeatedly overwrites its own
+//! keys, and occasionally writes a contended key that all writers share.
 //!
-//! On keys of its own a writer goes on from its last acknowledged context without reading; after an unknown outcome it
-//! reads first. On contended keys it always reads, and replaces everything it read.
+//! On its own keys, a writer passes the context of its last acknowledged write without reading.
+//! After an unknown outcome it reads the key first. On a contended key it always reads first, and
+//! replaces all values that it read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,22 +15,22 @@ use meridian_client::{Client, Context, Effect, ReadOptions, Versions, WriteOptio
 use super::ledger::{Attempt, Held, Told};
 use crate::drive::Session;
 
-/// Keys of its own each writer goes round.
+/// The number of its own keys that each writer cycles through.
 const OWN_KEYS: u64 = 25;
-/// Keys that all write.
+/// The number of keys that all writers share.
 const CONTENDED_KEYS: u64 = 20;
-/// One write of so many goes to a contended key.
+/// One in this many writes goes to a contended key.
 const CONTENDED_EVERY: u64 = 5;
-/// After a failure the zone's node may be down.
+/// The pause after a failed operation, because the zone's node may be down.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What a writer knows of a key of its own.
+/// The context that the next write of a key passes, and the values that this context covers.
 struct Chain {
     context: Context,
     values: Vec<String>,
 }
 
-/// One writer.
+/// A client that writes unique values with causal contexts, and records the outcome of each write.
 pub(crate) struct Writer {
     name: String,
     client: Client,
@@ -36,12 +38,12 @@ pub(crate) struct Writer {
     chains: BTreeMap<String, Chain>,
     attempts: Vec<Attempt>,
     written: u64,
-    /// Where it notes how its operations end, if anybody wants to know.
+    /// The session in which the writer records a sample for each operation, if it has one.
     session: Option<Session>,
 }
 
 impl Writer {
-    /// A writer whose values begin with its name.
+    /// Creates a writer whose values start with `name`.
     pub(super) fn new(name: String, client: Client, stop: Arc<AtomicBool>) -> Self {
         Self {
             name,
@@ -54,7 +56,8 @@ impl Writer {
         }
     }
 
-    /// A writer of a session: it writes as often as that allows, and notes how its writes end.
+    /// Creates a writer that uses the client of `session`, follows its rate limit, and records
+    /// samples in it.
     pub(crate) fn of(name: String, session: Session, stop: Arc<AtomicBool>) -> Self {
         Self {
             session: Some(session.clone()),
@@ -62,7 +65,7 @@ impl Writer {
         }
     }
 
-    /// Writes until told to stop; gives everything it tried.
+    /// Writes until the stop flag is set, and returns all attempted writes.
     pub(crate) async fn run(mut self) -> Vec<Attempt> {
         while !self.stop.load(Ordering::Relaxed) {
             self.written += 1;
@@ -83,7 +86,9 @@ impl Writer {
         self.attempts
     }
 
-    /// What the next write of a key replaces: what is known of it, or else what a read finds.
+    /// Returns the context and the values that the next write of `key` replaces. Uses the result of
+    /// the previous write if there is one, and otherwise reads the key. Returns `None` if the read
+    /// fails.
     async fn chain(&mut self, key: &str) -> Option<Chain> {
         if let Some(chain) = self.chains.remove(key) {
             return Some(chain);
@@ -107,7 +112,7 @@ impl Writer {
         })
     }
 
-    /// Whether it was acknowledged.
+    /// Writes `key` once and records the attempt. Returns whether the write was acknowledged.
     async fn write(&mut self, key: String, number: u64) -> bool {
         let Some(Chain { context, values }) = self.chain(&key).await else {
             return false;
@@ -158,7 +163,7 @@ impl Writer {
     }
 }
 
-/// The siblings of a key, as the ledger compares them.
+/// Converts the siblings of a key to the form that the ledger checks.
 pub(super) fn held(versions: &Versions) -> Vec<Held> {
     let siblings = versions.siblings.iter().map(|sibling| Held {
         value: String::from_utf8_lossy(&sibling.value).into_owned(),

@@ -1,9 +1,10 @@
-//! Three zones of one node on real processes, as far apart as an experiment says: delays, blocks, keyspaces.
+//! A cluster of real processes with three zones of one node each and configurable network delays.
+//! It provides operations to partition zones and to create keyspaces.
 //!
-//! What it is not: it measures nothing and judges nothing. Clients are never delayed; links between nodes are, at the node
-//! that sends.
+//! Messages between nodes are delayed by the sending node. Client requests are never delayed.
+//! Measurements and checks are left to the experiments that use this module.
 //!
-//! Invariant: a fault is set at every node that runs, or the call fails.
+//! Invariant: a call that injects a fault either applies it on every running node, or fails.
 
 use std::time::{Duration, Instant};
 
@@ -15,26 +16,28 @@ use super::ask::{Asker, level};
 use super::cluster::{Cluster, Setting};
 use super::plan::Shape;
 
-/// Pairs of zones, in the order in which delays are given: 1-2, 2-3, 1-3.
+/// The pairs of zones, in the order in which their delays are specified: 1-2, 2-3, 1-3.
 pub(super) const PAIRS: [(usize, usize); 3] = [(0, 1), (1, 2), (0, 2)];
 
-/// Deadline of one request of an asker: longer than any promise, so that what answers late is seen.
+/// The timeout of one probe request. It is longer than any guaranteed response time, so that late
+/// responses are observed.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 const CALL_TIME_MAX: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(50);
-/// Enough keys that every shard of a small keyspace has one.
+/// The number of keys that the readiness probe reads. It is large enough that every shard of a
+/// small keyspace has a key.
 const PROBE_KEYS: u32 = 32;
 
-/// The cluster, and a way to each of its zones.
+/// A running cluster of three zones, with a connection to each zone.
 pub(super) struct Zones {
     pub(super) cluster: Cluster,
-    /// Names.
+    /// The names of the zones.
     pub(super) names: Vec<String>,
-    /// One per zone, without retries.
+    /// One probe per zone. Probes do not retry.
     pub(super) askers: Vec<Asker>,
-    /// Asks any zone; for operators' calls.
+    /// The client for administrative calls, which may go to any zone.
     pub(super) client: Client,
-    /// Between the zones, one way, as `PAIRS` has them.
+    /// The one-way delays between the zones, in the order of `PAIRS`.
     delays: [Duration; 3],
 }
 
@@ -42,7 +45,7 @@ pub(super) fn text(error: impl ToString) -> String {
     error.to_string()
 }
 
-/// Three delays in milliseconds, as they were given.
+/// Converts the values of `--delays-ms` to an array. Fails unless there are exactly three.
 pub(super) fn three(delays_ms: &[u64]) -> Result<[u64; 3], String> {
     <[u64; 3]>::try_from(delays_ms).map_err(|_other| {
         format!(
@@ -52,7 +55,8 @@ pub(super) fn three(delays_ms: &[u64]) -> Result<[u64; 3], String> {
     })
 }
 
-/// What to start: the folder below which everything lies, and what the arguments say of nodes.
+/// The options for starting a three-zone cluster: the directory for all its files, and the node
+/// settings from the command line.
 pub(super) struct Start<'a> {
     pub(super) folder: &'a std::path::Path,
     pub(super) program: Option<std::path::PathBuf>,
@@ -61,12 +65,13 @@ pub(super) struct Start<'a> {
 }
 
 impl Zones {
-    /// Starts the nodes, waits until each zone serves, and moves the zones apart.
+    /// Starts the nodes, waits until each zone serves requests, and applies the network delays.
     pub(super) async fn start(start: Start<'_>) -> Result<Self, String> {
         Self::start_configured(start, Ok).await
     }
 
-    /// Like [`Zones::start`]; `configure` changes the cluster before its nodes start.
+    /// Starts the cluster like [`ThreeZoneCluster::start`], but calls `configure` on it before the
+    /// nodes start.
     pub(super) async fn start_configured(
         start: Start<'_>,
         configure: impl FnOnce(Cluster) -> Result<Cluster, String>,
@@ -106,7 +111,7 @@ impl Zones {
         self.client.admin()
     }
 
-    /// How many there are.
+    /// Returns the number of zones.
     pub(super) const fn count(&self) -> usize {
         self.names.len()
     }
@@ -121,7 +126,7 @@ impl Zones {
         name.ok_or_else(|| format!("the cluster has no zone {}", zone + 1))
     }
 
-    /// The delay from one zone to another.
+    /// Returns the one-way delay between two zones.
     pub(super) fn delay(&self, from: usize, to: usize) -> Duration {
         let place = PAIRS
             .iter()
@@ -131,7 +136,8 @@ impl Zones {
             .unwrap_or_default()
     }
 
-    /// A client of each zone, for one keyspace, that never asks another.
+    /// Connects one client per zone for `keyspace`. Each client sends requests only to its own
+    /// zone.
     pub(super) async fn clients(&self, keyspace: &str) -> Result<Vec<Client>, String> {
         let mut clients = Vec::new();
         for name in &self.names {
@@ -141,7 +147,7 @@ impl Zones {
         Ok(clients)
     }
 
-    /// Tells every node of the delays between the zones.
+    /// Sets the network delays between the zones on every node.
     pub(super) async fn move_apart(&self) -> Result<(), String> {
         for (from, to) in PAIRS {
             let delay_ms = u64::try_from(self.delay(from, to).as_millis()).unwrap_or(u64::MAX);
@@ -160,7 +166,7 @@ impl Zones {
         Ok(())
     }
 
-    /// Cuts a zone off from the others.
+    /// Partitions `zone` from the other zones.
     pub(super) async fn block(&self, zone: usize) -> Result<(), String> {
         for (from, to) in self.links_of(zone)? {
             self.every_node(|node| {
@@ -177,7 +183,7 @@ impl Zones {
         Ok(())
     }
 
-    /// Undoes `block`.
+    /// Removes the partition that `partition` created.
     pub(super) async fn heal(&self, zone: usize) -> Result<(), String> {
         for (from, to) in self.links_of(zone)? {
             self.every_node(|node| {
@@ -207,7 +213,7 @@ impl Zones {
             .try_for_each(|(_, answer)| answer.map_err(text))
     }
 
-    /// Creates a keyspace, and waits until every zone answers for every shard.
+    /// Creates a keyspace, and waits until every zone serves reads for every shard.
     pub(super) async fn create(
         &self,
         name: &str,
@@ -232,7 +238,8 @@ impl Zones {
         Ok(())
     }
 
-    /// Waits until a zone answers for every shard of a keyspace, whatever it answers.
+    /// Waits until `zone` serves reads for every shard of `keyspace`. The values that it returns
+    /// are ignored.
     pub(super) async fn serves(&self, keyspace: &str, zone: usize) -> Result<(), String> {
         let until = Instant::now() + CALL_TIME_MAX;
         let asker = self.asker(zone)?;

@@ -1,56 +1,58 @@
-//! Banks: money moves between accounts, and is neither made nor lost.
+//! Checks the bank workload, in which transfers move money between accounts but never create or
+//! destroy it.
 //!
-//! Every read of all accounts must show the same total, and none below zero. At the end, if each transfer left a receipt:
-//! every acknowledged transfer has one, none without effect has, and the balances are what the receipts make of the first
-//! ones.
+//! Every read of all accounts must return the same total and no negative balance. If each transfer
+//! also writes a receipt record, the final state is checked too: every acknowledged transfer has a
+//! receipt, no failed transfer has one, and applying the transfers that have receipts to the
+//! initial balances gives the final balances.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::finding::{Anomaly, Finding};
 use super::model::Status;
 
-/// Findings of one kind shown at most.
+/// The maximum number of findings reported for each kind of anomaly.
 const SHOWN_MAX: usize = 5;
 
 /// A read of all accounts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BankRead {
-    /// When it was answered.
+    /// When the response arrived.
     pub complete_ns: u64,
-    /// What each account held.
+    /// The balance of each account.
     pub balances: BTreeMap<u64, i64>,
 }
 
-/// One transfer.
+/// A transfer of money between two accounts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transfer {
-    /// Unique: the name of its receipt.
+    /// The unique number of the transfer, which also identifies its receipt.
     pub number: u64,
-    /// The account it takes from.
+    /// The account that is debited.
     pub from: u64,
-    /// The account it gives to.
+    /// The account that is credited.
     pub to: u64,
-    /// How much.
+    /// The amount transferred.
     pub amount: i64,
-    /// What came of it.
+    /// The outcome of the transfer.
     pub status: Status,
 }
 
-/// What is there at the end.
+/// The balances and receipts at the end of the run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastState {
-    /// When it was read.
+    /// When the state was read.
     pub at_ns: u64,
-    /// What each account holds.
+    /// The final balance of each account.
     pub balances: BTreeMap<u64, i64>,
-    /// The receipts.
+    /// The numbers of the transfers that have a receipt.
     pub receipts: BTreeSet<u64>,
 }
 
-/// What the accounts held at first, by number.
+/// The initial balance of each account, by account number.
 pub type Opening = BTreeMap<u64, i64>;
 
-/// Whether every read shows all the money, and no debt.
+/// Checks that every read returns all accounts, the correct total and no negative balance.
 pub fn check_reads(opening: &Opening, reads: &[BankRead]) -> Vec<Finding> {
     let total: i64 = opening.values().sum();
     let changed = reads
@@ -83,7 +85,7 @@ fn check_negative(read: &BankRead) -> Option<Finding> {
     Some(Finding::new(Anomaly::Negative, read.complete_ns, message))
 }
 
-/// Whether the last state is what the transfers make of the first one.
+/// Checks that the final state is the result of applying the transfers to the initial balances.
 pub fn check_last(opening: &Opening, transfers: &[Transfer], last: &LastState) -> Vec<Finding> {
     let mut wrong = check_receipts(transfers, last);
     let mut expected = opening.clone();

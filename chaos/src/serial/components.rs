@@ -1,10 +1,12 @@
-//! Strongly connected components: the sets of nodes of which each is before each other.
+//! Finds the strongly connected components of the dependency graph: the sets of nodes in which
+//! every node is reachable from every other.
 //!
-//! Source: Tarjan, "Depth-first search and linear graph algorithms" (1972), with a stack of its own instead of recursion.
+//! Source: Tarjan, "Depth-first search and linear graph algorithms" (1972). This implementation
+//! uses an explicit stack instead of recursion.
 
 use super::graph::{Graph, Link, PerNode};
 
-/// Not met yet.
+/// The discovery index of a node that has not been visited yet.
 const NEW: usize = usize::MAX;
 
 struct Search<'a, F> {
@@ -18,7 +20,8 @@ struct Search<'a, F> {
     found: Vec<Vec<usize>>,
 }
 
-/// The components of more than one node, over the links that `takes` accepts; each sorted.
+/// Returns the strongly connected components with more than one node, using only the edges that
+/// `accepts` selects. The nodes of each component are sorted.
 pub(super) fn components(graph: &Graph, takes: impl Fn(&Link) -> bool) -> Vec<Vec<usize>> {
     let nodes = graph.nodes();
     let mut search = Search {
@@ -66,7 +69,8 @@ impl<F: Fn(&Link) -> bool> Search<'_, F> {
         (node, self.graph.out(node))
     }
 
-    /// The node to enter next, when the link leads to a new one.
+    /// Follows the edge `number` from `node`. Returns the edge's target if it has not been visited
+    /// yet.
     fn follow(&mut self, node: usize, number: usize) -> Option<usize> {
         let link = self.graph.link(number).filter(|link| (self.takes)(link))?;
         let order = self.order.get(link.to, 0);
@@ -84,7 +88,8 @@ impl<F: Fn(&Link) -> bool> Search<'_, F> {
         self.lowest.set(node, lowest);
     }
 
-    /// A node that reaches nothing met before it closes its component.
+    /// Finishes the visit of `node`. If the node reaches no node that was discovered before it, it
+    /// is the root of a component, which is popped from the stack.
     fn leave(&mut self, node: usize) {
         if self.lowest.get(node, 0) != self.order.get(node, 1) {
             return;

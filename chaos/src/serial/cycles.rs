@@ -1,8 +1,10 @@
-//! Cycles: what cannot be put into any order.
+//! Finds cycles in the dependency graph. The transactions of a cycle cannot be put into any serial
+//! order.
 //!
-//! The layers are tried from the lowest, the shapes from the strongest, so that what is reported needs no more than its
-//! name says. Of the cycles of a component a shortest one is shown, within a budget: in a component of a hundred thousand
-//! transactions not every cycle is looked at, but that there is one is always found.
+//! Layers are tried from the lowest up, and cycle kinds from the most severe down, so that a
+//! reported cycle needs no more edge types than its name implies. For each component, the shortest
+//! cycle found within a budget is reported. In a component of a hundred thousand transactions not
+//! every cycle is examined, but the existence of a cycle is always detected.
 
 use std::collections::VecDeque;
 
@@ -10,37 +12,41 @@ use super::components::components;
 use super::finding::{Order, Shape};
 use super::graph::{Graph, Kind, Layer, Link, PerNode};
 
-/// Components shown at most.
+/// The maximum number of components for which a cycle is reported.
 const SHOWN_MAX: usize = 8;
-/// Links looked at for one shape of one component.
+/// The maximum number of edges examined for one cycle kind in one component.
 const LINKS_LOOKED_AT_MAX: usize = 20_000_000;
-/// Once a cycle is known, so many further beginnings are tried for a shorter one.
+/// The number of further starting edges that are tried, once a cycle is known, to find a shorter
+/// one.
 const BEGINNINGS_MAX: usize = 256;
 
-/// One transaction before another: the first link says why, the last one leads there.
+/// A dependency between two transactions, possibly through junctions. The first edge gives the
+/// reason, and the last edge reaches the later transaction.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Step {
-    /// The earlier.
+    /// The earlier transaction.
     pub(super) from: usize,
-    /// The later.
+    /// The later transaction.
     pub(super) to: usize,
-    /// The link out of the earlier.
+    /// The edge that leaves the earlier transaction.
     pub(super) first: Link,
-    /// The link into the later; the same when no relay is between.
+    /// The edge that enters the later transaction. It equals `first` if there is no junction in
+    /// between.
     pub(super) last: Link,
-    /// The highest layer on the way.
+    /// The highest layer of any edge on the path.
     pub(super) layer: Layer,
 }
 
-/// Transactions each of which is before the next, and the last before the first.
+/// A sequence of transactions in which each must precede the next, and the last must precede the
+/// first.
 #[derive(Clone, Debug)]
 pub(super) struct Cycle {
-    /// The steps, in order.
+    /// The dependencies that form the cycle, in order.
     pub(super) steps: Vec<Step>,
 }
 
 impl Cycle {
-    /// The shape, told from its steps.
+    /// Classifies the cycle by the kinds of its dependencies.
     pub(super) fn shape(&self) -> Shape {
         let count = |kind| {
             self.steps
@@ -56,7 +62,8 @@ impl Cycle {
         }
     }
 
-    /// The orders it needs, told from its steps.
+    /// Returns the ordering constraint that the cycle depends on, based on the highest layer among
+    /// its steps.
     pub(super) fn order(&self) -> Order {
         let highest = self.steps.iter().map(|step| step.layer).max();
         match highest.unwrap_or(Layer::Values) {
@@ -67,7 +74,8 @@ impl Cycle {
     }
 }
 
-/// Cycles at the lowest layer that has any; none when the transactions can be put into an order.
+/// Returns cycles from the lowest layer that has any. The result is empty if the transactions can
+/// be put into a serial order.
 pub(super) fn cycles(graph: &Graph) -> Vec<Cycle> {
     let found = Layer::ALL.into_iter().map(|layer| cycles_at(graph, layer));
     found
@@ -95,7 +103,8 @@ fn cycles_at(graph: &Graph, layer: Layer) -> Vec<Cycle> {
     found.cycles
 }
 
-/// Whether cycles of a shape may hold a link, beside the one they begin with.
+/// Returns whether a cycle of `cycle_kind` may contain an edge of `kind`, apart from its starting
+/// edge.
 const fn admits(shape: Shape, kind: Kind) -> bool {
     match kind {
         Kind::Ww | Kind::Order | Kind::Pass => true,
@@ -112,7 +121,8 @@ struct Found<'a> {
 }
 
 impl Found<'_> {
-    /// Shapes whose every link is admitted: their own components hold them.
+    /// Searches for cycles of a kind that allows its own starting edge (G0 and G1c). Such cycles
+    /// lie within the components of the subgraph of allowed edges.
     fn within(&mut self, shape: Shape, begin: Kind) {
         let layer = self.layer;
         let takes = |link: &Link| link.layer <= layer && admits(shape, link.kind);
@@ -121,14 +131,16 @@ impl Found<'_> {
         }
     }
 
-    /// A component with links from reads to writes, unless a stronger shape was found in it.
+    /// Searches a component for a cycle with read-write edges, unless a more severe cycle was
+    /// already found in it.
     fn with_reads(&mut self, component: &[usize]) {
         if !self.cover(component, Shape::GSingle, Kind::Rw) {
             self.cover(component, Shape::G2, Kind::Rw);
         }
     }
 
-    /// Whether the component is covered now.
+    /// Searches a component for a cycle of `cycle_kind` that starts with an edge of kind `start`.
+    /// Returns whether the component needs no further search.
     fn cover(&mut self, component: &[usize], shape: Shape, begin: Kind) -> bool {
         if self.cycles.len() >= SHOWN_MAX
             || component.iter().any(|node| self.covered.get(*node, false))
@@ -149,10 +161,10 @@ impl Found<'_> {
     }
 }
 
-/// How a node was reached: from which, and over which link.
+/// The predecessor node and the edge through which the search reached a node.
 type Origin = Option<(usize, usize)>;
 
-/// A search for shortest ways within a component.
+/// A search for shortest cycles within one component.
 struct Shortest<'a, F> {
     graph: &'a Graph,
     component: &'a [usize],
@@ -183,7 +195,7 @@ impl<'a, F: Fn(&Link) -> bool> Shortest<'a, F> {
         }
     }
 
-    /// A shortest cycle among those tried that begin with a link of this kind.
+    /// Returns the shortest cycle among those tried that start with an edge of `kind`.
     fn beginning_with(&mut self, kind: Kind, layer: Layer) -> Option<Cycle> {
         let mut best: Option<Cycle> = None;
         let mut tried = 0;
@@ -209,7 +221,7 @@ impl<'a, F: Fn(&Link) -> bool> Shortest<'a, F> {
         best
     }
 
-    /// A cycle that begins with this link.
+    /// Returns a shortest cycle that starts with the edge `number` from `from` to `to`.
     fn closing(&mut self, from: usize, number: usize, to: usize) -> Option<Cycle> {
         if !self.inside.get(to, false) || !self.reach(to, from) {
             return None;
@@ -228,7 +240,8 @@ impl<'a, F: Fn(&Link) -> bool> Shortest<'a, F> {
         })
     }
 
-    /// Breadth first, where relays cost nothing: whether there is a way.
+    /// Returns whether there is a path from `start` to `goal`. Uses a breadth-first search in which
+    /// junctions add no length.
     fn reach(&mut self, start: usize, goal: usize) -> bool {
         self.rounds += 1;
         self.round.set(start, self.rounds);
@@ -269,7 +282,8 @@ fn shorter(best: Option<Cycle>, other: Option<Cycle>) -> Option<Cycle> {
         .min_by_key(|cycle| cycle.steps.len())
 }
 
-/// From links between nodes to steps between transactions; the first link leaves a transaction.
+/// Converts a path of edges between nodes into steps between transactions. The first edge must
+/// leave a transaction.
 fn steps(graph: &Graph, links: &[(usize, usize)]) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     for (from, number) in links {

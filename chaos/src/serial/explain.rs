@@ -1,11 +1,12 @@
-//! A cycle in words, as Elle prints it: which transactions, and why each is before the next.
+//! Explains a cycle in text, as Elle does: lists its transactions and the reason why each must
+//! precede the next.
 
 use super::cycles::{Cycle, Step};
 use super::finding::{Anomaly, Finding};
 use super::graph::{Kind, Layer};
 use super::known::Known;
 
-/// The finding that a cycle is.
+/// Converts a cycle into a finding with an explanation of each step.
 pub(super) fn explain(cycle: &Cycle, known: &Known<'_>) -> Finding {
     let numbers: Vec<usize> = cycle.steps.iter().map(|step| step.from).collect();
     let names: Vec<String> = numbers.iter().map(|number| format!("T{number}")).collect();

@@ -1,78 +1,81 @@
-//! What is wrong with a history, by name.
+//! The anomalies that the checkers detect in a history, and the findings that report them.
 
 use std::fmt;
 
 use crate::sim::violation::{Checked, Violation};
 
-/// How an anomaly is called, after Adya ("Weak Consistency", 1999) and Elle.
+/// A kind of anomaly. The names follow Adya ("Weak Consistency", 1999) and Elle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Anomaly {
-    /// A value was given to a key twice: the history says nothing.
+    /// The same value was written to a key twice, so nothing can be inferred from the history.
     ReusedValue,
-    /// A value was read that nobody wrote.
+    /// A read returned a value that no transaction wrote.
     GarbageRead,
-    /// A list holds a value twice.
+    /// A list contains the same value twice.
     DuplicateElement,
-    /// Two reads of a list of which neither is the beginning of the other.
+    /// Neither of two reads of a list is a prefix of the other.
     IncompatibleOrder,
-    /// A transaction does not see its own reads and writes.
+    /// A transaction's read contradicts its own earlier reads and writes.
     Internal,
-    /// A value was read whose transaction had no effect.
+    /// Aborted read: a read returned a value written by a failed transaction.
     G1a,
-    /// A value was read that its transaction had replaced itself.
+    /// Intermediate read: a read returned a value that its writer replaced within the same
+    /// transaction.
     G1b,
-    /// A transaction took effect on top of one that had none.
+    /// A transaction that took effect updated a value written by a failed transaction.
     DirtyUpdate,
-    /// Two transactions replaced the same version that both had read.
+    /// Two transactions read the same version and both replaced it.
     LostUpdate,
-    /// A cycle in the order of transactions.
+    /// The dependencies between transactions form a cycle.
     Cycle(Shape, Order),
-    /// The money in a bank changed.
+    /// The total balance of a bank's accounts changed.
     Total,
-    /// An account fell below zero.
+    /// An account had a negative balance.
     Negative,
-    /// An acknowledged transfer is gone, or one without effect is there.
+    /// An acknowledged transfer is missing, or a failed transfer is present.
     Transfer,
-    /// Two transactions each kept a promise that together they broke.
+    /// Two transactions each preserved an invariant, but together violated it.
     WriteSkew,
-    /// Two reads saw two writes in opposite orders.
+    /// Two reads observed two writes in opposite orders.
     LongFork,
-    /// An acknowledged element of a set is gone.
+    /// An element whose addition to a set was acknowledged is missing.
     LostElement,
-    /// An element is in a set that nobody added.
+    /// A set contains an element that no client added.
     UnexpectedElement,
-    /// A register is not linearizable.
+    /// The history of a register is not linearizable.
     NotLinearizable,
-    /// A node ended by itself, did not start again, or the cluster did not serve any more.
+    /// A node exited unexpectedly or failed to restart, or the cluster stopped serving requests.
     NodeLost,
 }
 
-/// Which dependencies a cycle needs.
+/// The classification of a cycle by the kinds of dependencies that it contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Shape {
-    /// Only writes that follow writes.
+    /// The cycle contains only write-write dependencies.
     G0,
-    /// Reads that follow writes, too.
+    /// The cycle also contains write-read dependencies.
     G1c,
-    /// Exactly one write that follows a read.
+    /// The cycle contains exactly one read-write dependency (anti-dependency).
     GSingle,
-    /// Several of them.
+    /// The cycle contains several read-write dependencies.
     G2,
 }
 
-/// Which orders beside the dependencies a cycle needs.
+/// The ordering constraint that a cycle needs in addition to the data dependencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Order {
-    /// None.
+    /// The data dependencies alone form the cycle.
     Dependencies,
-    /// What one process did is in its order.
+    /// The cycle needs process order: the transactions of one process take effect in the order in
+    /// which it ran them.
     Process,
-    /// What was over before another began is before it.
+    /// The cycle needs real-time order: a transaction that completed before another started
+    /// precedes it.
     Realtime,
 }
 
 impl Anomaly {
-    /// Its name.
+    /// Returns the name under which the anomaly is reported.
     pub const fn name(self) -> &'static str {
         match self {
             Self::ReusedValue => "reused-value",
@@ -123,21 +126,21 @@ impl fmt::Display for Anomaly {
     }
 }
 
-/// One thing that is wrong.
+/// One occurrence of an anomaly in a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Its name.
+    /// The kind of anomaly.
     pub anomaly: Anomaly,
-    /// What is wrong, in one line.
+    /// A one-line description of the problem.
     pub message: String,
-    /// When the last of the transactions concerned was answered.
+    /// When the last of the transactions involved completed.
     pub at_ns: u64,
-    /// The transactions concerned, and why they contradict one another; one line each.
+    /// The transactions involved and the reasons why they contradict each other, one per line.
     pub details: Vec<String>,
 }
 
 impl Finding {
-    /// A finding without details yet.
+    /// Creates a finding without details.
     pub(crate) const fn new(anomaly: Anomaly, at_ns: u64, message: String) -> Self {
         Self {
             anomaly,
@@ -147,7 +150,7 @@ impl Finding {
         }
     }
 
-    /// The same with details.
+    /// Appends `details` to the finding.
     pub(crate) fn with(mut self, details: Vec<String>) -> Self {
         self.details.extend(details);
         self
@@ -163,7 +166,8 @@ impl fmt::Display for Finding {
     }
 }
 
-/// The first finding as the violation of a simulated run; the others by name.
+/// Converts findings into the result of a simulated run's check. The first finding becomes the
+/// violation, and the others are summarized in its details.
 pub fn checked(findings: Vec<Finding>) -> Checked {
     let mut findings = findings.into_iter();
     let Some(first) = findings.next() else {

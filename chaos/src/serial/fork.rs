@@ -1,8 +1,10 @@
-//! Long forks: writers each write one key once, readers read a whole group of keys.
+//! Checks the long-fork workload, in which each writer writes one key once and each reader reads an
+//! entire group of keys.
 //!
-//! Reads of a group must be totally ordered: of two, one has seen all that the other has. Two reads of which each has seen
-//! a write that the other has not are a long fork (parallel snapshot isolation allows it, serializability does not). On top
-//! of that, what a read saw no read sees less of that began after the first was over.
+//! The reads of a group must be totally ordered: of any two reads, one has observed every write
+//! that the other has. If each has observed a write that the other has not, they form a long fork,
+//! which parallel snapshot isolation allows but serializability does not. In addition, a read that
+//! starts after another has completed must observe every write that the earlier read observed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,17 +13,17 @@ use super::finding::{Anomaly, Finding};
 /// One read of a group of keys that are each written at most once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupRead {
-    /// When it began.
+    /// When the read started.
     pub invoke_ns: u64,
-    /// When it was answered.
+    /// When the response arrived.
     pub complete_ns: u64,
-    /// The group.
+    /// The number of the key group.
     pub group: u64,
-    /// The keys that had been written.
+    /// The keys that the read found written.
     pub written: BTreeSet<u64>,
 }
 
-/// Whether the reads of each group can be put into an order.
+/// Returns a finding for each group whose reads cannot be put into a total order.
 pub fn findings(reads: &[GroupRead]) -> Vec<Finding> {
     let mut groups: BTreeMap<u64, Vec<&GroupRead>> = BTreeMap::new();
     for read in reads {
@@ -44,7 +46,8 @@ fn check_group(mut reads: Vec<&GroupRead>) -> Option<Finding> {
     check_time(&reads)
 }
 
-/// From the read that has seen most down: none began after one that has seen more was over.
+/// Checks that no read started after a read that observed more writes had completed. Iterates from
+/// the read that observed the most writes down.
 fn check_time(sorted: &[&GroupRead]) -> Option<Finding> {
     let mut greater: Option<&GroupRead> = None;
     for equal in sorted

@@ -1,84 +1,89 @@
-//! The graph of what must stand before what.
+//! The dependency graph, whose edges state which transactions must precede which others.
 //!
-//! Nodes are transactions, numbered as in the history, and *relays*: a relay stands for "whatever follows" (a version of
-//! a key, a moment), so that m transactions before and n after are m + n links, not m × n. A way from one transaction to
-//! the next begins with a link that says why, and goes on over relays by links that pass. A relay is entered only from
-//! transactions or relays and never left for a transaction that was before it by definition, so every cycle has at least two
-//! transactions.
+//! A node is either a transaction, numbered as in the history, or a *junction*. A junction is an
+//! auxiliary node that represents everything after a version of a key or after a point in time.
+//! With a junction, ordering m transactions before n others takes m + n edges instead of m × n.
+//!
+//! A path from one transaction to the next starts with an edge that gives the reason for the
+//! dependency, and continues through junctions along pass-through edges. A junction is entered only
+//! from transactions or other junctions, and never leads to a transaction that precedes it by
+//! definition. Every cycle therefore contains at least two transactions.
 
-/// Why what a link comes from is before what it leads to.
+/// The reason why the source of an edge precedes its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A write followed a write.
+    /// Write-write dependency: the target's write followed the source's write.
     Ww,
-    /// A read saw a write.
+    /// Write-read dependency: the target read the source's write.
     Wr,
-    /// A write replaced what was read.
+    /// Read-write dependency (anti-dependency): the target replaced the version that the source
+    /// read.
     Rw,
-    /// Process order or real time.
+    /// Process order or real-time order.
     Order,
-    /// Out of a relay: the reason is that of the link into it.
+    /// An edge that leaves a junction. The edge that entered the junction gives the reason.
     Pass,
 }
 
-/// What a link is inferred from; what a cycle of links of the lower layers shows needs no higher one.
+/// The evidence from which an edge is inferred. A cycle of edges from the lower layers proves an
+/// anomaly without relying on any higher layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Layer {
-    /// From values alone.
+    /// Inferred only from the values that were read and written.
     Values,
-    /// From the order of what a process did.
+    /// Inferred from the order of one process's transactions.
     Process,
-    /// From real time.
+    /// Inferred from real-time order.
     Realtime,
-    /// From real time between reads of a register.
+    /// Inferred from the real-time order of reads of a register.
     Reads,
 }
 
 impl Layer {
-    /// All, lowest first.
+    /// All layers, lowest first.
     pub(super) const ALL: [Self; 4] = [Self::Values, Self::Process, Self::Realtime, Self::Reads];
 }
 
-/// The values by which a link is known; what does not apply is `None`.
+/// The key and values from which an edge was inferred. Fields that do not apply are `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Why {
-    /// The key.
+    /// The key that both ends of the edge accessed.
     pub(super) key: Option<u64>,
-    /// The value written or read by what the link comes from.
+    /// The value that the edge's source wrote or read.
     pub(super) from: Option<u64>,
-    /// The value written by what it leads to.
+    /// The value that the edge's target wrote.
     pub(super) to: Option<u64>,
 }
 
-/// A link to a node.
+/// A directed edge. It is stored with its source node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Link {
-    /// Where it leads.
+    /// The target node.
     pub(super) to: usize,
-    /// Why.
+    /// The kind of dependency.
     pub(super) kind: Kind,
-    /// Known from what.
+    /// The evidence from which the edge was inferred.
     pub(super) layer: Layer,
-    /// The values.
+    /// The key and values that explain the edge.
     pub(super) why: Why,
 }
 
-/// One value per node.
+/// An array with one value for each node of the graph.
 #[derive(Clone, Debug)]
 pub(super) struct PerNode<T>(Vec<T>);
 
 impl<T: Copy> PerNode<T> {
-    /// The same for every node.
+    /// Creates an array in which every node has `value`.
     pub(super) fn new(nodes: usize, value: T) -> Self {
         Self(vec![value; nodes])
     }
 
-    /// That of a node; `other` for one that is not there.
+    /// Returns the value of `node`, or `default` if the node does not exist.
     pub(super) fn get(&self, node: usize, other: T) -> T {
         self.0.get(node).copied().unwrap_or(other)
     }
 
-    /// Sets that of a node.
+    /// Sets the value of `node`.
     pub(super) fn set(&mut self, node: usize, value: T) {
         if let Some(place) = self.0.get_mut(node) {
             *place = value;
@@ -95,7 +100,7 @@ pub(super) struct Builder {
 }
 
 impl Builder {
-    /// A graph of transactions without links.
+    /// Creates a graph with `txns` transactions and no edges.
     pub(super) const fn new(txns: usize) -> Self {
         Self {
             txns,
@@ -104,20 +109,20 @@ impl Builder {
         }
     }
 
-    /// A new relay.
+    /// Adds a junction and returns its node number.
     pub(super) const fn relay(&mut self) -> usize {
         self.nodes += 1;
         self.nodes - 1
     }
 
-    /// Links two nodes; a node is never linked to itself.
+    /// Adds an edge that leaves `from`. An edge from a node to itself is ignored.
     pub(super) fn link(&mut self, from: usize, link: Link) {
         if from != link.to {
             self.links.push((from, link));
         }
     }
 
-    /// The graph.
+    /// Groups the edges by source node and returns the finished graph.
     pub(super) fn build(mut self) -> Graph {
         self.links.sort_by_key(|(from, _)| *from);
         let mut starts = vec![0; self.nodes + 1];
@@ -139,7 +144,7 @@ impl Builder {
     }
 }
 
-/// A graph.
+/// An immutable dependency graph, with its edges grouped by source node.
 #[derive(Debug)]
 pub(super) struct Graph {
     txns: usize,
@@ -148,23 +153,23 @@ pub(super) struct Graph {
 }
 
 impl Graph {
-    /// How many nodes it has.
+    /// Returns the number of nodes, including junctions.
     pub(super) const fn nodes(&self) -> usize {
         self.starts.len().saturating_sub(1)
     }
 
-    /// How many of them are transactions: the first.
+    /// Returns the number of transactions. They have the lowest node numbers.
     pub(super) const fn txns(&self) -> usize {
         self.txns
     }
 
-    /// The numbers of a node's links.
+    /// Returns the numbers of the edges that leave `node`.
     pub(super) fn out(&self, node: usize) -> std::ops::Range<usize> {
         let place = |at: usize| self.starts.get(at).copied().unwrap_or_default();
         place(node)..place(node + 1)
     }
 
-    /// A link by its number.
+    /// Returns the edge with the given number.
     pub(super) fn link(&self, number: usize) -> Option<&Link> {
         self.links.get(number)
     }

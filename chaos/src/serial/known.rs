@@ -1,23 +1,24 @@
-//! Who wrote each value, and which transactions took effect.
+//! An index of the transaction that wrote each value, and of the transactions that took effect.
 //!
-//! A transaction of unknown outcome took effect when one of its values was read; as long as nobody has seen it, it stays
-//! out of the order. Values are unique per key, which is what makes histories tell who read from whom.
+//! A transaction with an unknown outcome took effect if one of its values was read. Otherwise it is
+//! left out of the order. Values are unique per key, so a value that was read identifies its
+//! writer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::finding::{Anomaly, Finding};
 use super::model::{Status, Txn};
 
-/// The write of a value.
+/// The transaction that wrote a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Source {
-    /// The transaction.
+    /// The index of the transaction in the history.
     pub(super) txn: usize,
-    /// The value is the last that it gave to the key.
+    /// Whether the value is the last one that the transaction wrote to the key.
     pub(super) is_last: bool,
 }
 
-/// A history, and what is known of its values.
+/// A history, indexed by the values that its transactions wrote.
 #[derive(Debug)]
 pub(super) struct Known<'a> {
     txns: &'a [Txn],
@@ -26,7 +27,8 @@ pub(super) struct Known<'a> {
 }
 
 impl<'a> Known<'a> {
-    /// Reads the writes of a history; gives what is wrong with them, too.
+    /// Indexes the writes of a history. Also returns a finding for each value that was written to a
+    /// key twice.
     pub(super) fn new(txns: &'a [Txn]) -> (Self, Vec<Finding>) {
         let mut known = Self {
             txns,
@@ -69,12 +71,13 @@ impl<'a> Known<'a> {
         self.finding(Anomaly::ReusedValue, &[first, second], message)
     }
 
-    /// Who wrote a value of a key.
+    /// Returns the transaction that wrote `value` to `key`.
     pub(super) fn source(&self, key: u64, value: u64) -> Option<Source> {
         self.sources.get(&(key, value)).copied()
     }
 
-    /// Notes that a value was read.
+    /// Records that a value was read, which proves that its writer took effect if the writer's
+    /// outcome was unknown.
     pub(super) fn see(&mut self, key: u64, value: u64) {
         if let Some(source) = self.source(key, value)
             && self.status(source.txn) == Some(Status::Info)
@@ -83,33 +86,33 @@ impl<'a> Known<'a> {
         }
     }
 
-    /// How a transaction ended.
+    /// Returns the outcome of a transaction.
     pub(super) fn status(&self, number: usize) -> Option<Status> {
         self.txns.get(number).map(|txn| txn.status)
     }
 
-    /// Whether a transaction took effect for certain.
+    /// Returns whether a transaction certainly took effect.
     pub(super) fn is_effective(&self, number: usize) -> bool {
         self.status(number) == Some(Status::Ok) || self.seen.contains(&number)
     }
 
-    /// The transactions that took effect for certain.
+    /// Iterates over the transactions that certainly took effect.
     pub(super) fn happened(&self) -> impl Iterator<Item = (usize, &'a Txn)> {
         let all = self.txns.iter().enumerate();
         all.filter(|(number, _)| self.is_effective(*number))
     }
 
-    /// When a transaction began.
+    /// Returns the time at which a transaction started.
     pub(super) fn invoked_ns(&self, number: usize) -> u64 {
         self.txns.get(number).map_or(u64::MAX, |txn| txn.invoke_ns)
     }
 
-    /// When a transaction was surely over.
+    /// Returns the time by which a transaction had certainly taken effect, if it was acknowledged.
     pub(super) fn ended_ns(&self, number: usize) -> Option<u64> {
         self.txns.get(number).and_then(Txn::ended_ns)
     }
 
-    /// A transaction on a line.
+    /// Formats a transaction as one line of text.
     pub(super) fn show(&self, number: usize) -> String {
         let txn = self.txns.get(number);
         format!(
@@ -118,12 +121,12 @@ impl<'a> Known<'a> {
         )
     }
 
-    /// A transaction's process.
+    /// Returns the process that ran a transaction.
     pub(super) fn process(&self, number: usize) -> u64 {
         self.txns.get(number).map_or(0, |txn| txn.process)
     }
 
-    /// A finding about these transactions.
+    /// Creates a finding that involves the transactions `numbers`.
     pub(super) fn finding(&self, anomaly: Anomaly, numbers: &[usize], message: String) -> Finding {
         let over = numbers
             .iter()

@@ -1,36 +1,45 @@
-//! Single registers with put, get, compare-and-set and delete: is what clients saw linearizable?
+//! Checks the linearizability of single registers with put, get, compare-and-set and delete.
 //!
-//! A search through the orders that real time allows, one register at a time, just in time: at each return, every
-//! configuration (the state, and which open operations have taken effect) is carried on until the returning operation has taken
-//! effect; when none is left, no order exists. Source: Lowe, "Testing for linearizability" (2017), section 5.
+//! The checker searches the orders that real time allows, one register at a time, using
+//! just-in-time linearization. A configuration is a register state together with the pending
+//! operations that have taken effect. At each return, every configuration is extended until the
+//! returning operation has taken effect. If no configuration remains, no valid order exists.
+//! Source: Lowe, "Testing for linearizability" (2017), section 5.
 //!
-//! What keeps it small: a read that fits takes effect at once; a write of unknown outcome whose value nobody has seen is left
-//! out; deletes of unknown outcome are taken in the order of their calls, and only as many as are needed. A failed
-//! operation has no effect, and says nothing about the state: why it failed is not in the history.
+//! These rules keep the search small:
+//!
+//! * A read that matches the current state takes effect immediately.
+//! * A write with an unknown outcome is ignored if no operation observed its value.
+//! * Deletes with an unknown outcome take effect in the order of their calls, and only as many as
+//!   are needed.
+//!
+//! A failed operation has no effect. It also reveals nothing about the state, because the history
+//! does not record why it failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::finding::{Anomaly, Finding};
 use super::model::Status;
 
-/// Configurations at one time; beyond, nothing is said.
+/// The maximum number of configurations at one time. Beyond it, the verdict is undecided.
 const CONFIGURATIONS_MAX: usize = 20_000;
 
-/// Configurations looked at or compared for one register, a few seconds' worth; beyond, nothing is said.
+/// The maximum number of configurations examined or compared for one register, which takes a few
+/// seconds. Beyond it, the verdict is undecided.
 const STEPS_MAX: usize = 10_000_000;
 
-/// What was asked, and for a read what was answered.
+/// The request of an operation and, for a read, its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Stores a value.
     Put(u64),
-    /// Found a value, or nothing.
+    /// A read that returned a value, or `None` if the register was absent.
     Get(Option<u64>),
-    /// Stores a value where there is an expected one.
+    /// Stores a value if the register contains the expected value.
     Cas {
-        /// What must be there.
+        /// The value that the register must contain.
         expected: u64,
-        /// What replaces it.
+        /// The new value.
         value: u64,
     },
     /// Removes the value.
@@ -40,13 +49,13 @@ pub enum Action {
 /// One operation on the register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// When it was called.
+    /// When the operation was called.
     pub call_ns: u64,
-    /// When it returned.
+    /// When the operation returned.
     pub return_ns: u64,
-    /// What came of it.
+    /// The outcome of the operation.
     pub status: Status,
-    /// What was asked.
+    /// The request and, for a read, its result.
     pub action: Action,
 }
 
@@ -71,28 +80,29 @@ fn show_state(state: State, name: &dyn Fn(u64) -> String) -> String {
     state.map_or_else(|| "nothing".to_owned(), name)
 }
 
-/// What can be said.
+/// The result of a linearizability check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order.
+    /// A valid order of the operations exists.
     Linearizable,
-    /// There is none.
+    /// No valid order exists. The finding names the operation that cannot be ordered.
     Not(Box<Finding>),
-    /// The search was given up.
+    /// The search exceeded its budget.
     Undecided,
 }
 
-/// What a register may hold.
+/// The value of a register, or `None` if it is absent.
 type State = Option<u64>;
 
-/// A state, and the open operations that have taken effect.
+/// A register state, together with the pending operations that have already taken effect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Configuration {
     state: State,
     done: BTreeSet<usize>,
 }
 
-/// Judges the operations on one register, which is absent at first. `name` says how a value is called.
+/// Checks the operations on one register, which is initially absent. `format_value` formats a value
+/// for messages.
 pub fn check(key: &str, operations: &[Operation], name: &dyn Fn(u64) -> String) -> Verdict {
     let kept = relevant(operations);
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
@@ -114,7 +124,7 @@ pub fn check(key: &str, operations: &[Operation], name: &dyn Fn(u64) -> String) 
     Verdict::Linearizable
 }
 
-/// Without what surely had no effect, and what may be left out.
+/// Returns the operations without those that certainly had no effect or that the search can ignore.
 fn relevant(operations: &[Operation]) -> Vec<Operation> {
     let acknowledged = operations
         .iter()
@@ -139,7 +149,7 @@ fn relevant(operations: &[Operation]) -> Vec<Operation> {
     kept.copied().collect()
 }
 
-/// Why a search ends early.
+/// The reason why a search stopped early.
 enum End {
     NoOrder,
     TooMany,
@@ -219,7 +229,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Open reads that fit take effect.
+    /// Lets every pending read that matches the configuration's state take effect.
     fn read_all(&self, configuration: &mut Configuration) {
         let fit = self
             .open
@@ -255,14 +265,16 @@ impl<'a> Search<'a> {
         next
     }
 
-    /// Without configurations that have spent more writes of unknown outcome than another one in the same state.
+    /// Removes each configuration that has used more writes with an unknown outcome than another
+    /// configuration with the same state.
     fn needed(&mut self, found: BTreeSet<Configuration>) -> Result<BTreeSet<Configuration>, End> {
         let operations = self.operations;
         let is_known = |number: &usize| {
             let operation = operations.get(*number);
             operation.is_some_and(|operation| operation.status == Status::Ok)
         };
-        // Only those can take one another's place that agree in all but the writes of unknown outcome.
+        // One configuration can replace another only if they differ in nothing but writes with an
+        // unknown outcome.
         let mut alike: BTreeMap<(State, Vec<usize>), Vec<Configuration>> = BTreeMap::new();
         for one in found {
             let known = one.done.iter().copied().filter(is_known).collect();
@@ -281,7 +293,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// The state after an action; `None` when it cannot take effect, or need not.
+/// Returns the state after `action`, or `None` if the action cannot or need not take effect.
 fn apply(action: Action, state: State, is_spare: bool) -> Option<State> {
     match action {
         Action::Put(value) => Some(Some(value)),

@@ -1,7 +1,9 @@
-//! Lists: each read shows all that was appended before, in order, so the longest read of a key is its version order.
+//! Infers dependencies from list-append transactions. A read returns all earlier appends in order,
+//! so the longest read of a key gives its version order.
 //!
-//! Source: Kingsbury and Alvaro, "Elle: Inferring Isolation Anomalies from Experimental Observations" (2020), section 4.
-//! Beyond it: what took effect and stands in no read was appended after the longest one.
+//! Source: Kingsbury and Alvaro, "Elle: Inferring Isolation Anomalies from Experimental
+//! Observations" (2020), section 4. This module adds one inference: an append that took effect but
+//! appears in no read came after the longest read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,34 +13,35 @@ use super::known::Known;
 use super::model::{MicroOp, Status, Txn};
 use super::orders::passes;
 
-/// What one transaction did to one list.
+/// One transaction's reads of and appends to one list.
 #[derive(Clone, Debug, Default)]
 struct Access<'a> {
-    /// What the list held before its own appends, once it has read it.
+    /// The contents of the list before the transaction's own appends, if the transaction has read
+    /// it.
     base: Option<&'a [u64]>,
-    /// What it appended.
+    /// The values that the transaction appended.
     own: Vec<u64>,
 }
 
-/// All that happened to one list.
+/// All reads of and appends to one list.
 #[derive(Debug, Default)]
 struct List<'a> {
-    /// The longest read.
+    /// The longest read, which gives the version order.
     order: &'a [u64],
-    /// Each read as it was answered, by transaction.
+    /// The result of each read, with its transaction.
     reads: Vec<(usize, &'a [u64])>,
-    /// What acknowledged transactions found, before their own appends.
+    /// The contents that each acknowledged transaction found before its own appends.
     bases: Vec<(usize, &'a [u64])>,
-    /// What transactions of every outcome appended.
+    /// The values that each transaction appended, regardless of its outcome.
     appends: Vec<(usize, Vec<u64>)>,
 }
 
-/// All lists of a history.
+/// The histories of all lists, by key.
 #[derive(Debug, Default)]
 pub(super) struct Lists<'a>(BTreeMap<u64, List<'a>>);
 
 impl<'a> Lists<'a> {
-    /// Reads the lists out of a history; gives what is wrong within single transactions, too.
+    /// Extracts the lists from a history. Also returns the anomalies within single transactions.
     pub(super) fn new(txns: &'a [Txn], known: &Known<'_>) -> (Self, Vec<Finding>) {
         let mut lists = Self::default();
         let mut wrong = Vec::new();
@@ -94,7 +97,7 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// Notes which values were read.
+    /// Records in `index` every value that was read.
     pub(super) fn see(&self, known: &mut Known<'_>) {
         for (key, list) in &self.0 {
             let strays = list.strays().flat_map(|(_, read)| read);
@@ -104,7 +107,7 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// What is wrong with what was read.
+    /// Returns the anomalies that the reads reveal without a cycle search.
     pub(super) fn check(&self, known: &Known<'_>) -> Vec<Finding> {
         let lists = self.0.iter();
         lists
@@ -112,7 +115,7 @@ impl<'a> Lists<'a> {
             .collect()
     }
 
-    /// Links the transactions by what they appended and read.
+    /// Adds the edges that follow from the transactions' appends and reads.
     pub(super) fn link(&self, known: &Known<'_>, graph: &mut Builder) {
         for (key, list) in &self.0 {
             list.link(*key, known, graph);
@@ -121,7 +124,8 @@ impl<'a> Lists<'a> {
 }
 
 impl<'a> Access<'a> {
-    /// Whether a read agrees with what was read and appended before it.
+    /// Records a read, and returns whether it is consistent with the transaction's earlier reads
+    /// and appends.
     fn read(&mut self, list: &'a [u64]) -> bool {
         let Some(base) = list.strip_suffix(self.own.as_slice()) else {
             return false;
@@ -131,13 +135,13 @@ impl<'a> Access<'a> {
 }
 
 impl<'a> List<'a> {
-    /// Reads that are no beginning of the longest one.
+    /// Iterates over the reads that are not a prefix of the longest read.
     fn strays(&self) -> impl Iterator<Item = (usize, &'a [u64])> {
         let reads = self.reads.iter().copied();
         reads.filter(|(_, read)| !self.order.starts_with(read))
     }
 
-    /// The transaction of the longest read.
+    /// Returns the transaction that made the longest read.
     fn reader(&self) -> usize {
         let longest = self
             .reads
@@ -165,7 +169,8 @@ impl<'a> List<'a> {
         wrong
     }
 
-    /// Elements that nobody wrote, that stand twice, or that were taken back.
+    /// Detects elements of a read that no transaction appended, that appear twice, or that a failed
+    /// transaction appended.
     fn check_elements(key: u64, reader: usize, read: &[u64], known: &Known<'_>) -> Vec<Finding> {
         let mut met = BTreeSet::new();
         let mut wrong = Vec::new();
@@ -194,7 +199,7 @@ impl<'a> List<'a> {
         wrong
     }
 
-    /// Reads that end between two appends of one transaction.
+    /// Detects a read that ends between two appends of another transaction (G1b).
     fn check_ends(&self, key: u64, known: &Known<'_>) -> Option<Finding> {
         let ends = self
             .bases
@@ -215,7 +220,7 @@ impl<'a> List<'a> {
         None
     }
 
-    /// Transactions that found the list equally long, and both appended to it.
+    /// Detects two transactions that read the list at the same length and both appended to it.
     fn check_lost(&self, key: u64, known: &Known<'_>) -> Option<Finding> {
         let appended: BTreeSet<usize> = self.appends.iter().map(|(number, _)| *number).collect();
         let mut updates: BTreeMap<usize, usize> = BTreeMap::new();
@@ -274,7 +279,7 @@ impl<'a> List<'a> {
     }
 }
 
-/// Appends that took effect and stand in no read: they came after the longest one.
+/// The appends that took effect but appear in no read. They came after the longest read.
 struct Unread {
     key: u64,
     first: BTreeMap<usize, u64>,
@@ -305,7 +310,8 @@ impl Unread {
         Self { key, first, relay }
     }
 
-    /// Puts them behind a transaction; over the relay, unless that leads back to it.
+    /// Orders the unread appends after the transaction `earlier`. Uses the junction, unless the
+    /// junction leads back to `earlier`.
     fn follow(&self, graph: &mut Builder, earlier: usize, kind: Kind, value: Option<u64>) {
         if !self.first.contains_key(&earlier) {
             if let Some(relay) = self.relay {
@@ -319,7 +325,8 @@ impl Unread {
     }
 }
 
-/// An effective append right after one without effect.
+/// Returns a dirty-update finding if an append that took effect directly follows an append by a
+/// failed transaction.
 fn updated(
     key: u64,
     failed: usize,

@@ -1,17 +1,25 @@
-//! Is a history of transactions strictly serializable? If not: which anomaly, and why.
+//! Checks whether a history of transactions is strictly serializable, and names and explains the
+//! anomalies if it is not.
 //!
-//! What it is: Elle's inference over lists and registers ([`findings`]), and checkers of special workloads, one file
-//! each: `bank`, `skew`, `fork`, `sets`, and `linear` for single registers. What it is not: a search through orders (but for
-//! `linear`); a clean answer means that no anomaly can be *inferred*, which for lists is nearly as good.
+//! [`find_anomalies`] implements Elle's dependency inference for lists and registers. Special
+//! workloads have their own checkers, one per file: `bank`, `write_skew`, `long_fork`, `sets`, and
+//! `linearizability` for single registers. Only `linearizability` searches through possible orders.
+//! For the other checkers, a clean result means that no anomaly can be *inferred*, which for lists
+//! is almost as strong.
 //!
-//! Invariants: pure, and linear but for sorting, in the number of steps and of values read; every link in the graph is true of
-//! every strictly serializable execution that could have given the history, so whatever is found is wrong.
+//! Invariants:
 //!
-//! Sources: Kingsbury and Alvaro, "Elle: Inferring Isolation Anomalies from Experimental Observations" (VLDB 2020); Adya,
-//! "Weak Consistency" (1999) for the names.
+//! * The checks are pure functions. Apart from sorting, they take linear time in the number of
+//!   micro-operations and values read.
+//! * Every edge of the dependency graph holds in every strictly serializable execution that could
+//!   have produced the history, so there are no false positives.
 //!
-//! Read `model` (a history), `known` (who wrote what), `lists` and `registers` (links by value), `orders` (links by time),
-//! `cycles` (what cannot be ordered), `explain` (why).
+//! Sources: Kingsbury and Alvaro, "Elle: Inferring Isolation Anomalies from Experimental
+//! Observations" (VLDB 2020); Adya, "Weak Consistency" (1999) for the anomaly names.
+//!
+//! Suggested reading order: `model` (the history), `write_index` (the writer of each value),
+//! `lists` and `registers` (edges inferred from values), `time_order` (edges inferred from time),
+//! `cycles` (cycle search) and `explain` (the report).
 
 pub mod bank;
 mod components;
@@ -39,7 +47,8 @@ use known::Known;
 use lists::Lists;
 use registers::Registers;
 
-/// What is wrong with a history of transactions: none when it may be strictly serializable.
+/// Returns the anomalies in a history of transactions. The result is empty if the history may be
+/// strictly serializable.
 pub fn findings(txns: &[Txn]) -> Vec<Finding> {
     let (mut known, mut wrong) = Known::new(txns);
     if !wrong.is_empty() {
@@ -63,7 +72,7 @@ pub fn findings(txns: &[Txn]) -> Vec<Finding> {
     wrong
 }
 
-/// The same as the violation of a simulated run.
+/// Checks a history of transactions, and returns any anomalies as the violation of a simulated run.
 pub fn check(txns: &[Txn]) -> crate::sim::violation::Checked {
     checked(findings(txns))
 }

@@ -1,53 +1,55 @@
-//! Transactions as a history holds them: what was asked, what was answered, and when.
+//! The model of a history: transactions with their requests, results and times.
 
 use std::fmt;
 
-/// How a transaction ended.
+/// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Status {
-    /// It took effect.
+    /// The transaction took effect.
     Ok,
-    /// It surely had no effect.
+    /// The transaction certainly had no effect.
     Fail,
-    /// It may have taken effect, or may yet.
+    /// The outcome is unknown: the transaction may have taken effect, or may still do so.
     Info,
 }
 
-/// One step of a transaction. A key is a list or a register through the whole history; no key is given a value twice.
+/// One step of a transaction. A key is either a list or a register for the entire history, and no
+/// value is written to the same key twice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MicroOp {
-    /// Adds a value to the end of a list.
+    /// Appends a value to a list.
     Append {
-        /// The list.
+        /// The key of the list.
         key: u64,
-        /// The value.
+        /// The value to append.
         value: u64,
     },
     /// Reads a list.
     ReadList {
-        /// The list.
+        /// The key of the list.
         key: u64,
-        /// What it held; `None` when that is not known.
+        /// The contents that were read, or `None` if the result is unknown.
         list: Option<Vec<u64>>,
     },
     /// Overwrites a register.
     Write {
-        /// The register.
+        /// The key of the register.
         key: u64,
-        /// The value.
+        /// The value to write.
         value: u64,
     },
     /// Reads a register.
     ReadRegister {
-        /// The register.
+        /// The key of the register.
         key: u64,
-        /// What it held, `Some(None)` when nothing; `None` when that is not known.
+        /// The value that was read: `Some(None)` if the register was absent, and `None` if the
+        /// result is unknown.
         value: Option<Option<u64>>,
     },
 }
 
 impl MicroOp {
-    /// The key it touches.
+    /// Returns the key that the operation accesses.
     pub const fn key(&self) -> u64 {
         match self {
             Self::Append { key, .. }
@@ -57,7 +59,7 @@ impl MicroOp {
         }
     }
 
-    /// The value it writes.
+    /// Returns the value that the operation writes, or `None` for a read.
     pub const fn written(&self) -> Option<u64> {
         match self {
             Self::Append { value, .. } | Self::Write { value, .. } => Some(*value),
@@ -65,7 +67,7 @@ impl MicroOp {
         }
     }
 
-    /// The same as it was asked: without an answer.
+    /// Returns the operation as it was requested, without the result of a read.
     #[must_use]
     pub const fn asked(&self) -> Self {
         match self {
@@ -89,7 +91,8 @@ impl MicroOp {
     }
 }
 
-/// As Jepsen writes it: `[:append 5 1]`, `[:r 5 [1 2]]`, `[:w 5 1]`, `[:r 5 nil]`.
+/// Formats the operation in Jepsen's notation: `[:append 5 1]`, `[:r 5 [1 2]]`, `[:w 5 1]`,
+/// `[:r 5 nil]`.
 impl fmt::Display for MicroOp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -115,23 +118,25 @@ impl fmt::Display for MicroOp {
     }
 }
 
-/// One transaction. A transaction is known by its place in the history.
+/// One transaction, which is identified by its index in the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Txn {
-    /// Who asked. A process asks one thing at a time, and nothing more after an unknown outcome.
+    /// The client process that ran the transaction. A process runs one transaction at a time, and
+    /// none after an unknown outcome.
     pub process: u64,
-    /// When it began.
+    /// When the transaction started.
     pub invoke_ns: u64,
-    /// When it was answered; `None` when it never was.
+    /// When the response arrived, or `None` if it never did.
     pub complete_ns: Option<u64>,
-    /// How it ended.
+    /// The outcome of the transaction.
     pub status: Status,
-    /// Its steps, in order.
+    /// The transaction's micro-operations, in order.
     pub ops: Vec<MicroOp>,
 }
 
 impl Txn {
-    /// When it surely was over: an unknown outcome may take effect at any later time.
+    /// Returns the time by which the transaction had certainly taken effect, or `None` if it was
+    /// not acknowledged. A transaction with an unknown outcome may take effect at any later time.
     pub const fn ended_ns(&self) -> Option<u64> {
         match self.status {
             Status::Ok => self.complete_ns,
@@ -140,7 +145,7 @@ impl Txn {
     }
 }
 
-/// Its steps, in order.
+/// Formats the process, the outcome and the micro-operations in order.
 impl fmt::Display for Txn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ops: Vec<String> = self.ops.iter().map(MicroOp::to_string).collect();

@@ -1,22 +1,25 @@
-//! Orders that do not follow from values: what one process did, and what was over before another began.
+//! Adds the edges that do not follow from values: process order and real-time order.
 //!
-//! Real time is a chain of relays, one per end of a transaction: an end leads into its relay, relays follow one another,
-//! and whatever began later hangs on the last relay before its beginning. That is linear in the history, and says the same as a
-//! link from every transaction to every later one.
+//! Real time is represented by a chain of junctions, one for each completion of a transaction. A
+//! transaction has an edge to the junction of its completion, each junction has an edge to the
+//! next, and the last junction before a transaction's start has an edge to that transaction. This
+//! is equivalent to an edge from every transaction to every later one, but its size is linear in
+//! the history.
 
 use std::collections::BTreeMap;
 
 use super::graph::{Builder, Kind, Layer, Link, Why};
 use super::known::Known;
 
-/// A chain of moments, each with the relay that stands for everything after it.
+/// A chain of points in time, each with a junction that represents everything after it.
 #[derive(Debug, Default)]
 pub(super) struct Moments {
     chain: Vec<(u64, usize)>,
 }
 
 impl Moments {
-    /// A chain of these moments, which are sorted, linked from the earlier to the later.
+    /// Creates a junction for each of `times`, which must be sorted, and adds an edge from each
+    /// junction to the next.
     pub(super) fn new(
         graph: &mut Builder,
         moments: impl Iterator<Item = u64>,
@@ -29,12 +32,12 @@ impl Moments {
         Self { chain }
     }
 
-    /// The relay of each moment, in order.
+    /// Iterates over the junctions in time order.
     pub(super) fn relays(&self) -> impl Iterator<Item = usize> {
         self.chain.iter().map(|(_, relay)| *relay)
     }
 
-    /// The relay of the last moment before a time.
+    /// Returns the junction of the last point in time before `time`.
     pub(super) fn before(&self, time: u64) -> Option<usize> {
         let later = self.chain.partition_point(|(moment, _)| *moment < time);
         let place = later.checked_sub(1)?;
@@ -42,7 +45,7 @@ impl Moments {
     }
 }
 
-/// A link out of a relay.
+/// Creates a pass-through edge, which leaves a junction.
 pub(super) const fn passes(to: usize, layer: Layer, why: Why) -> Link {
     Link {
         to,
@@ -52,7 +55,7 @@ pub(super) const fn passes(to: usize, layer: Layer, why: Why) -> Link {
     }
 }
 
-/// Links what one process did one after the other.
+/// Adds edges between the consecutive transactions of each process.
 pub(super) fn link_processes(known: &Known<'_>, graph: &mut Builder) {
     let mut processes: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
     for (number, txn) in known.happened() {
@@ -69,7 +72,7 @@ pub(super) fn link_processes(known: &Known<'_>, graph: &mut Builder) {
     }
 }
 
-/// Links what was over to what began later.
+/// Adds edges that order each completed transaction before all transactions that started later.
 pub(super) fn link_real_time(known: &Known<'_>, graph: &mut Builder) {
     let ended = known
         .happened()

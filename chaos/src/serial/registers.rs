@@ -1,12 +1,18 @@
-//! Registers: a read shows one version only, so the order of versions is inferred from what must hold if transactions
-//! took effect one at a time:
-//! * every version follows the initial one;
-//! * what a transaction writes follows what it has read of the key;
-//! * what was written by a transaction that began after another was over follows what that other read or wrote;
-//! * what was read after another version had been read or written follows that one (the last layer).
+//! Infers dependencies from transactions on registers.
 //!
-//! The first two need values only; the others need real time, and only a strictly serializable store promises them.
-//! Source: Elle (2020), section 5; "wfr" and "linearizable" keys there.
+//! A read returns only one version, so the version order is inferred from rules that must hold if
+//! the transactions took effect one at a time:
+//!
+//! * Every version follows the initial version.
+//! * A transaction's write follows the version of the key that the transaction read.
+//! * If a transaction started after another had completed, its write follows the version that the
+//!   other transaction read or wrote.
+//! * A version that was read after another version had been read or written follows that version.
+//!   These edges form the highest layer.
+//!
+//! The first two rules need only values. The others need real time, and only a strictly
+//! serializable store guarantees them. Source: Elle (2020), section 5, where they correspond to
+//! "wfr" and "linearizable" keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,40 +22,44 @@ use super::known::Known;
 use super::model::{MicroOp, Status, Txn};
 use super::orders::{Moments, passes};
 
-/// Writes linked one by one to a transaction that read a version and replaced it. There are few while a version lives.
+/// The maximum number of writes that get a direct edge from a transaction that read a version and
+/// replaced it. Few writes start while one version is current.
 const OVERTAKEN_MAX: usize = 64;
 
-/// A value, or nothing.
+/// The value of a register, or `None` if it is absent.
 type Version = Option<u64>;
 
-/// What one transaction did to one register.
+/// One transaction's reads and writes of one register.
 #[derive(Clone, Copy, Debug)]
 struct Access {
     txn: usize,
-    /// What it held before its own writes, once it has read it.
+    /// The version before the transaction's own writes, if the transaction read it.
     read: Option<Version>,
-    /// Its last write.
+    /// The last value that the transaction wrote.
     written: Option<u64>,
 }
 
 impl Access {
-    /// The version that the transaction left, as far as it knows.
+    /// Returns the register's version at the end of the transaction, as far as the transaction
+    /// knows.
     fn left(&self) -> Option<Version> {
         self.written.map(Some).or(self.read)
     }
 
-    /// The version that it met first, when that is not one of its own.
+    /// Returns the first version that the transaction read, unless the transaction wrote that
+    /// version itself.
     fn met(&self) -> Option<Version> {
         self.read
     }
 }
 
-/// All registers of a history.
+/// The accesses to all registers of a history, by key.
 #[derive(Debug, Default)]
 pub(super) struct Registers(BTreeMap<u64, Vec<Access>>);
 
 impl Registers {
-    /// Reads the registers out of a history; gives what is wrong within single transactions, too.
+    /// Extracts the registers from a history. Also returns the anomalies within single
+    /// transactions.
     pub(super) fn new(txns: &[Txn], known: &Known<'_>) -> (Self, Vec<Finding>) {
         let mut registers = Self::default();
         let mut wrong = Vec::new();
@@ -101,7 +111,7 @@ impl Registers {
         wrong
     }
 
-    /// Notes which values were read.
+    /// Records in `index` every value that was read.
     pub(super) fn see(&self, known: &mut Known<'_>) {
         for (key, accesses) in &self.0 {
             let read = accesses.iter().filter_map(|access| access.read.flatten());
@@ -109,7 +119,7 @@ impl Registers {
         }
     }
 
-    /// What is wrong with what was read.
+    /// Returns the anomalies that the reads reveal without a cycle search.
     pub(super) fn check(&self, known: &Known<'_>) -> Vec<Finding> {
         let mut wrong = Vec::new();
         for (key, accesses) in &self.0 {
@@ -121,7 +131,7 @@ impl Registers {
         wrong
     }
 
-    /// Links the transactions by what they wrote and read.
+    /// Adds the edges that follow from the transactions' writes and reads.
     pub(super) fn link(&self, known: &Known<'_>, graph: &mut Builder) {
         for (key, accesses) in &self.0 {
             let accesses = accesses
@@ -171,7 +181,7 @@ fn check_read(key: u64, access: &Access, known: &Known<'_>) -> Vec<Finding> {
     wrong
 }
 
-/// Two transactions that read the same version and replaced it.
+/// Detects two transactions that read the same version and both replaced it.
 fn check_lost(key: u64, accesses: &[Access], known: &Known<'_>) -> Option<Finding> {
     let mut updates: BTreeMap<Version, usize> = BTreeMap::new();
     let updated = accesses
@@ -189,7 +199,8 @@ fn check_lost(key: u64, accesses: &[Access], known: &Known<'_>) -> Option<Findin
     None
 }
 
-/// The versions of one register, each with its writer, and a relay to whatever replaced it.
+/// The versions of one register, each with its writer and with a junction that leads to the writes
+/// that replaced it.
 struct Versions<'a, 'b> {
     key: u64,
     known: &'a Known<'b>,
@@ -198,7 +209,8 @@ struct Versions<'a, 'b> {
 }
 
 impl<'a, 'b> Versions<'a, 'b> {
-    /// Links writers and readers of each version to its relay, and writers to readers.
+    /// Adds edges from the writer and the readers of each version to the version's junction, and
+    /// from each writer to its readers.
     fn new(key: u64, accesses: &[Access], known: &'a Known<'b>, graph: &mut Builder) -> Self {
         let written = accesses
             .iter()
@@ -227,7 +239,9 @@ impl<'a, 'b> Versions<'a, 'b> {
         if let Some(writer) = version.and_then(|value| self.writers.get(&value)) {
             graph.link(*writer, self.values(Kind::Wr, access.txn, version, None));
         }
-        // Who replaced what it read stands behind itself in no order: the others follow it as its own version's.
+        // A transaction that replaced the version that it read must not be ordered after itself, so
+        // it gets no edge to that version's junction. Later writers follow it through the junction
+        // of the version that it wrote.
         if access.written.is_none() && self.is_known(version) {
             let relay = self.relay(version, graph);
             graph.link(access.txn, self.values(Kind::Rw, relay, version, None));
@@ -259,7 +273,8 @@ impl<'a, 'b> Versions<'a, 'b> {
         }
     }
 
-    /// What follows from values: the initial version is first, and a write follows what its transaction read.
+    /// Adds the edges that follow from values alone: the initial version comes first, and a write
+    /// follows the version that its transaction read.
     fn link_values(&self, accesses: &[Access], graph: &mut Builder) {
         for (value, writer) in &self.writers {
             if let Some(relay) = self.after.get(&None) {
@@ -283,8 +298,9 @@ impl<'a, 'b> Versions<'a, 'b> {
         self.link_updates(accesses, graph);
     }
 
-    /// Who read a version and replaced it is before everybody else who replaced it: said without the relay, which leads back
-    /// to it.
+    /// Orders a transaction that read and replaced a version before every other transaction that
+    /// replaced the same version. These edges bypass the version's junction, which would lead back
+    /// to the transaction itself.
     fn link_updates(&self, accesses: &[Access], graph: &mut Builder) {
         let mut updates: BTreeMap<Version, Vec<(usize, u64)>> = BTreeMap::new();
         for access in accesses {
@@ -302,7 +318,9 @@ impl<'a, 'b> Versions<'a, 'b> {
         }
     }
 
-    /// Who read a version and replaced it is before all who wrote when that version was known, and not only after it.
+    /// Orders a transaction that read and replaced a version before every writer that started once
+    /// that version was known, not only before the writers that started after the transaction
+    /// completed.
     fn link_overtaken(&self, accesses: &[Access], graph: &mut Builder) {
         let mut known: BTreeMap<Version, u64> = BTreeMap::from([(None, 0)]);
         for access in accesses {
@@ -346,7 +364,8 @@ impl<'a, 'b> Versions<'a, 'b> {
         }
     }
 
-    /// Whoever writes after somebody who knew a version was over replaced that version, or a later one.
+    /// Adds real-time edges: a write that started after the completion of a transaction that knew a
+    /// version replaced that version or a later one.
     fn link_real_time(&self, accesses: &[Access], graph: &mut Builder) {
         let mut ends: Vec<(u64, usize)> = accesses
             .iter()
@@ -368,8 +387,10 @@ impl<'a, 'b> Versions<'a, 'b> {
         }
     }
 
-    /// When the access was over, and the relay of the version it left. A version that was written later than it was read is
-    /// wrong in another way.
+    /// Returns the completion time of an access and the junction of its final version.
+    ///
+    /// Returns `None` if the version's writer started only after the access completed, because that
+    /// is a different anomaly.
     fn end(&self, access: &Access) -> Option<(u64, usize)> {
         let end = self.known.ended_ns(access.txn)?;
         let version = access.left()?;
@@ -379,7 +400,8 @@ impl<'a, 'b> Versions<'a, 'b> {
         (!is_later).then_some((end, *relay))
     }
 
-    /// The same for versions that were read, one by one: the same version may be read again.
+    /// Adds real-time edges to versions that were read. Each pair of versions gets its own edge,
+    /// because a later read may return the same version again.
     fn link_reads(&self, accesses: &[Access], graph: &mut Builder) {
         let mut begun: Vec<&Access> = accesses.iter().collect();
         begun.sort_by_key(|access| self.known.invoked_ns(access.txn));
@@ -395,7 +417,8 @@ impl<'a, 'b> Versions<'a, 'b> {
             let begin = self.known.invoked_ns(access.txn);
             while let Some(over) = ended.next_if(|over| self.known.ended_ns(over.txn) < Some(begin))
             {
-                // What ended before this one began is behind it in time, and needs no link of its own.
+                // An access that completed before `completed` started precedes it in real time, and
+                // needs no edge of its own.
                 last.retain(|earlier| {
                     self.known.ended_ns(earlier.txn) >= Some(self.known.invoked_ns(over.txn))
                 });

@@ -1,23 +1,24 @@
-//! Sets: elements are added, and at the end all are read.
+//! Checks the set workload, in which clients add elements and a final read returns the entire set.
 
 use std::collections::BTreeSet;
 
 use super::finding::{Anomaly, Finding};
 use super::model::Status;
 
-/// Elements named in a finding.
+/// The maximum number of elements listed in a finding.
 const SHOWN_MAX: usize = 10;
 
-/// One addition.
+/// An attempt to add one element to the set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Add {
-    /// Unique.
+    /// The element, which is unique in the history.
     pub element: u64,
-    /// What came of it.
+    /// The outcome of the attempt.
     pub status: Status,
 }
 
-/// Whether the last read holds every acknowledged element, and none but those that may have been added.
+/// Checks that the final read contains every acknowledged element, and only elements that may have
+/// been added.
 pub fn findings(adds: &[Add], last_read: &BTreeSet<u64>, at_ns: u64) -> Vec<Finding> {
     let of = |wanted: fn(Status) -> bool| -> BTreeSet<u64> {
         let adds = adds.iter().filter(|add| wanted(add.status));

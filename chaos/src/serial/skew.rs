@@ -1,25 +1,27 @@
-//! Write-skew bait: pairs of numbers x and y, whose sum must never fall below zero.
+//! Checks the write-skew workload, which uses pairs of numbers x and y whose sum must never be
+//! negative.
 //!
-//! A transaction reads both, and takes from one of them as much as the sum allows. Under snapshot isolation two of them may
-//! take from x and y at the same time, each of which was allowed to; serializability forbids it. So it is enough to look at
-//! the sums that are read.
+//! A transaction reads both numbers and subtracts as much as their sum allows from one of them.
+//! Under snapshot isolation, two concurrent transactions can subtract from x and from y, and each
+//! is valid by itself. Serializability forbids this. It is therefore enough to check the sums that
+//! were read.
 
 use super::finding::{Anomaly, Finding};
 
-/// One acknowledged read of a pair, within a transaction or by itself.
+/// One acknowledged read of a pair, either within a transaction or standalone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PairRead {
-    /// When it was answered.
+    /// When the response arrived.
     pub complete_ns: u64,
-    /// The pair.
+    /// The number of the pair.
     pub pair: u64,
-    /// One half.
+    /// The first value of the pair.
     pub x: i64,
-    /// The other half.
+    /// The second value of the pair.
     pub y: i64,
 }
 
-/// Whether the sum of each pair was never below zero.
+/// Returns a finding for the first read with a negative sum, if there is one.
 pub fn findings(reads: &[PairRead]) -> Vec<Finding> {
     let broken = reads.iter().find(|read| read.x.saturating_add(read.y) < 0);
     let broken = broken.map(

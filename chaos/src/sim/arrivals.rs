@@ -1,16 +1,17 @@
-//! When each effect came to each zone: how far a zone is behind the others.
+//! Records when each effect arrived in each zone, to compute the replication lag of a zone.
 
 use std::collections::BTreeMap;
 
 use meridian_causal::Dot;
 use meridian_core::ids::{GroupId, ShardId};
 
-/// Where and when effects were applied, by the first node of each zone that had them.
+/// For each effect, the zones that applied it and the time at which the first node of each zone did
+/// so.
 #[derive(Clone, Debug, Default)]
 pub struct Arrivals(BTreeMap<(ShardId, Dot), Vec<(usize, u64)>>);
 
 impl Arrivals {
-    /// A node of a zone, from 0, has applied an effect.
+    /// Records that a node in `zone` (a zero-based index) applied an effect.
     pub fn note(&mut self, now: u64, zone: usize, group: GroupId, dot: Dot) {
         let seen = self.0.entry((group.shard, dot)).or_default();
         if seen.iter().all(|(other, _)| *other != zone) {
@@ -18,9 +19,11 @@ impl Arrivals {
         }
     }
 
-    /// How long ago, at each of these times, the oldest effect was made that a zone did not have then; 0 where it had them all.
+    /// Returns the replication lag of `zone` at each of `times`. The lag is the age of the oldest
+    /// effect that the zone was missing at that time, or 0 if it was missing none.
     pub fn lag_ns(&self, zone: usize, times: &[u64]) -> Vec<u64> {
-        // What was on its way, from when until when; what never came is on its way for ever.
+        // For each effect, the interval from its creation until its arrival in the zone. The
+        // interval of an effect that never arrived does not end.
         let mut away: Vec<(u64, u64)> = Vec::new();
         for seen in self.0.values() {
             let made = seen.iter().map(|(_, at)| *at).min().unwrap_or_default();

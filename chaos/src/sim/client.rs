@@ -1,8 +1,9 @@
-//! A client: what it does next, and what it makes of an answer.
+//! A simulated key-value client, which chooses its next operation and interprets the responses.
 //!
-//! Closed loop: one operation at a time, a pause, the next. A retry carries the same op id and goes to another node of
-//! the zone; an unconditional write may go to another zone too (protocol rule 17). It remembers the contexts it was
-//! given and writes with them, fresh or stale, as real clients do.
+//! The client is a closed loop: it runs one operation at a time and pauses before the next. A retry
+//! carries the same op id and is sent to another node of the zone. An unconditional write may also
+//! be retried in another zone (protocol rule 17). Like a real client, it remembers the causal
+//! contexts that it received and writes with them, whether they are fresh or stale.
 
 use std::collections::BTreeMap;
 
@@ -25,25 +26,28 @@ use crate::sim::keys::EXPIRING;
 use crate::sim::rng::Draw;
 use crate::sim::scenario::{Scenario, WorkloadProfile};
 
-/// From this number on, of a hundred, a client is at a register.
+/// The kind of an operation is a random number below 100. Numbers from this one up select an
+/// operation on a register.
 const REGISTER: u64 = 96;
 
-/// The share of operations on registers in an experiment: they show best what reads show.
+/// The fraction of operations that use registers in an experiment. Registers are the best test of
+/// which values reads return.
 const REGISTER_SHARE: f64 = 0.3;
 
-/// The keys of a run.
+/// The keys that the key-value clients of a run use.
 #[derive(Clone, Debug)]
 pub struct Keys {
     hot: Vec<Bytes>,
     wide: Vec<Bytes>,
     expiring: Vec<Bytes>,
-    /// Per zone; where the store is one, those of the first are everybody's.
+    /// The register keys of each zone. If the scenario is globally consistent, all clients share
+    /// the keys of the first zone.
     registers: Vec<Vec<Bytes>>,
     shards: u16,
 }
 
 impl Keys {
-    /// The keys of a scenario.
+    /// Creates the keys for a scenario.
     pub fn new(scenario: &Scenario) -> Self {
         let named = |prefix: &str, count: usize| {
             (0..count)
@@ -67,7 +71,7 @@ impl Keys {
         }
     }
 
-    /// All of them.
+    /// Returns all keys.
     pub fn all(&self) -> impl Iterator<Item = &Bytes> {
         self.hot
             .iter()
@@ -76,63 +80,64 @@ impl Keys {
             .chain(self.registers.iter().flatten())
     }
 
-    /// The shard of a key.
+    /// Returns the shard that stores `key`.
     pub fn shard_of(&self, key: &[u8]) -> ShardId {
         shard_of(key, self.shards)
     }
 }
 
-/// The operation a client is at.
+/// The operation that a client is currently running.
 #[derive(Clone, Debug)]
 pub struct Running {
-    /// Its place in the history.
+    /// The index of the operation in the history.
     pub operation: usize,
-    /// Number of the attempt under way, over all operations of the client; 0 while it pauses between two attempts.
+    /// The number of the attempt in flight, counted over all operations of the client. It is 0
+    /// while the client pauses between two attempts.
     pub attempt: u32,
-    /// Attempts made.
+    /// The number of attempts made for this operation.
     pub attempts: u32,
-    /// No attempt is begun later.
+    /// The time after which no new attempt is started.
     pub give_up_at: u64,
-    /// An earlier attempt may have taken effect.
+    /// Whether an earlier attempt may have taken effect.
     pub may_have_effect: bool,
-    /// What is asked.
+    /// The requested action.
     pub action: Action,
 }
 
-/// What an answer means to the client.
+/// The client's decision after a response or a timeout.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Verdict {
-    /// The operation is over.
+    /// The operation has finished with this outcome.
     Done(Outcome),
-    /// It is to be tried again.
+    /// The operation must be retried.
     Retry,
 }
 
-/// A client of one zone.
+/// A simulated key-value client that belongs to one zone.
 #[derive(Debug)]
 pub struct Client {
-    /// Its number over all zones.
+    /// The index of the client among the clients of all zones.
     pub index: usize,
-    /// Its zone, from 0.
+    /// The zero-based index of the client's zone.
     pub zone: usize,
-    /// Its chance.
+    /// The client's own random number generator.
     pub rng: SmallRng,
-    /// What it is at.
+    /// The operation in progress, if any.
     pub running: Option<Running>,
-    /// Attempts begun so far.
+    /// The number of attempts started so far, over all operations.
     pub attempts: u32,
     profile: WorkloadProfile,
     written: u64,
-    /// What its session has seen, by shard.
+    /// The writes that the client's session has observed, per shard.
     session: SessionVector,
-    /// The first operation of its session, by its place in the history.
+    /// The index in the history of the session's first operation.
     session_since: usize,
     read_contexts: BTreeMap<Bytes, CausalContext>,
     put_contexts: BTreeMap<Bytes, CausalContext>,
 }
 
 impl Client {
-    /// A client that has done nothing yet.
+    /// Creates a client that has not run any operation.
     pub fn new(index: usize, zone: usize, profile: WorkloadProfile, rng: SmallRng) -> Self {
         Self {
             index,
@@ -149,12 +154,12 @@ impl Client {
         }
     }
 
-    /// The pause before its next operation.
+    /// Returns a random pause before the client's next operation.
     pub fn think_ns(&mut self) -> u64 {
         self.rng.exponential(self.profile.think_ns)
     }
 
-    /// What it does next; `stamp_ms` is what a new op id is stamped with.
+    /// Chooses the client's next action. `stamp_ms` is the timestamp for a new op id.
     pub fn next_action(&mut self, keys: &Keys, stamp_ms: u64) -> Action {
         if self.rng.chance(0.08) {
             return self.visit(keys);
@@ -208,7 +213,8 @@ impl Client {
         }
     }
 
-    /// What it does next, as a number below 100: below 60 it writes, from [`REGISTER`] on it is at a register.
+    /// Chooses the kind of the next operation, as a number below 100. Numbers below 60 select a
+    /// write, and numbers from [`FIRST_REGISTER_KIND`] up select an operation on a register.
     fn draw(&mut self) -> u64 {
         let Some(wanted) = self.profile.wanted else {
             return self.rng.between(0, 100);
@@ -222,13 +228,14 @@ impl Client {
         }
     }
 
-    /// How fresh its plain reads are.
+    /// Returns the read level of the client's ordinary reads.
     fn reads(&self) -> ReadLevel {
         let wanted = self.profile.wanted;
         wanted.map_or(ReadLevel::Linearizable, |wanted| wanted.reads)
     }
 
-    /// It moves to some zone, with its session, and reads there.
+    /// Returns an action that moves to a random zone, with the client's session, and reads a key
+    /// there.
     fn visit(&mut self, keys: &Keys) -> Action {
         let key = self.rng.pick(&keys.hot).cloned().unwrap_or_default();
         let level = match self.rng.between(0, 10) {
@@ -249,7 +256,8 @@ impl Client {
         }
     }
 
-    /// What an operation has shown its session, or has made of it. A session that cannot go on is given up for another.
+    /// Adds the versions that a finished operation read or wrote to the client's session. If a read
+    /// with the session fails, the client may abandon the session and start a new one.
     pub fn session_goes_on(&mut self, keys: &Keys, running: &Running, outcome: &Outcome) {
         let key = match &running.action {
             Action::Write { key, .. } | Action::Get { key, .. } | Action::Visit { key, .. } => key,
@@ -302,7 +310,8 @@ impl Client {
         }
     }
 
-    /// Values of registers are unique, so that a value read names its write.
+    /// Returns a new unique value. Register values must be unique, so that a value that was read
+    /// identifies its write.
     fn next_value(&mut self) -> Content {
         self.written += 1;
         let mut value = format!("c{}-{}", self.index, self.written).into_bytes();
@@ -330,13 +339,14 @@ impl Client {
         }
     }
 
-    /// Some writes of keys that are to expire do.
+    /// Chooses the TTL of a write. Only some puts to keys with the expiring prefix get one.
     fn ttl_ms(&mut self, key: &[u8], content: &Content) -> Option<u64> {
         let may = key.starts_with(EXPIRING) && *content != Content::Tombstone;
         (may && self.rng.chance(0.7)).then(|| self.rng.between(2_000, 10_000))
     }
 
-    /// A write with a context; a read of the key when there is no context yet.
+    /// Returns a write with the causal context in `intent`, or a read of the key if the client has
+    /// no context for it yet.
     fn write_with(
         &mut self,
         key: Bytes,
@@ -353,7 +363,7 @@ impl Client {
         }
     }
 
-    /// What it makes of an answer to the attempt under way.
+    /// Handles the response to the attempt in flight, and decides whether to retry.
     pub fn judge(&mut self, now: u64, result: Result<Response, Error>) -> Verdict {
         let Some(running) = &mut self.running else {
             return Verdict::Retry;
@@ -409,7 +419,7 @@ impl Client {
         }
     }
 
-    /// What it makes of silence.
+    /// Handles a timeout of the attempt in flight, and decides whether to retry.
     pub fn judge_silence(&mut self, now: u64) -> Verdict {
         let Some(running) = &mut self.running else {
             return Verdict::Retry;
@@ -435,24 +445,26 @@ impl Client {
         }
     }
 
-    /// How long it waits before it tries again.
+    /// Returns a random delay before the next retry.
     pub fn backoff_ns(&mut self) -> u64 {
         self.rng.between(20, 150) * crate::sim::rng::MS
     }
 }
 
-/// What clients write again and again, so that siblings say the same.
+/// Returns a constant value that clients write repeatedly, so that some siblings have equal
+/// content.
 const fn repeated() -> Content {
     Content::Value(Bytes::from_static(b"again"))
 }
 
-/// Whether a client tries again. A keyspace that a node does not know may be the one it has become, or was.
+/// Returns whether a client retries after `error`. `KeyspaceNotFound` is retried because, around an
+/// alter, a node may not know the keyspace's successor or predecessor.
 pub fn may_be_tried_again(error: &Error) -> bool {
     error.is_retryable() || *error == Error::KeyspaceNotFound
 }
 
-/// The request that an action sends. It names the keyspace and a time to live; whose id that is, and when that is over, the node asked
-/// finds out.
+/// Builds the request for an action. The request refers to the keyspace by name and carries a TTL.
+/// The receiving node resolves these to a keyspace id and an expiry time.
 pub fn request_of(action: &Action) -> Request {
     let keyspace = KeyspaceId::DEFAULT;
     match action {

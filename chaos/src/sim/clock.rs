@@ -1,5 +1,7 @@
-//! A node's clocks: a monotonic one that drifts and starts anywhere at each boot, a wall clock that is skewed, drifts
-//! and is set.
+//! The hardware clocks of a simulated node.
+//!
+//! The monotonic clock drifts, and starts at an arbitrary value after each boot. The wall clock is
+//! skewed, drifts, and can be adjusted.
 
 use meridian_core::Now;
 use rand::rngs::SmallRng;
@@ -7,14 +9,15 @@ use rand::rngs::SmallRng;
 use crate::sim::rng::{Draw, MS, SEC};
 use crate::sim::scenario::FaultProfile;
 
-/// Wall-clock milliseconds of the true time at the start of every run: 2026-01-01.
+/// The true wall-clock time at the start of every run, in milliseconds: 2026-01-01.
 pub const EPOCH_MS: u64 = 1_767_225_600_000;
 
-/// The clocks of one node.
+/// The monotonic clock and the wall clock of one node.
 #[derive(Debug)]
 pub struct NodeClock {
     rng: SmallRng,
-    /// Nanoseconds gained per true millisecond, offset by `drift_max`.
+    /// The nanoseconds that the clocks gain per true millisecond, plus `drift_max` so that the
+    /// value is never negative.
     drift: u64,
     drift_max: u64,
     boot_at: u64,
@@ -23,7 +26,7 @@ pub struct NodeClock {
 }
 
 impl NodeClock {
-    /// The clocks of a node that boots at virtual time 0.
+    /// Creates the clocks of a node that boots at virtual time 0.
     pub fn new(profile: &FaultProfile, mut rng: SmallRng) -> Self {
         let drift_max = profile.drift_ppm_max;
         let drift = rng.between(0, drift_max * 2 + 1);
@@ -40,34 +43,35 @@ impl NodeClock {
         }
     }
 
-    /// The machine starts again: its monotonic clock starts anywhere.
+    /// Simulates a reboot: the monotonic clock restarts at an arbitrary value.
     pub fn reboot(&mut self, virtual_ns: u64) {
         self.boot_at = virtual_ns;
         self.mono_base = self.rng.between(0, 1000 * SEC);
     }
 
-    /// Somebody sets the wall clock, by up to `most_ms` either way.
+    /// Moves the wall clock forward or backward by a random amount of up to `max_ms`.
     pub fn jump(&mut self, most_ms: u64) {
         self.wall_base_ms = self.wall_base_ms + self.rng.between(0, most_ms * 2 + 1) - most_ms;
     }
 
-    /// Somebody sets the wall clock, by exactly so much.
+    /// Moves the wall clock by exactly `by_ms`.
     pub const fn set_by(&mut self, by_ms: i64) {
         self.wall_base_ms = self.wall_base_ms.saturating_add_signed(by_ms);
     }
 
-    /// Somebody sets the wall clock right, after so many milliseconds in which nothing happened.
+    /// Resets the wall clock to the true time. `skipped_ms` is the total idle time that the
+    /// simulation has skipped.
     pub const fn mend(&mut self, passed_ms: u64) {
         self.wall_base_ms = EPOCH_MS + passed_ms;
     }
 
-    /// Time passes in which nothing happens.
+    /// Advances both clocks by `ms` of idle time that is not simulated.
     pub const fn skip(&mut self, ms: u64) {
         self.mono_base += ms * MS;
         self.wall_base_ms += ms;
     }
 
-    /// What both read at this virtual time.
+    /// Returns the readings of both clocks at the given virtual time.
     pub fn now(&self, virtual_ns: u64) -> Now {
         let elapsed = virtual_ns.saturating_sub(self.boot_at);
         Now {

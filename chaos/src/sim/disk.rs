@@ -1,6 +1,8 @@
-//! A machine's disk: records, and files of values, of which a crash takes what was not synced.
+//! The disk of a simulated node. It stores records and value log files, and a crash can lose any
+//! data that was not synced.
 //!
-//! Values are short here, and so are files: what takes gigabytes on a real disk takes seconds.
+//! The size thresholds for values and files are tiny, so a few simulated seconds exercise behavior
+//! that needs gigabytes on a real disk.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,10 +21,11 @@ use crate::sim::rng::Draw;
 /// The file and the offset of a stored value.
 pub type ValueLocation = (u32, u32);
 
-/// Writes between two looks at what can be collected.
+/// The number of writes between two runs of value log garbage collection.
 const WRITES_BETWEEN: u64 = 16;
 
-/// See the module.
+/// An in-memory disk with the value log engine on top of it. It can simulate crashes, failed writes
+/// and corruption.
 pub struct SimDisk {
     records: Arc<MemoryEngine>,
     files: Arc<MemoryFiles>,
@@ -59,7 +62,7 @@ fn opened(
 }
 
 impl SimDisk {
-    /// An empty one.
+    /// Creates an empty disk.
     pub fn new(planted: PlantedBugs) -> Self {
         let (records, files) = (Arc::default(), Arc::default());
         Self {
@@ -71,12 +74,12 @@ impl SimDisk {
         }
     }
 
-    /// What a node stores in.
+    /// Returns the storage engine that the node uses.
     pub const fn engine(&self) -> &Arc<ApartEngine> {
         &self.engine
     }
 
-    /// Writes as a node does. Now and then a file is collected.
+    /// Writes a batch as a real node does, and periodically garbage-collects a value log file.
     pub fn write(&mut self, batch: &Batch, durability: Durability) -> Result<(), StorageError> {
         self.engine.write(batch, durability)?;
         self.writes += 1;
@@ -86,19 +89,21 @@ impl SimDisk {
         Ok(())
     }
 
-    /// See [`MemoryEngine::unsynced`].
+    /// Returns the number of batches that a crash could lose now. See [`MemoryEngine::unsynced`].
     pub fn unsynced(&self) -> usize {
         self.records.unsynced()
     }
 
-    /// See [`MemoryEngine::fail_next_write`].
+    /// Makes the next write fail with `error`. See [`MemoryEngine::fail_next_write`].
     pub fn fail_next_write(&self, error: StorageError) {
         self.records.fail_next_write(error);
     }
 
-    /// Flips a byte in one of the record's values. Returns false if none is stored in a value file, or the chosen one is `spared`.
+    /// Flips a byte in one of the values of the record at `key`. Returns false if the record has no
+    /// value in a value file, or if the chosen value is in `spared`.
     ///
-    /// Numbers are left intact: they are in value files only here, where the threshold is 4 bytes instead of 4 KiB.
+    /// Numbers are left intact. They reach value files only in the simulator, where the threshold
+    /// is 4 bytes instead of 4 KiB.
     pub fn corrupt_value(
         &self,
         key: &[u8],
@@ -120,18 +125,20 @@ impl SimDisk {
         Ok(true)
     }
 
-    /// See [`MemoryFiles::restore`].
+    /// Undoes the corruption of the value files. See [`MemoryFiles::restore`].
     pub fn restore_value_files(&self) {
         self.files.restore();
     }
 
-    /// The power goes; see [`MemoryEngine::crash`].
+    /// Simulates a power loss that keeps the first `keep_unsynced` unsynced batches, and reopens
+    /// the engine. See [`MemoryEngine::crash`].
     pub fn crash(&mut self, keep_unsynced: usize) {
         self.records.crash(keep_unsynced);
         self.restart();
     }
 
-    /// The same; see [`MemoryEngine::crash_scattered`].
+    /// Simulates a power loss on a disk that persisted writes out of order, and reopens the engine.
+    /// Returns the number of unsynced batches that survive. See [`MemoryEngine::crash_scattered`].
     pub fn crash_scattered(&mut self, reached: impl FnMut(&usize) -> bool) -> usize {
         let kept = self.records.crash_scattered(reached);
         self.restart();

@@ -1,7 +1,9 @@
-//! What clients asked and were answered, in the order in which they asked.
+//! The history of client requests and their responses, in the order in which the operations were
+//! invoked.
 //!
-//! An operation whose outcome is not known is kept as `info` for ever: it may take effect at any time, or never. It is
-//! never dropped, and never taken for a failure.
+//! An operation with an unknown outcome keeps the status `info` forever, because it may take effect
+//! at any later time, or never. It is never dropped from the history, and never treated as a
+//! failure.
 
 use std::io::Write;
 
@@ -16,55 +18,57 @@ use serde::Serialize;
 use super::keys::COUNTED;
 use crate::sim::transact::program::is_transactional;
 
-/// What was asked.
+/// The request of a client operation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// A put or delete.
     Write {
-        /// The key.
+        /// The key to write.
         key: Bytes,
         /// The value, or a tombstone.
         content: Content,
-        /// What it replaces.
+        /// Which existing versions the write replaces.
         intent: WriteIntent,
-        /// Its op id.
+        /// The op id, which is the same for all attempts.
         op_id: OpId,
-        /// How long after its stamp it expires.
+        /// The TTL, counted from the timestamp of the write.
         ttl_ms: Option<u64>,
     },
     /// A read of one key.
     Get {
-        /// The key.
+        /// The key to read.
         key: Bytes,
-        /// How fresh.
+        /// The read level.
         level: ReadLevel,
     },
-    /// A read of a run of keys of one shard.
+    /// A read of a range of keys in one shard.
     Scan {
-        /// The shard.
+        /// The shard to scan.
         shard: u16,
-        /// First key.
+        /// The first key of the range.
         from: Bytes,
-        /// How fresh.
+        /// The read level.
         level: ReadLevel,
     },
-    /// A read of one key in a zone that the client has moved to, with its session.
+    /// A read of one key in a zone that the client has moved to. The read carries the client's
+    /// session.
     Visit {
-        /// The key.
+        /// The key to read.
         key: Bytes,
-        /// The zone, from 0.
+        /// The zero-based index of the visited zone.
         zone: usize,
-        /// `Session`, `Bounded` or `Zones`.
+        /// The read level, usually `Session`, `Bounded` or `Zones`.
         level: ReadLevel,
-        /// What the session has seen of the key's shard.
+        /// The writes to the key's shard that the session has observed.
         after: VersionVector,
-        /// The first operation of the session, by its place in the history.
+        /// The index in the history of the session's first operation.
         since: usize,
     },
 }
 
 impl Action {
-    /// The zone that a visitor asks, whatever its own is.
+    /// Returns the zone that a `Visit` is sent to, regardless of the client's own zone, or `None`
+    /// for other actions.
     pub const fn zone_of_visit(&self) -> Option<usize> {
         match self {
             Self::Visit { zone, .. } => Some(*zone),
@@ -73,44 +77,46 @@ impl Action {
     }
 }
 
-/// What came of it.
+/// The result of a client operation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
-    /// Not over yet, or never answered.
+    /// The outcome is unknown: the operation is still running, or never received a definite
+    /// response.
     Info,
-    /// It took effect.
+    /// The write took effect.
     Written(Receipt),
-    /// It was read.
+    /// The read returned this result.
     Read(Answer),
-    /// It surely had no effect.
+    /// The operation failed and definitely had no effect.
     Fail(Error),
 }
 
-/// One operation of a client.
+/// One client operation with its timing and outcome.
 #[derive(Clone, Debug)]
 pub struct Operation {
-    /// The client, numbered over all zones.
+    /// The index of the client among the clients of all zones.
     pub client: usize,
-    /// The client's zone, from 0.
+    /// The zero-based index of the client's zone.
     pub zone: usize,
-    /// When it was first sent.
+    /// The time at which the first attempt was sent.
     pub call_ns: u64,
-    /// When the attempt that was answered was sent. A read may be judged by it: earlier attempts had no effect.
+    /// The time at which the attempt that received the response was sent. Checkers may use it as
+    /// the start of a read, because the read's earlier attempts had no effect.
     pub attempt_ns: u64,
-    /// When it was answered or given up.
+    /// The time at which the client received the response or gave up.
     pub return_ns: Option<u64>,
-    /// How many attempts were made.
+    /// The number of attempts made.
     pub attempts: u32,
-    /// The keyspace that the last attempt was for, as the node asked knew it by name.
+    /// The keyspace of the last attempt, as the receiving node resolved it from the keyspace name.
     pub keyspace: KeyspaceId,
-    /// What was asked.
+    /// The request.
     pub action: Action,
-    /// What came of it.
+    /// The result.
     pub outcome: Outcome,
 }
 
 impl Operation {
-    /// The key of a write or get.
+    /// Returns the key of a write or of a single-key read, or `None` for a scan.
     pub const fn key(&self) -> Option<&Bytes> {
         match &self.action {
             Action::Write { key, .. } | Action::Get { key, .. } | Action::Visit { key, .. } => {
@@ -120,7 +126,7 @@ impl Operation {
         }
     }
 
-    /// The receipt of an acknowledged write.
+    /// Returns the receipt if the operation is an acknowledged write.
     pub const fn receipt(&self) -> Option<&Receipt> {
         match &self.outcome {
             Outcome::Written(receipt) => Some(receipt),
@@ -128,7 +134,10 @@ impl Operation {
         }
     }
 
-    /// The keys it read, each with its set; those of transactions are judged by what transactions see.
+    /// Returns the keys that the operation read, each with its sibling set.
+    ///
+    /// The keys of transactions, counters and maps are omitted from scans. Transactional keys are
+    /// checked through the reads of the transactions instead.
     pub fn found(&self) -> Vec<(&Bytes, &SiblingSet)> {
         match (&self.action, &self.outcome) {
             (Action::Get { key, .. }, Outcome::Read(Answer::Key(set))) => vec![(key, set)],
@@ -138,7 +147,7 @@ impl Operation {
                     .filter(|(key, _)| !is_transactional(key) && !key.starts_with(COUNTED));
                 own.map(|(key, set)| (key, set)).collect()
             }
-            // What a visit shows is judged by the checker of levels.
+            // The checker of read levels checks the result of a `Visit`.
             (
                 Action::Write { .. }
                 | Action::Get { .. }
@@ -149,7 +158,7 @@ impl Operation {
         }
     }
 
-    /// How fresh it read; `None` for a write.
+    /// Returns the read level, or `None` for a write.
     pub const fn level(&self) -> Option<ReadLevel> {
         match &self.action {
             Action::Get { level, .. }
@@ -159,7 +168,7 @@ impl Operation {
         }
     }
 
-    /// `ok`, `fail` or `info`.
+    /// Returns the status of the operation: `ok`, `fail` or `info`.
     pub const fn status(&self) -> &'static str {
         match &self.outcome {
             Outcome::Info => "info",
@@ -172,11 +181,11 @@ impl Operation {
 /// All operations of a run.
 #[derive(Clone, Debug, Default)]
 pub struct History {
-    /// In the order in which they were first sent.
+    /// The operations, in the order in which their first attempts were sent.
     pub operations: Vec<Operation>,
 }
 
-/// An operation as a line of JSON.
+/// The JSON form of an operation. Each one is written as one line.
 #[derive(Debug, Serialize)]
 struct Line {
     client: usize,
@@ -241,7 +250,7 @@ fn text(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// The name of a level.
+/// Returns the name of a read level, as used in reports.
 pub const fn level_name(level: ReadLevel) -> &'static str {
     match level {
         ReadLevel::Linearizable => "linearizable",
@@ -254,7 +263,7 @@ pub const fn level_name(level: ReadLevel) -> &'static str {
     }
 }
 
-/// The verb of an action.
+/// Returns the name of an action, as used in reports, such as `put` or `get`.
 pub const fn name(action: &Action) -> &'static str {
     match action {
         Action::Write {
@@ -322,7 +331,7 @@ fn output(operation: &Operation) -> Option<String> {
     }
 }
 
-/// A sibling set in one short line.
+/// Formats a sibling set as one short line.
 pub fn show_set(set: &SiblingSet) -> String {
     let siblings: Vec<String> = set
         .siblings()
@@ -332,7 +341,7 @@ pub fn show_set(set: &SiblingSet) -> String {
     format!("[{}] {}", siblings.join(", "), show_context(set.context()))
 }
 
-/// A value or `deleted`, short.
+/// Formats a value without its padding, or a tombstone as `deleted`.
 pub fn show_content(content: &Content) -> String {
     match content {
         Content::Value(value) => String::from_utf8_lossy(value)
@@ -352,7 +361,7 @@ pub fn show_content(content: &Content) -> String {
     }
 }
 
-/// A context in one short line.
+/// Formats a causal context as one short line.
 pub fn show_context(context: &meridian_causal::CausalContext) -> String {
     let entries = context
         .vector()

@@ -1,19 +1,21 @@
-//! How keys begin, by which clients and checkers tell them apart. Those of transactions: `transact::program`.
+//! The key prefixes by which clients and checkers distinguish the workloads. The keys of
+//! transactions are defined in `transact::program`.
 
-/// How keys begin whose versions may expire.
+/// The prefix of keys whose versions may expire.
 pub const EXPIRING: &[u8] = b"ttl/";
 
-/// How keys begin that are counted.
+/// The prefix of counter keys.
 pub const COUNTED: &[u8] = b"n/";
 
-/// Those that expire, of which the sum is not judged.
+/// The prefix of counters with a TTL. Their sums are not checked.
 pub const COUNTED_FOR_A_TIME: &[u8] = b"n/ttl/";
 
-/// The one that limits requests: in the end it must have ended.
+/// The key of the counter that is used as a rate limiter. It must have expired by the end of the
+/// run.
 pub const LIMITED: &[u8] = b"n/ttl/limited";
 
-/// How maps begin. Like counts, they are not in the history of clients.
+/// The prefix of map keys. Like counters, maps are not recorded in the client history.
 pub const MAPS: &[u8] = b"n/map/";
 
-/// Those that expire, of which the fields are not judged.
+/// The prefix of maps with a TTL. Their fields are not checked.
 pub const MAPS_FOR_A_TIME: &[u8] = b"n/ttl/map/";

@@ -1,14 +1,19 @@
-//! The keyspaces that the keyspace `default` has been: the first, and those that an alter made of it, one after the other.
+//! Tracks the *lineage* of the keyspace `default`: the original keyspace, followed by the successor
+//! that each alter created.
 //!
-//! Told from the catalogs that nodes have, in the order of their revisions; the control group has one log, so there is one
-//! such order. All of them are one history: whatever is written to one is there in those that follow.
+//! The lineage is reconstructed from the nodes' catalogs in revision order. The control group has a
+//! single log, so this order is unique. All keyspaces of the lineage share one history: a write to
+//! one of them is present in all later ones.
 //!
-//! A promotion is where the history forks: the keyspace that a mirror was promoted to has what one cut had, and the writes that
-//! its predecessor made after that come to it later. Each promotion begins a new *era*.
+//! A promotion forks the history. The keyspace created from a promoted mirror starts with the
+//! contents of one cut, and receives the writes that its predecessor made after that cut only
+//! later. Each promotion starts a new *era*.
 //!
-//! What it is not: a judge. What must hold from one keyspace to the next stands in `checkers::moves` and `checkers::promotions`.
+//! This module checks nothing. The guarantees from one keyspace to the next are checked in
+//! `checkers::alter` and `checkers::promotions`.
 //!
-//! Invariant: ids of keyspaces grow, so of two of a lineage the one with the greater id came later.
+//! Invariant: keyspace ids increase, so of two keyspaces in a lineage, the one with the greater id
+//! is the later one.
 
 use std::collections::BTreeMap;
 
@@ -17,70 +22,79 @@ use meridian_core::catalog::level::Level;
 use meridian_core::catalog::{Alter, Catalog, Keyspace, Mode, Policy, Returned, Shown};
 use meridian_core::ids::KeyspaceId;
 
-/// Whose linearizable operations are in one order: those of a keyspace, of one zone or of all ([`ZoneId::GLOBAL`]).
+/// The scope within which linearizable operations are totally ordered: a keyspace, and either one
+/// zone or all zones ([`ZoneId::GLOBAL`]).
 pub type Domain = (KeyspaceId, ZoneId);
 
-/// One keyspace of the lineage.
+/// The recorded state of one keyspace of the lineage.
 #[derive(Clone, Debug)]
 struct Known {
     policy: Policy,
     opened: bool,
-    /// Zones that have held it: one that is lost for good leaves.
+    /// The largest number of zones that have stored the keyspace. The policy may list fewer,
+    /// because a permanently lost zone is removed from it.
     zones_max: usize,
 }
 
-/// A keyspace that was made of a mirror.
+/// A keyspace that was created by promoting a mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Promoted {
-    /// The keyspace.
+    /// The id of the new keyspace.
     pub keyspace: KeyspaceId,
-    /// The one that the mirror was of.
+    /// The keyspace that the mirror was a copy of.
     pub before: KeyspaceId,
-    /// The mirror's zone.
+    /// The zone of the mirror.
     pub zone: ZoneId,
-    /// At which generation it stood.
+    /// The generation at which the mirror was frozen for the promotion.
     pub shown: Shown,
 }
 
-/// Whether a keyspace served before the first that was made of a mirror, if there is one.
+/// Returns whether `keyspace` precedes `first_promoted`, the first keyspace that was created from a
+/// mirror. Returns true if no mirror was promoted.
 pub fn is_of_first_era(keyspace: KeyspaceId, promoted: Option<KeyspaceId>) -> bool {
     promoted.is_none_or(|promoted| keyspace < promoted)
 }
 
-/// What has become of alters.
+/// The number of alters in a run, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AlterCounts {
-    /// Successors made.
+    /// Alters that created a successor keyspace.
     pub begun: u64,
-    /// Names moved to a successor.
+    /// Alters that moved the keyspace name to the successor.
     pub moved: u64,
-    /// Those of them that moved to a mirror, without the home zone.
+    /// Completed alters that moved the name to a promoted mirror, without the home zone's
+    /// participation.
     pub promoted: u64,
-    /// Alters cancelled by an operator.
+    /// Alters that an operator cancelled.
     pub cancelled: u64,
-    /// Rounds of sealing given up since they took too long.
+    /// Sealing rounds that were abandoned because they took too long.
     pub given_up: u64,
 }
 
-/// See the module.
+/// The sequence of keyspaces that have had, or were created to take over, the name `default`, with
+/// their alters and promotions.
 #[derive(Clone, Debug)]
 pub struct Lineage {
     revision: u64,
     keyspaces: BTreeMap<KeyspaceId, Known>,
     serving: KeyspaceId,
     under_way: Option<Alter>,
-    /// The round of sealing of each successor, as last heard of.
+    /// The most recently observed sealing round of each successor.
     rounds: BTreeMap<KeyspaceId, u64>,
     given_up: u64,
-    /// Promotions begun whose mirror has said where it stands; those that were given up never open.
+    /// The started promotions whose mirror has reported its generation. The keyspace of an
+    /// abandoned promotion never opens.
     promotions: BTreeMap<KeyspaceId, Promoted>,
-    /// By the newest catalog, keyspaces whose home was deposed and that may have something to hand over.
+    /// According to the newest catalog, the keyspaces whose home zone was deposed and that may
+    /// still have writes to hand over.
     deposed: BTreeMap<KeyspaceId, Alter>,
-    /// Since when all groups of a deposed keyspace are known to have made their last write.
+    /// For each deposed keyspace, the time since which all of its groups are known to have made
+    /// their last write.
     ended_ns: BTreeMap<KeyspaceId, u64>,
-    /// Since when a keyspace that was made of a mirror is known to have all that the one before had.
+    /// For each keyspace created from a mirror, the time since which it is known to have all writes
+    /// of its predecessor.
     whole_ns: BTreeMap<KeyspaceId, u64>,
-    /// The keyspace that served when the cluster reached [`Level::HANDOVER`].
+    /// The keyspace that was serving when the cluster reached the feature level `HANDOVER`.
     serving_at_upgrade: Option<KeyspaceId>,
 }
 
@@ -91,7 +105,7 @@ impl Default for Lineage {
 }
 
 impl Lineage {
-    /// A keyspace that has not been altered.
+    /// Creates the lineage of a keyspace that has not been altered.
     pub fn new(policy: Policy) -> Self {
         let first = Known {
             zones_max: policy.zones.len(),
@@ -113,7 +127,8 @@ impl Lineage {
         }
     }
 
-    /// A node has this catalog. Gives the keyspace that was promoted, if this is how that becomes known.
+    /// Updates the lineage from a node's catalog. Returns the promoted keyspace if this catalog is
+    /// the first to show that a promotion has completed.
     pub fn hear(&mut self, now: u64, catalog: &Catalog) -> Option<Promoted> {
         if catalog.revision <= self.revision {
             return None;
@@ -187,87 +202,94 @@ impl Lineage {
         }
     }
 
-    /// The keyspace that has the name, by the newest catalog.
+    /// Returns the keyspace that has the name `default` in the newest catalog.
     pub const fn serving(&self) -> KeyspaceId {
         self.serving
     }
 
-    /// How that is replicated.
+    /// Returns the replication policy of the serving keyspace.
     pub fn serving_policy(&self) -> Policy {
         self.policy(self.serving).cloned().unwrap_or_default()
     }
 
-    /// How a keyspace is replicated.
+    /// Returns the replication policy of `keyspace`.
     pub fn policy(&self, keyspace: KeyspaceId) -> Option<&Policy> {
         self.keyspaces.get(&keyspace).map(|known| &known.policy)
     }
 
-    /// How many zones have held a keyspace at one time.
+    /// Returns the largest number of zones that have stored `keyspace` at the same time.
     pub fn zones_max(&self, keyspace: KeyspaceId) -> usize {
         self.keyspaces
             .get(&keyspace)
             .map_or(0, |known| known.zones_max)
     }
 
-    /// The alter that is under way, by the newest catalog.
+    /// Returns the alter that is in progress according to the newest catalog.
     pub const fn under_way(&self) -> Option<&Alter> {
         self.under_way.as_ref()
     }
 
-    /// Whether the name has been given to a keyspace.
+    /// Returns whether `keyspace` has been given the name `default`, now or earlier.
     pub fn is_opened(&self, keyspace: KeyspaceId) -> bool {
         self.keyspaces
             .get(&keyspace)
             .is_some_and(|known| known.opened)
     }
 
-    /// The promotions that came to their end.
+    /// Returns the promotions that completed.
     pub fn promotions(&self) -> impl DoubleEndedIterator<Item = &Promoted> {
         let all = self.promotions.values();
         all.filter(|promoted| self.is_opened(promoted.keyspace))
     }
 
-    /// The first keyspace that was made of a mirror.
+    /// Returns the first keyspace that was created from a mirror.
     pub fn promoted(&self) -> Option<KeyspaceId> {
         self.promotions().map(|one| one.keyspace).next()
     }
 
-    /// The first keyspace whose leases and transaction op ids reach `keyspace`. That is the first of the lineage, unless the name moved
-    /// during a rolling upgrade: the previous release has no handover, so it is off until the feature level is raised.
+    /// Returns the first keyspace whose leases and transaction op ids are handed over to
+    /// `keyspace`.
+    ///
+    /// This is the first keyspace of the lineage, unless the name moved during a rolling upgrade.
+    /// The previous release has no handover, so the handover is disabled until the feature level is
+    /// raised.
     pub fn handover_origin(&self, keyspace: KeyspaceId) -> KeyspaceId {
         self.serving_at_upgrade
             .map_or(keyspace, |first| first.min(keyspace))
     }
 
-    /// How many promotions it took to a keyspace.
+    /// Returns the era of `keyspace`: the number of promotions up to and including the one that
+    /// created it.
     pub fn era(&self, keyspace: KeyspaceId) -> usize {
         let promotions = self.promotions();
         promotions.filter(|one| one.keyspace <= keyspace).count()
     }
 
-    /// The first promotion from a keyspace to a later one.
+    /// Returns the first promotion on the way from the keyspace `from` to the later keyspace `to`.
     pub fn promotion_between(&self, from: KeyspaceId, to: KeyspaceId) -> Option<&Promoted> {
         let mut promotions = self.promotions();
         promotions.find(|one| from < one.keyspace && one.keyspace <= to)
     }
 
-    /// By the newest catalog, a keyspace whose home was deposed and that has not gone yet.
+    /// Returns a keyspace whose home zone was deposed and that is still in the newest catalog,
+    /// together with its alter.
     pub fn deposed(&self) -> Option<(KeyspaceId, &Alter)> {
         let (id, alter) = self.deposed.first_key_value()?;
         Some((*id, alter))
     }
 
-    /// Since when a deposed keyspace was known to have made its last write.
+    /// Returns the time since which a deposed keyspace is known to have made its last write.
     pub fn ended_ns(&self, keyspace: KeyspaceId) -> Option<u64> {
         self.ended_ns.get(&keyspace).copied()
     }
 
-    /// Since when a keyspace that was made of a mirror was known to have all that the one before had.
+    /// Returns the time since which a keyspace created from a mirror is known to have all writes of
+    /// its predecessor.
     pub fn whole_ns(&self, keyspace: KeyspaceId) -> Option<u64> {
         self.whole_ns.get(&keyspace).copied()
     }
 
-    /// Where an operation of a keyspace belongs that a zone took.
+    /// Returns the consistency domain of an operation on `keyspace` that `zone` served.
     pub fn domain(&self, keyspace: KeyspaceId, zone: ZoneId) -> Domain {
         match self.policy(keyspace).map(|policy| policy.mode) {
             Some(Mode::Async) | None => (keyspace, zone),
@@ -275,13 +297,13 @@ impl Lineage {
         }
     }
 
-    /// Whether clients of a zone are served from a mirror of a keyspace.
+    /// Returns whether `zone` serves its clients from a mirror of `keyspace`.
     pub fn mirrors(&self, keyspace: KeyspaceId, zone: ZoneId) -> bool {
         self.policy(keyspace)
             .is_some_and(|policy| policy.mode == Mode::Snapshot && policy.home != Some(zone))
     }
 
-    /// What has become of alters.
+    /// Returns the number of alters so far, by outcome.
     pub fn counts(&self) -> AlterCounts {
         let count = |which: &dyn Fn(&Known) -> bool| {
             let successors = self.keyspaces.iter();
@@ -408,7 +430,7 @@ mod tests {
         assert_eq!(lineage.era(KeyspaceId(2)), 1);
         let deposed = lineage.deposed().map(|(keyspace, _)| keyspace);
         assert_eq!(deposed, Some(KeyspaceId::DEFAULT));
-        // It has no groups here, so none that could write.
+        // The keyspace has no groups in this test, so no group could still write.
         assert_eq!(lineage.ended_ns(KeyspaceId::DEFAULT), Some(5));
         let between = lineage.promotion_between(KeyspaceId::DEFAULT, KeyspaceId(2));
         assert!(between.is_some());

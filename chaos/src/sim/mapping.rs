@@ -1,4 +1,7 @@
-//! What clients do to maps: a few keys with a few fields, so that zones meet. Every value is written once; `checkers::maps` judges.
+//! Generates the writes of the map workload, which `checkers::maps` checks.
+//!
+//! The workload uses few keys with few fields, so that writes from different zones conflict. Every
+//! value is written only once.
 
 use bytes::Bytes;
 use meridian_causal::{Content, FieldChange, MapChange};
@@ -9,20 +12,20 @@ use rand::rngs::SmallRng;
 use super::keys::{MAPS, MAPS_FOR_A_TIME};
 use super::rng::Draw;
 
-/// One write.
+/// One write to a map key.
 #[derive(Debug)]
 pub struct Asked {
-    /// The key.
+    /// The key to write.
     pub key: Bytes,
-    /// What it says.
+    /// The content of the write.
     pub content: Content,
-    /// What it replaces.
+    /// Which existing versions the write replaces.
     pub intent: WriteIntent,
-    /// Its time to live.
+    /// The TTL, if the write sets one.
     pub ttl_ms: Option<u64>,
 }
 
-/// What is done next.
+/// Generates a random write to a map key.
 pub fn draw(rng: &mut SmallRng) -> Asked {
     let for_a_time = rng.chance(0.3);
     let begins = if for_a_time { MAPS_FOR_A_TIME } else { MAPS };
@@ -53,7 +56,8 @@ fn change(rng: &mut SmallRng) -> Content {
     Content::Fields(Box::new(MapChange { fields, renews }))
 }
 
-/// A field is put, or it is added to: what comes of both at once, `counts` judges of keys.
+/// Generates a change to one field. Each field receives either puts or increments, never both. The
+/// counter checker covers concurrent puts and increments, on entire keys.
 fn field(rng: &mut SmallRng) -> (Bytes, FieldChange) {
     let (text, number) = (format!("f{}", rng.index(8)), format!("n{}", rng.index(2)));
     let (name, change) = match rng.between(0, 100) {

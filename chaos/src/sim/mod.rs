@@ -1,11 +1,15 @@
-//! The simulated world: machines, network, disks, clocks, clients and a nemesis, all of one seed.
+//! A deterministic cluster simulator. One seed drives all nodes, disks, clocks and clients, the
+//! network and the nemesis.
 //!
-//! What it is not: the core's rules are not repeated here, and no wall clock, thread or socket is in a run. What clients were told
-//! is judged in `checkers` and `serial`.
+//! The simulator runs the real core and does not reimplement any of its rules. A run uses no wall
+//! clock, thread or socket. The modules `checkers` and `serializability` check the responses that
+//! the clients received.
 //!
-//! Invariant: a run is a function of its [`Options`](scenario::Options). Whoever breaks that breaks the same-seed test.
+//! Invariant: a run is a function of its [`Options`](scenario::Options). The determinism test,
+//! which runs the same seed twice, fails if this is violated.
 //!
-//! Read `scenario` (what a seed stands for), `world` (the loop), `node` (a machine).
+//! Start with `scenario` (the configuration derived from a seed), `world` (the event loop) and
+//! `node` (one simulated machine).
 
 pub mod arrivals;
 pub mod backup;

@@ -1,7 +1,8 @@
-//! The nemesis: which faults there are, when they strike, how long they last.
+//! The nemesis, which chooses the faults to inject, their times and their durations.
 //!
-//! It decides; the world acts. Each strike is drawn from a stream of its own, so that a seed's schedule stays the same
-//! while the workload is changed. Everything it does is undone at its end at the latest when the safety phase is over.
+//! The nemesis only chooses the faults, and `world` applies them. Each fault is drawn from its own
+//! random stream, so that the fault schedule of a seed stays the same when the workload changes.
+//! Every fault is undone when its duration ends, or at the latest when the safety phase is over.
 
 use meridian_core::api::fitness::Fitness;
 use rand::rngs::SmallRng;
@@ -9,27 +10,27 @@ use rand::rngs::SmallRng;
 use crate::sim::rng::{Draw, MS, SEC, Streams};
 use crate::sim::scenario::{FaultProfile, Topology};
 
-/// Furthest that a clock is wrong while others are right: two days.
+/// The maximum error of a wrong clock while the other clocks are correct: two days.
 const WRONG_MS_MAX: u64 = 2 * 24 * 3_600_000;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultKind {
-    /// All links between two zones, both ways.
+    /// Blocks all links between two zones, in both directions.
     CutZones,
-    /// All links between two zones, one way.
+    /// Blocks all links between two zones, in one direction.
     CutZonesOneWay,
-    /// All links of a zone to the others.
+    /// Blocks all links between one zone and the other zones.
     IsolateZone,
-    /// The same for so long that outboxes pass their bound.
+    /// Isolates a zone for so long that outboxes exceed their size limit.
     LongBlock,
-    /// All links of one node.
+    /// Blocks all links of one node.
     IsolateNode,
-    /// The link between two nodes of a zone, both ways.
+    /// Blocks the link between two nodes of a zone, in both directions.
     CutNodes,
-    /// The same, one way.
+    /// Blocks the link between two nodes of a zone, in one direction.
     CutNodesOneWay,
-    /// Much loss and repetition between two zones, or inside one.
+    /// Drops and duplicates many messages between two zones, or within one zone.
     Disturb,
     /// One node loses power.
     Crash,
@@ -37,40 +38,47 @@ pub enum FaultKind {
     CrashZone,
     /// All nodes lose power.
     CrashAll,
-    /// A wall clock is set.
+    /// A node's wall clock jumps forward or backward.
     ClockJump,
-    /// Hours pass in which nothing happens.
+    /// All clocks skip several hours of idle time.
     HoursPass,
-    /// A disk is ten to sixty times slower.
+    /// A disk becomes 10 to 60 times slower.
     SlowDisk,
-    /// A disk's next write takes a second or more.
+    /// The next write to a disk stalls for 0.5 to 4 seconds.
     StallDisk,
-    /// A disk fails a write; the node stops and is started again.
+    /// A disk fails a write. The node stops and is restarted.
     DiskError,
-    /// One node loses its disk and comes back with an empty one; once in a run, and never in a zone of one node.
+    /// One node loses its disk and restarts with an empty one. This happens once in a run, and
+    /// never in a single-node zone.
     Wipe,
-    /// All nodes of a zone lose their disks; instead of [`FaultKind::Wipe`], and only where every write is in two zones.
+    /// All nodes of a zone lose their disks. This takes the place of [`FaultKind::Wipe`], and
+    /// happens only if every write is stored in two zones.
     WipeZone,
-    /// An operator asks for another policy of the keyspace; when, [`operator`](crate::sim::operator) says.
+    /// An operator requests a new replication policy for the keyspace. The
+    /// [`operator`](crate::sim::operator) module chooses the time.
     Alter,
-    /// An operator gives up an alter or a promotion.
+    /// An operator cancels an alter or a promotion.
     CancelAlter,
-    /// An operator has a mirror promoted; when, [`operator`](crate::sim::operator) says.
+    /// An operator promotes a mirror. The [`operator`](crate::sim::operator) module chooses the
+    /// time.
     Promote,
-    /// A disk is full for a time; one in a zone at most.
+    /// A disk is temporarily full. At most one disk per zone is full at a time.
     FillDisk,
-    /// An operator lets a node come, drain, move or go; which, [`roster`](crate::sim::roster) says.
+    /// An operator adds, drains, moves or removes a node. The
+    /// [`membership_plan`](crate::sim::membership_plan) module chooses the change.
     Members,
-    /// One node loses its disk, as by [`FaultKind::Wipe`], and instead of that. Later the first disk is put in again for a while.
+    /// One node loses its disk, and later runs on the original disk again for a while. This takes
+    /// the place of [`FaultKind::Wipe`].
     OldDisk,
-    /// Wall clocks are wrong and mended again, one after the other.
+    /// Several wall clocks are set to a wrong time and corrected again, one after the other.
     WrongClocks,
-    /// The links of one node to other zones, both ways or one way, for so long that others pass on what it has to say.
+    /// Blocks the links between one node and the other zones, in one or both directions, for so
+    /// long that other nodes start to relay its messages.
     CutOffNode,
 }
 
 impl FaultKind {
-    /// Every kind, in the order in which they are counted.
+    /// All kinds, in the order in which reports list them.
     pub const ALL: [Self; 26] = [
         Self::CutZones,
         Self::CutZonesOneWay,
@@ -100,7 +108,7 @@ impl FaultKind {
         Self::CutOffNode,
     ];
 
-    /// Its name in reports.
+    /// Returns the name of the kind in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::CutZones => "cut-zones",
@@ -132,7 +140,8 @@ impl FaultKind {
         }
     }
 
-    /// Whether the nemesis strikes with it in any scenario: the others are for scenarios that say so.
+    /// Returns whether the nemesis may inject this kind in any scenario. The other kinds occur only
+    /// in scenarios that enable them explicitly.
     pub fn is_struck(self) -> bool {
         !matches!(
             self,
@@ -149,7 +158,7 @@ impl FaultKind {
         )
     }
 
-    /// Whether it means anything in a world of that size.
+    /// Returns whether this kind is meaningful in a cluster with the given topology.
     pub const fn suits(self, topology: Topology) -> bool {
         match self {
             Self::CutZones
@@ -182,122 +191,124 @@ impl FaultKind {
     }
 }
 
-/// What the world is to do.
+/// A concrete fault for `world` to apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Cut these directed links for a time.
+    /// Temporarily blocks directed links.
     Cut {
-        /// From and to.
+        /// The links, as pairs of sender and receiver.
         links: Vec<(usize, usize)>,
-        /// How long.
+        /// The duration of the fault.
         for_ns: u64,
     },
-    /// Make these directed links lose and repeat for a time.
+    /// Temporarily makes directed links drop and duplicate messages.
     Disturb {
-        /// From and to.
+        /// The links, as pairs of sender and receiver.
         links: Vec<(usize, usize)>,
-        /// How long.
+        /// The duration of the fault.
         for_ns: u64,
     },
-    /// Take power from these nodes for a time.
+    /// Temporarily cuts the power to nodes.
     Crash {
-        /// The nodes, each with the time it is down.
+        /// The nodes, each with its downtime.
         nodes: Vec<(usize, u64)>,
     },
-    /// Set the wall clock of a node.
+    /// Moves the wall clock of a node by a random amount.
     Jump {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// By how much at most, in milliseconds.
+        /// The maximum amount, in milliseconds.
         most_ms: u64,
     },
-    /// Set the wall clock of a node by exactly so much.
+    /// Moves the wall clock of a node by an exact amount.
     SetClock {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// In milliseconds.
+        /// The amount, in milliseconds.
         by_ms: i64,
     },
-    /// Set wall clocks, and each back before the next.
+    /// Moves several wall clocks in sequence. Each clock is moved back before the next one is
+    /// moved.
     WrongClocks {
-        /// Nodes, by how many milliseconds, and for how long.
+        /// For each step, the node, the offset in milliseconds, and the duration.
         turns: Vec<(usize, i64, u64)>,
     },
-    /// Let nodes stand still, and go on as if nothing had been.
+    /// Suspends nodes. They later resume as if nothing had happened.
     Pause {
-        /// The nodes.
+        /// The indexes of the nodes.
         nodes: Vec<usize>,
-        /// How long.
+        /// The duration of the pause.
         for_ns: u64,
     },
-    /// Make these directed links slower for a time.
+    /// Temporarily adds latency to directed links.
     Delay {
-        /// From and to.
+        /// The links, as pairs of sender and receiver.
         links: Vec<(usize, usize)>,
-        /// By how much.
+        /// The added latency.
         by_ns: u64,
-        /// How long.
+        /// The duration of the fault.
         for_ns: u64,
     },
-    /// Let some hours pass, of which a moment each is simulated.
+    /// Skips several hours. Only a brief moment of each hour is simulated.
     Pass {
-        /// How many.
+        /// The number of hours.
         hours: u32,
     },
-    /// Make the disk of a node slower for a time.
+    /// Temporarily slows down the disk of a node.
     Slow {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// How many times slower.
+        /// The factor by which writes take longer.
         factor: u64,
-        /// How long.
+        /// The duration of the fault.
         for_ns: u64,
     },
-    /// Make the next synced write of a node take this long.
+    /// Stalls the next synced write of a node.
     Stall {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// How long.
+        /// The duration of the stall.
         for_ns: u64,
     },
-    /// Leave so little room on the disk of a node for a time.
+    /// Temporarily leaves little or no free space on the disk of a node.
     Fill {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// How the node is then.
+        /// The condition of the node during the fault: low on space, or full.
         fitness: Fitness,
-        /// How long.
+        /// The duration of the fault.
         for_ns: u64,
     },
-    /// Fail the next write of a node.
+    /// Fails the next write of a node.
     FailWrite {
-        /// The node.
+        /// The index of the node.
         node: usize,
     },
-    /// Take power and disks from these nodes, each for a time.
+    /// Crashes the nodes of a zone and replaces their disks with empty ones.
     WipeZone {
-        /// The nodes, each with the time it is down.
+        /// The nodes, each with its downtime.
         nodes: Vec<(usize, u64)>,
     },
-    /// Take power and disk from a node for a time.
+    /// Crashes a node and replaces its disk with an empty one.
     Wipe {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// How long it is down.
+        /// The downtime of the node.
         down_ns: u64,
     },
-    /// Take the disk from a node, and put it in again later.
+    /// Replaces the disk of a node with an empty one, and later reinstalls the original, now stale,
+    /// disk.
     PutBack {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// How long it goes on with another one.
+        /// How long the node runs on the replacement disk first.
         after_ns: u64,
-        /// How long the first one is in then.
+        /// How long the node then runs on the stale disk.
         for_ns: u64,
     },
 }
 
-/// Draws strikes.
+/// Generates the random faults of a run.
 #[derive(Debug)]
 pub struct Nemesis {
     topology: Topology,
@@ -306,7 +317,7 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
-    /// The nemesis of a scenario.
+    /// Creates the nemesis for a scenario.
     pub fn new(topology: Topology, profile: FaultProfile, streams: Streams) -> Self {
         Self {
             topology,
@@ -315,14 +326,16 @@ impl Nemesis {
         }
     }
 
-    /// When it strikes first.
+    /// Returns the time of the first fault.
     pub const fn first_at(&self) -> u64 {
         self.profile.start_ns
     }
 
-    /// A strike, and how long until the next one. No strike when the seed knows no fault at all.
+    /// Returns the next fault and the delay until the following one. There is no fault if the seed
+    /// enables no kind of fault at all.
     pub fn strike(&mut self) -> (Option<(FaultKind, Act)>, u64) {
-        // A stream per strike, so that one more draw inside a strike does not shift the strikes after it.
+        // Each fault has its own random stream, so that an additional draw within one fault does
+        // not change the later faults.
         let pause = self.rng.exponential(self.profile.interval_ns) + 100 * MS;
         let mut rng = Streams::new(self.rng.between(0, u64::MAX)).stream("strike", 0);
         let act = self
@@ -421,19 +434,20 @@ impl Nemesis {
             FaultKind::WrongClocks => Act::WrongClocks {
                 turns: wrong_clocks(nodes, rng),
             },
-            // The operator's, which is asked for apart.
+            // These are operator actions, which the `operator` module schedules separately.
             FaultKind::Alter | FaultKind::CancelAlter | FaultKind::Promote | FaultKind::Members => {
                 nothing()
             }
         }
     }
 
-    /// All links of a zone to the others are cut for a time.
+    /// Returns a fault that blocks all links between `zone` and the other zones for `for_ns`.
     pub fn isolation(&self, zone: usize, for_ns: u64) -> Act {
         cut(both_ways(self.out_of_zone(zone)), for_ns)
     }
 
-    /// From every node of `a` to every node of `b`; inside the zone when both are one.
+    /// Returns the links from every node of zone `a` to every node of zone `b`. If the zones are
+    /// equal, these are the links within the zone.
     fn between_zones(&self, a: usize, b: usize) -> Vec<(usize, usize)> {
         let from = self.topology.nodes_of(a);
         from.flat_map(|x| self.topology.nodes_of(b).map(move |y| (x, y)))
@@ -470,7 +484,8 @@ impl Nemesis {
     }
 }
 
-/// Two to five, most of them wrong by as much: then whatever is remembered of one agrees with the next.
+/// Generates two to five wrong clock settings. Most have the same offset, so that any remembered
+/// reading of one wrong clock agrees with the next wrong clock.
 fn wrong_clocks(nodes: usize, rng: &mut SmallRng) -> Vec<(usize, i64, u64)> {
     let by_ms = rng.between(60_000, WRONG_MS_MAX).cast_signed();
     let by_ms = if rng.chance(0.3) { -by_ms } else { by_ms };
@@ -482,12 +497,13 @@ fn wrong_clocks(nodes: usize, rng: &mut SmallRng) -> Vec<(usize, i64, u64)> {
     turns.map(turn).collect()
 }
 
-/// What an operator does is not drawn here.
+/// Returns a fault that does nothing. It is the placeholder for operator actions, which are not
+/// generated here.
 const fn nothing() -> Act {
     Act::Crash { nodes: Vec::new() }
 }
 
-/// Two different numbers below `count`, or twice 0 when there is one only.
+/// Returns two distinct random numbers below `count`, or `(0, 0)` if `count` is less than 2.
 fn two_of(rng: &mut SmallRng, count: usize) -> (usize, usize) {
     let a = rng.index(count);
     let b = rng.index(count.saturating_sub(1));
@@ -516,7 +532,8 @@ fn crash_of(nodes: std::ops::Range<usize>, rng: &mut SmallRng) -> Vec<(usize, u6
         .collect()
 }
 
-/// Mostly a quick restart, sometimes long enough for the others to go on without it.
+/// Returns a random downtime. It is often a quick restart, and sometimes long enough for the other
+/// nodes to continue without the node.
 fn down_ns(rng: &mut SmallRng) -> u64 {
     if rng.chance(0.5) {
         rng.between(20, 500) * MS

@@ -1,24 +1,26 @@
-//! The network between nodes: base delay by zones, jitter, loss, duplication, overtaking, cuts.
+//! The simulated network between nodes, with a base delay per pair of zones, jitter, loss,
+//! duplication, reordering and partitions.
 //!
-//! Links are directed. A cut is counted, not set: two faults may cut the same link, and it opens when both are over.
-//! A message in flight when a link is cut still arrives, as on a real network. Links between clients and nodes are not
-//! here: they never fail.
+//! Links are directed. Blocks are reference-counted: two faults may block the same link, and the
+//! link reopens when both have ended. As on a real network, a message that is in flight when its
+//! link is blocked still arrives. Links between clients and nodes never fail, and are not modeled
+//! here.
 
 use rand::rngs::SmallRng;
 
 use crate::sim::rng::{Draw, Streams};
 use crate::sim::scenario::{NetworkProfile, Scenario, Topology};
 
-/// When the copies of a message arrive; empty when it is lost.
+/// The arrival times of a message and of its duplicate. Both are `None` if the message is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Arrivals {
-    /// Of the message.
+    /// The arrival time of the message.
     pub first: Option<u64>,
-    /// Of its duplicate.
+    /// The arrival time of the duplicate, if the message is duplicated.
     pub second: Option<u64>,
 }
 
-/// A disturbance of one directed link.
+/// The state of one directed link, including its active faults.
 #[derive(Clone, Copy, Debug, Default)]
 struct Link {
     cuts: u32,
@@ -27,21 +29,22 @@ struct Link {
     arrives_last: u64,
 }
 
-/// All links between nodes.
+/// All directed links between the nodes.
 #[derive(Debug)]
 pub struct Network {
     topology: Topology,
     profile: NetworkProfile,
     rng: SmallRng,
     links: Vec<Link>,
-    /// One way from zone to zone.
+    /// The one-way delay for each pair of zones.
     delays_ns: Vec<Vec<u64>>,
-    /// Share of messages lost and repeated on a link in a burst.
+    /// The additional fraction of messages that a link drops, and that it duplicates, during a loss
+    /// burst.
     burst: f64,
 }
 
 impl Network {
-    /// The network of a scenario.
+    /// Creates the network for a scenario.
     pub fn new(scenario: &Scenario, streams: Streams) -> Self {
         let topology = scenario.topology;
         let nodes = topology.nodes();
@@ -55,7 +58,7 @@ impl Network {
         }
     }
 
-    /// When a message sent now arrives.
+    /// Returns the arrival times of a message that is sent at `now`.
     pub fn send(&mut self, now: u64, from: usize, to: usize) -> Arrivals {
         let base = self.base_delay_ns(from, to);
         let index = from * self.topology.nodes() + to;
@@ -86,42 +89,43 @@ impl Network {
         }
     }
 
-    /// Cuts a directed link once more.
+    /// Adds one block to a directed link. The link drops all messages while it has any block.
     pub fn cut(&mut self, from: usize, to: usize) {
         if let Some(link) = self.link_mut(from, to) {
             link.cuts += 1;
         }
     }
 
-    /// Takes one cut back.
+    /// Removes one block from a directed link.
     pub fn mend(&mut self, from: usize, to: usize) {
         if let Some(link) = self.link_mut(from, to) {
             link.cuts = link.cuts.saturating_sub(1);
         }
     }
 
-    /// Makes a directed link lose and repeat much.
+    /// Starts a loss burst, during which a directed link drops and duplicates many messages.
     pub fn disturb(&mut self, from: usize, to: usize) {
         if let Some(link) = self.link_mut(from, to) {
             link.bursts += 1;
         }
     }
 
-    /// Takes one disturbance back.
+    /// Ends one loss burst on a directed link.
     pub fn calm(&mut self, from: usize, to: usize) {
         if let Some(link) = self.link_mut(from, to) {
             link.bursts = link.bursts.saturating_sub(1);
         }
     }
 
-    /// Makes a directed link slower by so much; 0: as fast as before.
+    /// Sets the added latency of a directed link. A value of 0 restores its normal speed.
     pub fn slow_down(&mut self, from: usize, to: usize, by_ns: u64) {
         if let Some(link) = self.link_mut(from, to) {
             link.slower_ns = by_ns;
         }
     }
 
-    /// Whether what two nodes send each other arrives, but for a message now and then.
+    /// Returns whether the links between two nodes are free of faults in both directions, so that
+    /// at most an occasional message is lost.
     pub fn is_whole(&self, one: usize, other: usize) -> bool {
         let nodes = self.topology.nodes();
         let mut links = [one * nodes + other, other * nodes + one].into_iter();
@@ -131,7 +135,7 @@ impl Network {
         })
     }
 
-    /// Takes back every cut, disturbance, loss and duplication, for good.
+    /// Permanently removes all link faults, and also disables background loss and duplication.
     pub fn heal_all(&mut self) {
         for link in &mut self.links {
             link.cuts = 0;
@@ -147,7 +151,8 @@ impl Network {
         self.links.get_mut(index)
     }
 
-    /// One way: 0.3 ms inside a zone, between zones what the scenario says.
+    /// Returns the one-way base delay: 0.3 ms within a zone, and the scenario's delay between
+    /// zones.
     fn base_delay_ns(&self, from: usize, to: usize) -> u64 {
         let (a, b) = (self.topology.zone_of(from), self.topology.zone_of(to));
         if a == b {

@@ -1,11 +1,14 @@
-//! A simulated machine: an engine in memory, clocks, and one or two cores driven by the loop of `meridian_core`.
+//! A simulated node: an in-memory storage engine, clocks, and one or two cores that are driven by
+//! the event loop of `meridian_core`.
 //!
-//! While a synced write is under way a core handles nothing: its inputs wait, as they do in the shell. A crash may fall
-//! before the write, after it, or keep any part of what was written since the last sync; the engine survives, the
-//! cores do not.
+//! As in the real server, a core handles nothing while its synced write is in progress, and its
+//! inputs queue up. A crash may happen before or after the write, and may keep any part of the data
+//! written since the last sync. The engine survives a crash, but the cores do not.
 //!
-//! What a core has applied in a synced turn counts for checkers once that is written: what a crash undoes never was, and its
-//! place in the log may go to something else. What it keeps was, though the core never said so (`take_kept`).
+//! The checkers see the entries that a core applied in a synced turn only after the turn is
+//! written. An entry that a crash undoes never happened, and its log index may be reused for
+//! another entry. An entry that survives the crash did happen, although the core never reported it
+//! (see `take_recovered`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,72 +34,76 @@ use crate::sim::rng::{Draw, Streams};
 use crate::sim::scenario::{DiskProfile, Scenario, Topology};
 use crate::sim::times::Times;
 
-/// How long a cluster waits with a new feature level after its last node is new.
+/// How long the cluster waits after its last node is upgraded before it raises the feature level.
 const UPGRADE_WAIT_MS: u64 = 2_000;
 
-/// What a core wants next.
+/// The next step that the event loop must take for a core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Nothing until the next input.
+    /// The core has no work until its next input.
     Idle,
-    /// To go on at once.
+    /// The core must be driven again immediately.
     Again,
-    /// To be called again when its write is done, after this many nanoseconds.
+    /// The core started a synced write, and must be called when the write completes after this many
+    /// nanoseconds.
     Write(u64),
-    /// To be stopped: its store failed.
+    /// The core must be stopped because its store failed.
     Stop,
 }
 
-/// One core and what waits for it.
+/// One core with its queued inputs and its write in progress.
 struct Slot {
     core: Core,
     inbox: Vec<Input>,
     writing: Option<Writing>,
     turning: bool,
-    /// It will be driven at the time at which its core wants that.
+    /// Whether a wakeup is already scheduled for the time that the core requested.
     wakes: bool,
 }
 
-/// A turn that is being written.
+/// A turn whose synced write is in progress.
 struct Writing {
     turn: Turn,
-    /// What the core has applied in it.
+    /// The observations of the entries that the core applied in this turn.
     applied: Vec<Observation>,
 }
 
-/// A batch of which the core never heard that it is written.
+/// A batch that reached the engine, but whose write was never confirmed to the core.
 struct Unsure {
-    /// It is kept by a crash that keeps so many batches.
+    /// The one-based position among the unsynced batches. The batch survives a crash that keeps at
+    /// least this many batches.
     place: usize,
     applied: Vec<Observation>,
 }
 
-/// A machine of the simulated world.
+/// One simulated machine, with its disk, clocks and cores.
 pub struct SimNode {
-    /// Its id in the cluster.
+    /// The node's id in the cluster.
     pub id: NodeId,
-    /// Its zone.
+    /// The node's zone.
     pub zone: ZoneId,
-    /// What its disk holds, which survives crashes.
+    /// The node's disk, whose contents survive crashes.
     pub disk: SimDisk,
-    /// The time that it goes by.
+    /// The source of the time that the node's cores use.
     pub clock: Times,
-    /// Counts its starts: an event meant for an earlier start is void.
+    /// The number of times that the node has started. An event scheduled for an earlier boot is
+    /// ignored.
     pub boot: u64,
-    /// Its disk is this many times slower than it should be.
+    /// The factor by which the disk is slower than normal.
     pub slow: u64,
-    /// Its next synced write takes this much longer.
+    /// The extra delay for the next synced write.
     pub stall_ns: u64,
-    /// How full its disk is.
+    /// The node's condition, which reflects how full its disk is.
     pub fitness: Fitness,
-    /// What other machines have said of theirs since it started.
+    /// The conditions that the other nodes have reported since this node started, by node index.
     pub heard: BTreeMap<usize, Fitness>,
     config: CoreConfig,
     slots: Vec<Slot>,
     unsure: Vec<Unsure>,
-    /// What the disk held on to of that when the power went.
+    /// The observations of the unconfirmed batches that survived the last power loss.
     kept: Vec<Observation>,
-    /// The disk that is not in, of two that the node has had, with the same of it.
+    /// If the node has had two disks, the one that is not installed, with that disk's `recovered`
+    /// observations.
     spare: Option<(SimDisk, Vec<Observation>)>,
     has_old_disk: bool,
     disk_profile: DiskProfile,
@@ -105,7 +112,8 @@ pub struct SimNode {
     entropy_rng: SmallRng,
 }
 
-/// The cluster file of a topology, of which some machines are not part yet.
+/// Returns the contents of the cluster file for `topology`. It omits the nodes in `absent`, which
+/// are not members yet.
 pub fn cluster_seed(topology: Topology, absent: &BTreeSet<usize>) -> ClusterSeed {
     let zones = (1..=topology.zones).map(|zone| ZoneSeed {
         id: ZoneId(zone),
@@ -126,20 +134,22 @@ pub fn cluster_seed(topology: Topology, absent: &BTreeSet<usize>) -> ClusterSeed
     }
 }
 
-/// The id of the node at a position.
+/// Returns the initial id of the node with the given index.
 pub fn node_id(node: usize) -> NodeId {
     NodeId(u64::try_from(node).unwrap_or(u64::MAX).saturating_add(1))
 }
 
-/// Ids of one machine are so far apart, when it comes again and again.
+/// The difference between successive ids of one machine. A machine gets a new id each time it
+/// rejoins the cluster.
 const IDS_APART: u64 = 1_000;
 
-/// The position of a node id.
+/// Returns the index of the machine that has the node id `id`.
 pub fn node_index(id: NodeId) -> usize {
     usize::try_from(id.0.saturating_sub(1) % IDS_APART).unwrap_or(usize::MAX)
 }
 
-/// The next id of the machine at a position, where `last` is the greatest that was given.
+/// Returns the next id for the machine with index `node`. `last` is the greatest id assigned so
+/// far.
 pub fn next_id_at(node: usize, last: NodeId) -> NodeId {
     let first = node_id(node).0;
     let ids = (first..).step_by(usize::try_from(IDS_APART).unwrap_or(1));
@@ -147,13 +157,13 @@ pub fn next_id_at(node: usize, last: NodeId) -> NodeId {
     NodeId(next.unwrap_or(u64::MAX))
 }
 
-/// The id of the zone at a position.
+/// Returns the id of the zone with the given zero-based index.
 pub fn zone_id(zone: usize) -> ZoneId {
     ZoneId(u16::try_from(zone + 1).unwrap_or(u16::MAX))
 }
 
 impl SimNode {
-    /// A machine with an empty disk, not started yet.
+    /// Creates a node with an empty disk. The node is not started yet.
     pub fn new(node: usize, scenario: &Scenario, streams: Streams) -> Self {
         let index = u64::try_from(node).unwrap_or(0);
         let id = node_id(node);
@@ -203,7 +213,8 @@ impl SimNode {
         }
     }
 
-    /// A machine that was added to the cluster: at this position, as this node, with this number of starts behind it.
+    /// Creates a node that was added to an existing cluster, given its index, its node id and its
+    /// number of earlier boots.
     pub fn joining(
         node: usize,
         id: NodeId,
@@ -225,7 +236,8 @@ impl SimNode {
         machine
     }
 
-    /// Its next start is that of a node which joins: with what the cluster tells it, and not with a cluster file.
+    /// Configures the node to join the cluster at its next start, using the members in `catalog`
+    /// instead of a cluster file.
     fn join(&mut self, catalog: &Catalog) {
         let seed = |(id, record): (&NodeId, &NodeRecord)| NodeSeed {
             id: *id,
@@ -238,8 +250,10 @@ impl SimNode {
         self.config.seed.nodes = catalog.nodes.iter().map(seed).collect();
     }
 
-    /// The disk is replaced where the cluster is there already. By a cluster file that names nobody else who is still there it would
-    /// found another cluster, or wait for ever.
+    /// Replaces the disk of a node in an existing cluster with an empty one.
+    ///
+    /// If the node's cluster file lists no other remaining member, the node is configured to join
+    /// instead. With that file it would bootstrap a second cluster, or wait forever.
     pub fn lose_disk(&mut self, catalog: &Catalog) {
         self.wipe();
         let is_other = |seed: &NodeSeed| seed.id != self.id && catalog.nodes.contains_key(&seed.id);
@@ -248,32 +262,32 @@ impl SimNode {
         }
     }
 
-    /// Whether it came to a cluster that was there.
+    /// Returns whether the node joins an existing cluster instead of bootstrapping one.
     pub const fn joins(&self) -> bool {
         self.config.joins
     }
 
-    /// Whether it runs.
+    /// Returns whether the node is running.
     pub const fn is_up(&self) -> bool {
         !self.slots.is_empty()
     }
 
-    /// The newest feature level that its release knows.
+    /// Returns the newest feature level that the node's release supports.
     pub const fn level(&self) -> Level {
         self.config.announcement.level
     }
 
-    /// Its next start is of a release that knows this one.
+    /// Makes the node run a release that supports feature level `level` from its next start.
     pub const fn set_level(&mut self, level: Level) {
         self.config.announcement.level = level;
     }
 
-    /// Number of its cores while it runs.
+    /// Returns the number of running cores, which is 0 while the node is down.
     pub const fn cores(&self) -> usize {
         self.slots.len()
     }
 
-    /// Serves a read that one of its cores has released.
+    /// Serves a read that one of the node's cores has released for execution.
     pub fn read_released(
         &self,
         core: usize,
@@ -286,34 +300,35 @@ impl SimNode {
         }
     }
 
-    /// Who leads a shard, if this node has it and knows.
+    /// Returns the leader of a shard, if this node has a replica of the shard and knows the leader.
     pub fn leader_of(&self, keyspace: KeyspaceId, shard: ShardId) -> Option<NodeId> {
         let mut cores = self.slots.iter();
         cores.find_map(|slot| slot.core.leader_of(keyspace, shard))
     }
 
-    /// The catalog it has while it runs.
+    /// Returns the node's catalog, or `None` while the node is down.
     pub fn catalog(&self) -> Option<Arc<Catalog>> {
         self.slots.first().map(|slot| slot.core.catalog())
     }
 
-    /// Users and roles as it goes by them while it runs.
+    /// Returns the users and roles that the node enforces, or `None` while the node is down.
     pub fn users(&self) -> Option<Arc<Users>> {
         self.slots.first().map(|slot| slot.core.users())
     }
 
-    /// What its cores say of copies of shards while it runs.
+    /// Returns the combined replica health that the node's cores report, or `None` while the node
+    /// is down.
     pub fn copies(&self) -> Option<Copies> {
         let said = self.slots.iter().map(|slot| slot.core.copies());
         said.reduce(Copies::and)
     }
 
-    /// How often its cores want a tick, in nanoseconds.
+    /// Returns the tick interval of the node's cores, in nanoseconds.
     pub const fn tick_ns(&self) -> u64 {
         self.config.timing.tick_ms * crate::sim::rng::MS
     }
 
-    /// Starts the machine on whatever its disk holds.
+    /// Starts the node from the current contents of its disk.
     pub fn start(&mut self, virtual_ns: u64) -> Result<(), String> {
         self.boot += 1;
         self.heard.clear();
@@ -342,14 +357,16 @@ impl SimNode {
         Ok(())
     }
 
-    /// The power goes. Gives the number of batches that were lost.
+    /// Simulates a power loss. Returns the number of batches that were lost.
     pub fn crash(&mut self) -> usize {
         for slot in std::mem::take(&mut self.slots) {
             let reaches_disk = self.crash_rng.chance(0.5);
             if let Some(Writing { turn, applied }) = slot.writing.filter(|_| reaches_disk) {
-                // The core never hears of it; only what is on the disk counts. A failure would be a crash too.
+                // The core never learns the result of this write, so only the disk's contents
+                // matter. A failed write would also be a crash.
                 let before = self.disk.unsynced();
-                // No file is collected after it: that would sync it, and places among what is not synced would say nothing.
+                // Write to the engine directly, to skip value log garbage collection. A collection
+                // would sync the batch and invalidate the positions among the unsynced batches.
                 drop(self.disk.engine().write(&turn.batch, Durability::Buffered));
                 self.is_unsure(before, applied);
             }
@@ -361,7 +378,7 @@ impl SimNode {
             _ => self.crash_rng.index(unsynced + 1),
         };
         let kept = if self.crash_rng.chance(0.2) {
-            // The last one is torn, though some behind it may be whole.
+            // The last batch to keep is torn, although some later batches may be intact.
             self.disk.crash_scattered(|place| place + 1 != keep)
         } else {
             self.disk.crash(keep);
@@ -373,7 +390,8 @@ impl SimNode {
         unsynced - keep
     }
 
-    /// A batch was given to the engine that had so many not synced, and the core will not hear whether it is written.
+    /// Records that a batch was passed to the engine and that the core will not learn whether it
+    /// was written. `before` is the number of unsynced batches before the write.
     fn is_unsure(&mut self, before: usize, applied: Vec<Observation>) {
         let place = self.disk.unsynced();
         if place > before {
@@ -381,24 +399,25 @@ impl SimNode {
         }
     }
 
-    /// What the cores of the last start had applied and written without knowing it.
+    /// Takes the observations of entries that the cores of the previous boot applied and persisted
+    /// without receiving a confirmation.
     pub fn take_kept(&mut self) -> Vec<Observation> {
         std::mem::take(&mut self.kept)
     }
 
-    /// The disk is replaced by an empty one, and lies about.
+    /// Replaces the disk with an empty one, and keeps the old disk as the spare.
     pub fn wipe(&mut self) {
         let disk = std::mem::replace(&mut self.disk, SimDisk::new(self.config.planted));
         self.spare = Some((disk, std::mem::take(&mut self.kept)));
         self.has_old_disk = false;
     }
 
-    /// Whether the first of its disks is in, and not the newest.
+    /// Returns whether the node's original disk is installed instead of the newest one.
     pub const fn has_old_disk(&self) -> bool {
         self.has_old_disk
     }
 
-    /// Exchanges the disk that is in for the other one, if there is one.
+    /// Swaps the installed disk with the spare, if there is one.
     pub fn swap_disks(&mut self) {
         if let Some((disk, kept)) = &mut self.spare {
             std::mem::swap(&mut self.disk, disk);
@@ -407,7 +426,7 @@ impl SimNode {
         }
     }
 
-    /// Undoes the damage to the value files of both its disks.
+    /// Undoes the corruption of the value files on both of the node's disks.
     pub fn restore_value_files(&self) {
         self.disk.restore_value_files();
         if let Some((disk, _)) = &self.spare {
@@ -415,19 +434,20 @@ impl SimNode {
         }
     }
 
-    /// The next write fails with an unknown outcome.
+    /// Makes the next write fail with an unknown outcome.
     pub fn fail_next_write(&self) {
         self.disk.fail_next_write(StorageError::Io {
             detail: "injected".to_string(),
         });
     }
 
-    /// A write has failed: nothing is read before the next start.
+    /// Returns whether a write has failed. If so, nothing can be read from the disk until the next
+    /// start.
     pub fn has_failed(&self) -> bool {
         self.disk.engine().view().is_err()
     }
 
-    /// Hands an input to a core; true when the core is free to take it at once.
+    /// Queues an input for a core. Returns true if the core can handle it immediately.
     pub fn push(&mut self, core: usize, input: Input) -> bool {
         let Some(slot) = self.slots.get_mut(core) else {
             return false;
@@ -436,7 +456,8 @@ impl SimNode {
         slot.writing.is_none()
     }
 
-    /// How long until an idle core wants to be driven although nothing comes in; told once.
+    /// Returns the delay after which an idle core must be driven even if it receives no input. Each
+    /// wakeup is returned only once.
     pub fn wake_after_ns(&mut self, core: usize, virtual_ns: u64) -> Option<u64> {
         let now = self.clock.now(virtual_ns);
         let idle = |slot: &&mut Slot| !slot.wakes && slot.writing.is_none();
@@ -446,14 +467,14 @@ impl SimNode {
         Some(at_ns.saturating_sub(now.mono_ns).max(1))
     }
 
-    /// That time has come.
+    /// Records that the wakeup returned by `wake_after_ns` has fired.
     pub fn wakes(&mut self, core: usize) {
         if let Some(slot) = self.slots.get_mut(core) {
             slot.wakes = false;
         }
     }
 
-    /// One round of a core's loop: the inputs at hand, or one turn.
+    /// Runs one iteration of a core's event loop, which handles the queued inputs or runs one turn.
     pub fn advance(&mut self, core: usize, virtual_ns: u64, out: &mut Outputs) -> Next {
         let now = self.clock.now(virtual_ns);
         let Some(slot) = self.slots.get_mut(core) else {
@@ -473,7 +494,7 @@ impl SimNode {
         let before = out.observations.len();
         let Some(turn) = slot.core.turn(now, out) else {
             if slot.core.is_poisoned() {
-                // Nothing of this turn is written or sent.
+                // Nothing from this turn is written or sent.
                 out.observations.truncate(before);
                 out.messages.clear();
                 return Next::Stop;
@@ -497,7 +518,7 @@ impl SimNode {
         }
     }
 
-    /// The synced write of a core is done.
+    /// Completes the synced write that a core has in progress.
     pub fn written(&mut self, core: usize, virtual_ns: u64, out: &mut Outputs) -> Next {
         let Some(Writing { turn, applied }) = self
             .slots
@@ -546,7 +567,8 @@ impl SimNode {
     }
 }
 
-/// Stages are dying points, not facts.
+/// Returns whether an observation is a transaction stage. A stage marks a point at which the node
+/// may be crashed, and does not report applied state.
 const fn is_stage(observation: &Observation) -> bool {
     matches!(observation, Observation::Stage { .. })
 }

@@ -1,9 +1,11 @@
-//! An operator: when the keyspace is altered in a run, and into what; and when a mirror is promoted, and which.
+//! Plans the actions of a simulated operator: when the keyspace is altered and to which policy, and
+//! when which mirror is promoted.
 //!
-//! It asks for what may be asked in a world of that size; whether it comes to that, the cluster says. Each errand is drawn
-//! from a stream of its own, so that a seed's errands stay the same while the rest is changed.
+//! The operator only requests changes that are valid for the topology. The cluster determines
+//! whether they succeed. Each action is drawn from its own random stream, so that the actions of a
+//! seed stay the same when other parts of the simulator change.
 //!
-//! What it is not: the sending of requests, which is `world::operators`.
+//! `world::operators` sends the requests.
 
 use meridian_causal::ZoneId;
 use meridian_core::catalog::{Ack, Mode, OnZoneLoss, Policy, PolicyChange};
@@ -13,29 +15,29 @@ use crate::sim::node::zone_id;
 use crate::sim::rng::{Draw, MS, SEC, Streams};
 use crate::sim::scenario::{Scenario, Topology};
 
-/// What an operator is about to do.
+/// An administrative action of the simulated operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Errand {
-    /// To have the keyspace altered; which of the run's alters.
+    /// Alters the keyspace. The value is the index among the run's alters.
     Alter(u32),
-    /// To have a mirror promoted; which of the run's promotions.
+    /// Promotes a mirror. The value is the index among the run's promotions.
     Promote(u32),
-    /// To give up the alter or promotion under way, if any.
+    /// Cancels the alter or promotion in progress, if any.
     Cancel,
-    /// To have a node come, drain, move or go.
+    /// Adds, drains, moves or removes a node.
     Nodes,
-    /// To replace the next disk, if that may be.
+    /// Replaces the next disk, if that is safe.
     ReplaceDisk,
-    /// To retire the zone that is lost.
+    /// Retires the zone that was lost.
     Retire,
-    /// To ask for what a stroke of the script says.
+    /// Sends the request at this index of the scenario's script.
     Scripted(usize),
 }
 
-/// No alter is asked for before: a cluster is founded first.
+/// The earliest time of an operator action. The cluster needs to bootstrap first.
 const FIRST_NS: u64 = 4 * SEC;
 
-/// The times and errands of a run.
+/// Returns the operator actions of a run, each with its time.
 pub fn plan(scenario: &Scenario, streams: Streams) -> Vec<(u64, Errand)> {
     if !scenario.script.is_empty() {
         return Vec::new();
@@ -75,7 +77,7 @@ fn promotions(scenario: &Scenario, streams: Streams) -> Vec<(u64, Errand)> {
     errands
 }
 
-/// So many changes of the nodes in each minute.
+/// The number of membership changes per simulated minute.
 const MEMBERS_PER_MINUTE: u64 = 20;
 
 fn members(scenario: &Scenario, streams: Streams) -> Vec<(u64, Errand)> {
@@ -89,7 +91,8 @@ fn members(scenario: &Scenario, streams: Streams) -> Vec<(u64, Errand)> {
     times.map(|at| (at, Errand::Nodes)).collect()
 }
 
-/// The zone whose mirror is to be promoted, of a keyspace with such a policy; in some other mode, none.
+/// Chooses the zone whose mirror is promoted, for a keyspace with the policy `current`. Returns
+/// `None` unless the keyspace is in `snapshot` mode.
 pub fn promoted(topology: Topology, now: &Policy, rng: &mut SmallRng) -> Option<ZoneId> {
     let is_mirror = |zone: &ZoneId| Some(*zone) != now.home;
     let all = all_zones(topology);
@@ -103,7 +106,7 @@ pub fn promoted(topology: Topology, now: &Policy, rng: &mut SmallRng) -> Option<
     drawn.filter(|_| now.mode == Mode::Snapshot)
 }
 
-/// What is asked for, of a keyspace with such a policy.
+/// Chooses the policy change to request for a keyspace with the policy `current`.
 pub fn change(topology: Topology, now: &Policy, rng: &mut SmallRng) -> PolicyChange {
     if now.mode == Mode::Snapshot && topology.zones > 1 && rng.chance(0.4) {
         return fail_over(topology, now, rng);
@@ -113,7 +116,7 @@ pub fn change(topology: Topology, now: &Policy, rng: &mut SmallRng) -> PolicyCha
     } else {
         &[Mode::Async, Mode::Snapshot]
     };
-    // Mostly another mode; the same one with other zones now and then.
+    // Usually choose a different mode. Occasionally keep the mode and change only the zones.
     let others: Vec<Mode> = modes
         .iter()
         .copied()
@@ -147,7 +150,7 @@ pub fn change(topology: Topology, now: &Policy, rng: &mut SmallRng) -> PolicyCha
     change
 }
 
-/// A planned failover: another home, and nothing else.
+/// Returns a planned failover, which changes only the home zone.
 fn fail_over(topology: Topology, now: &Policy, rng: &mut SmallRng) -> PolicyChange {
     let all = all_zones(topology);
     let zones = if now.zones.is_empty() {
@@ -170,7 +173,7 @@ fn all_zones(topology: Topology) -> Vec<ZoneId> {
     (0..usize::from(topology.zones)).map(zone_id).collect()
 }
 
-/// All zones, or for the modes that can do with fewer, sometimes one less.
+/// Returns all zones. For the modes that can work with fewer zones, one zone is sometimes omitted.
 fn draw_zones(topology: Topology, mode: Mode, rng: &mut SmallRng) -> Vec<ZoneId> {
     let mut zones = all_zones(topology);
     if mode != Mode::Sync && zones.len() > 1 && rng.chance(0.3) {

@@ -1,4 +1,4 @@
-//! Bugs that are planted on purpose, to see that a checker finds them.
+//! Bugs that `--plant` injects on purpose, to verify that a checker detects them.
 
 use clap::ValueEnum;
 use meridian_core::config::{BugSwitch, PlantedBugs};
@@ -103,7 +103,7 @@ pub enum Plant {
 }
 
 impl Plant {
-    /// The core's switches.
+    /// Returns the core's bug switches with only this bug enabled.
     pub fn bugs(self) -> PlantedBugs {
         let mut bugs = PlantedBugs::default();
         let bug = match self {
@@ -159,13 +159,13 @@ impl Plant {
         bugs
     }
 
-    /// The one that is planted, if any.
+    /// Returns the bug that `switches` enables, if any.
     pub fn of(planted: PlantedBugs) -> Option<Self> {
         let all = Self::value_variants().iter().copied();
         all.into_iter().find(|plant| plant.bugs() == planted)
     }
 
-    /// Its name on the command line.
+    /// Returns the name of the bug on the command line.
     pub fn name(self) -> String {
         let value = self.to_possible_value();
         value.map_or_else(String::new, |value| value.get_name().to_owned())

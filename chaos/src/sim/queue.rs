@@ -1,11 +1,13 @@
-//! The event queue: virtual nanoseconds, ties broken by the order of scheduling.
+//! The simulator's event queue. Events are ordered by virtual time in nanoseconds, and ties are
+//! broken by the order of scheduling.
 //!
-//! Invariant: time never goes back; an event scheduled for the past happens now.
+//! Invariant: time never moves backward. An event that is scheduled in the past happens at the
+//! current time.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-/// Events in the order of their time.
+/// A priority queue of events, ordered by virtual time. It also holds the current time.
 #[derive(Debug)]
 pub struct Queue<E> {
     heap: BinaryHeap<Entry<E>>,
@@ -31,12 +33,12 @@ impl<E> Default for Queue<E> {
 }
 
 impl<E> Queue<E> {
-    /// Virtual nanoseconds since the start.
+    /// Returns the current virtual time, in nanoseconds since the start of the run.
     pub const fn now(&self) -> u64 {
         self.now
     }
 
-    /// Schedules an event.
+    /// Schedules an event at the virtual time `at`.
     pub fn at(&mut self, at: u64, event: E) {
         let at = at.max(self.now);
         self.sequence += 1;
@@ -47,12 +49,12 @@ impl<E> Queue<E> {
         });
     }
 
-    /// Schedules an event some time from now.
+    /// Schedules an event `delay` nanoseconds from now.
     pub fn after(&mut self, delay: u64, event: E) {
         self.at(self.now.saturating_add(delay), event);
     }
 
-    /// The next event; time moves to it.
+    /// Removes and returns the next event, and advances the current time to that event.
     pub fn pop(&mut self) -> Option<E> {
         let entry = self.heap.pop()?;
         self.now = entry.at;
@@ -75,7 +77,7 @@ impl<E> PartialOrd for Entry<E> {
 }
 
 impl<E> Ord for Entry<E> {
-    /// Reversed: the heap's greatest is the earliest.
+    /// Compares in reverse order, so that the greatest entry of the max-heap is the earliest event.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at, other.sequence).cmp(&(self.at, self.sequence))
     }

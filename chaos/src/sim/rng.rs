@@ -1,9 +1,11 @@
-//! Chance, split per concern.
+//! Deterministic random number generation, with an independent stream for each concern.
 //!
-//! One seed gives a stream for every (concern, index) pair, so that one more draw by the nemesis does not shift what the
-//! network draws, and one more client does not shift what the others do.
+//! One seed yields a stream for every (concern, index) pair. An additional draw by the nemesis
+//! therefore does not change the network's random numbers, and an additional client does not change
+//! the behavior of the other clients.
 //!
-//! What it is not: good for secrets. Read `scenario` for what is drawn first.
+//! The generators are not cryptographically secure. The `scenario` module makes the first draws of
+//! a run.
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -13,19 +15,19 @@ pub const MS: u64 = 1_000_000;
 /// Nanoseconds in a second.
 pub const SEC: u64 = 1_000_000_000;
 
-/// The streams of one seed.
+/// Derives independent random streams from one seed.
 #[derive(Clone, Copy, Debug)]
 pub struct Streams {
     seed: u64,
 }
 
 impl Streams {
-    /// The streams of `seed`.
+    /// Creates the streams for `seed`.
     pub const fn new(seed: u64) -> Self {
         Self { seed }
     }
 
-    /// The stream of one concern; `index` tells clients, nodes or links apart.
+    /// Returns the random stream for one concern. `index` distinguishes clients, nodes or links.
     pub fn stream(self, concern: &str, index: u64) -> SmallRng {
         let mut hash = Hash64::default();
         hash.bytes(concern.as_bytes());
@@ -35,17 +37,18 @@ impl Streams {
     }
 }
 
-/// Draws that the whole simulator phrases alike.
+/// Helpers for the kinds of random draws that are used throughout the simulator.
 pub trait Draw {
-    /// True with probability `p`.
+    /// Returns true with probability `p`.
     fn chance(&mut self, p: f64) -> bool;
-    /// A number in `[low, high)`; `low` when the range is empty.
+    /// Returns a random number in `[low, high)`, or `low` if the range is empty.
     fn between(&mut self, low: u64, high: u64) -> u64;
-    /// An exponential delay with the given mean, at most eight times the mean.
+    /// Returns an exponentially distributed delay with the given mean, capped at eight times the
+    /// mean.
     fn exponential(&mut self, mean: u64) -> u64;
-    /// One of the items.
+    /// Returns a random item, or `None` if `items` is empty.
     fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T>;
-    /// An index below `len`; 0 when `len` is 0.
+    /// Returns a random index below `len`, or 0 if `len` is 0.
     fn index(&mut self, len: usize) -> usize;
 }
 
@@ -63,8 +66,9 @@ impl Draw for SmallRng {
     }
 
     fn exponential(&mut self, mean: u64) -> u64 {
-        // Ratio in 1/1024ths drawn from a table-free approximation: -ln(u) by the position of the first set bit, with
-        // the rest of the bits as the fraction. Integer arithmetic, so that every machine draws the same.
+        // Approximate -ln(u) without a table, in units of 1/1024. The position of the first set bit
+        // gives the integer part, and the remaining bits give the fraction. Integer arithmetic
+        // makes the result identical on every machine.
         let bits = self.random::<u64>();
         let whole = u64::from(bits.trailing_zeros().min(11));
         let fraction = (bits >> 54) & 1023;
@@ -85,7 +89,8 @@ impl Draw for SmallRng {
     }
 }
 
-/// A fixed 64-bit hash (FNV-1a with a final mix): the same on every machine and in every build.
+/// A stable 64-bit hash (FNV-1a with a final mix) that is identical on every machine and in every
+/// build.
 #[derive(Clone, Copy, Debug)]
 pub struct Hash64(u64);
 
@@ -96,19 +101,19 @@ impl Default for Hash64 {
 }
 
 impl Hash64 {
-    /// Takes bytes in.
+    /// Adds bytes to the hash.
     pub fn bytes(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }
     }
 
-    /// Takes a number in.
+    /// Adds a number to the hash.
     pub const fn number(&mut self, number: u64) {
         self.0 = (self.0 ^ mix(number)).wrapping_mul(0x0000_0100_0000_01b3);
     }
 
-    /// The hash of all that was taken in.
+    /// Returns the hash of all input so far.
     pub const fn value(self) -> u64 {
         mix(self.0)
     }

@@ -1,38 +1,40 @@
-//! What an operator asks of the nodes in a run: which come, drain, move and go.
+//! Chooses the membership changes that the simulated operator requests: which nodes are added,
+//! drained, moved and removed.
 //!
-//! Each errand is drawn by what the newest catalog says, so that most can come to something; whether they do, the cluster says.
+//! Each change is chosen based on the newest catalog, so that most changes can succeed. The cluster
+//! determines whether they do.
 
 use rand::rngs::SmallRng;
 
 use crate::sim::rng::Draw;
 
-/// Something asked of the machine at a place.
+/// A requested change for the machine with the given index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// That it may come.
+    /// Adds the node to the cluster.
     Add(usize),
-    /// That it hand over what it holds.
+    /// Moves all replicas off the node.
     Drain(usize),
-    /// That it stay after all.
+    /// Cancels the drain, so that the node stays.
     Resume(usize),
-    /// That it be forgotten.
+    /// Removes the node from the cluster.
     Remove(usize),
-    /// That it be reached at another address.
+    /// Changes the node's address.
     Move(usize),
 }
 
-/// Machines that drain, that stay, and that are not part of the cluster.
+/// The indexes of all machines, grouped by their membership status.
 #[derive(Clone, Debug, Default)]
 pub struct Standing {
-    /// Those that drain.
+    /// The members that are draining.
     pub draining: Vec<usize>,
-    /// Those that stay.
+    /// The members that are not draining.
     pub staying: Vec<usize>,
-    /// Those that may come.
+    /// The machines that are not members and can be added.
     pub absent: Vec<usize>,
 }
 
-/// The next errand.
+/// Chooses the next membership change.
 pub fn wish(nodes: &Standing, rng: &mut SmallRng) -> Option<Wish> {
     let mut of = |nodes: &[usize], wish: fn(usize) -> Wish| rng.pick(nodes).copied().map(wish);
     let removed = of(&nodes.draining, Wish::Remove);

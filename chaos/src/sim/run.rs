@@ -1,4 +1,4 @@
-//! One run of one seed, and the line that reproduces it.
+//! Runs one simulation, and builds the command line that reproduces a failure.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -12,33 +12,33 @@ use crate::sim::trace::Trace;
 use crate::sim::violation::Violation;
 use crate::sim::world::{Stats, World};
 
-/// What came of a run.
+/// The result of a simulation run.
 #[derive(Debug)]
 pub struct Report {
-    /// What was asked for.
+    /// The options of the run.
     pub options: Options,
-    /// The size of the world.
+    /// The size of the simulated cluster.
     pub topology: Topology,
-    /// What the run did.
+    /// The statistics of the run.
     pub stats: Stats,
-    /// What clients asked and were answered; empty after a panic.
+    /// The client requests and their responses. Empty after a panic.
     pub history: History,
-    /// The transactions of the run; empty after a panic.
+    /// The transactions of the run. Empty after a panic.
     pub records: Vec<crate::sim::transact::judge::Record>,
-    /// The first keyspace that was made of a mirror, if one was.
+    /// The first keyspace that was created by promoting a mirror, if any.
     pub promoted: Option<KeyspaceId>,
-    /// What was broken.
+    /// The violated guarantee, if the run failed.
     pub violation: Option<Box<Violation>>,
-    /// When effects came where, in an experiment.
+    /// The time at which each effect arrived in each zone. It is recorded only in experiments.
     pub arrivals: Option<Arrivals>,
 }
 
-/// Runs a seed.
+/// Runs the scenario that `options` and their seed determine.
 pub fn run(options: Options, trace: Trace) -> Report {
     play(options, Scenario::draw(&options), trace)
 }
 
-/// Runs a scenario. A panic of the core is a violation like any other.
+/// Runs the given scenario. A panic in the core is reported as a violation like any other.
 pub fn play(options: Options, scenario: Scenario, trace: Trace) -> Report {
     let topology = scenario.topology;
     let result = catch_unwind(AssertUnwindSafe(|| World::new(scenario, trace).run()));
@@ -79,7 +79,8 @@ pub fn play(options: Options, scenario: Scenario, trace: Trace) -> Report {
 }
 
 impl Report {
-    /// The line that reproduces a failure.
+    /// Returns the line that describes the failure and contains the command to reproduce it, or
+    /// `None` if the run passed.
     pub fn line(&self) -> Option<String> {
         let violation = self.violation.as_ref()?;
         let planted = Plant::of(self.options.planted)
@@ -104,7 +105,8 @@ impl Report {
     }
 }
 
-/// As the command line has it; nothing where that is what it does anyway.
+/// Formats an option as a command-line flag. Returns an empty string if the option has its default
+/// value.
 fn flag(name: &str, whether: Alters) -> String {
     match whether {
         Alters::BySeed => String::new(),
@@ -112,7 +114,8 @@ fn flag(name: &str, whether: Alters) -> String {
     }
 }
 
-/// The commit this was built from: told at build time by `KV_COMMIT`, else asked of git where the sources stand.
+/// Returns the commit that this binary was built from. It is taken from `KV_COMMIT` at build time,
+/// or else by running `git` in the source directory.
 pub fn commit() -> String {
     if let Some(commit) = option_env!("KV_COMMIT").filter(|commit| !commit.is_empty()) {
         return commit.to_string();

@@ -1,26 +1,29 @@
-//! What goes wrong at which time, where an experiment says so and no seed.
+//! A fixed schedule of faults, which an experiment specifies instead of leaving them to the seed.
 //!
-//! What it is not: a nemesis. It draws nothing; a scenario with a script has no strikes besides.
+//! A script involves no randomness. In a scenario with a script, the nemesis injects no additional
+//! faults.
 
 use meridian_core::api::request::AlterAsk;
 
 use crate::sim::nemesis::Act;
 
-/// The strokes of a run, each with its time from the beginning.
+/// The scripted faults of a run, each with its time since the start.
 pub type Script = Vec<(u64, Stroke)>;
 
-/// One thing that goes wrong, or is asked for.
+/// One step of a script: a fault or an operator request.
 #[derive(Clone, Debug)]
 pub enum Stroke {
-    /// The nemesis's doing.
+    /// A fault, of the same type that the nemesis generates.
     Act(Act),
-    /// The same, to the node that leads the first shard then.
+    /// A fault on the node that leads the first shard at that time. The function builds the fault
+    /// from the node's index and the given duration.
     OnLeader(fn(usize, u64) -> Act, u64),
-    /// An operator's request.
+    /// An operator request to alter the keyspace or promote a mirror.
     Ask(AlterAsk),
 }
 
-/// How many strokes ask for another policy, and how many for a promotion.
+/// Returns the number of steps that request a policy change, and the number that request a
+/// promotion.
 pub fn alters(script: &Script) -> (u32, u32) {
     let count = |promotes: bool| {
         let asked = script.iter().filter(|(_, stroke)| match stroke {

@@ -1,4 +1,7 @@
-//! Many seeds on many threads. Each run is single-threaded and shares nothing; only which seed comes next is agreed on.
+//! Runs a swarm: many seeds in parallel on several threads.
+//!
+//! Each run is single-threaded and shares no state with other runs. The threads only coordinate
+//! which seed to run next.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -15,37 +18,39 @@ use crate::sim::scenario::Options;
 use crate::sim::trace::Trace;
 use crate::sim::world::Stats;
 
-/// When a swarm ends.
+/// The stop conditions and the parallelism of a swarm.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// No seed is begun after this much wall time.
+    /// No new seed is started after this much wall-clock time.
     pub time: Option<Duration>,
-    /// Seeds at most.
+    /// The maximum number of seeds to run.
     pub seeds: Option<u64>,
-    /// Runs at one time.
+    /// The number of concurrent runs.
     pub jobs: usize,
-    /// No seed is begun after a failure.
+    /// If true, no new seed is started after a failure.
     pub stop_at_failure: bool,
 }
 
-/// What a swarm did.
+/// The combined results of all runs of a swarm.
 #[derive(Debug, Default)]
 pub struct Totals {
-    /// Seeds run.
+    /// The number of seeds run.
     pub seeds: u64,
-    /// Seeds per topology.
+    /// The number of seeds per topology.
     pub topologies: BTreeMap<String, u64>,
-    /// Sums over all seeds.
+    /// The statistics, summed over all seeds.
     pub stats: Stats,
-    /// Processor time spent on runs, over all threads; wall time where the system does not tell.
+    /// The CPU time spent on runs, summed over all threads. Wall-clock time is used if the system
+    /// does not report CPU time.
     pub busy: Duration,
-    /// Least operations answered per simulated second of load in any seed.
+    /// The lowest throughput of any seed, in successful operations per simulated second of load,
+    /// and that seed.
     pub slowest_ops: Option<(u64, u64)>,
-    /// Failed runs: their reproducing lines and messages.
+    /// For each failed run, the line that reproduces it and the violation message.
     pub failures: Vec<(String, String)>,
 }
 
-/// Runs seeds from `first.seed` on; `progress` is told after each.
+/// Runs consecutive seeds starting at `first.seed`, and calls `progress` after each run.
 pub fn swarm(first: Options, bounds: Bounds, progress: &(dyn Fn(&Totals) + Sync)) -> Totals {
     let begun = Instant::now();
     let next = AtomicU64::new(0);
@@ -88,7 +93,8 @@ pub fn swarm(first: Options, bounds: Bounds, progress: &(dyn Fn(&Totals) + Sync)
         .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// Processor time of this thread, so that a busy machine does not count as a slow simulator.
+/// Returns the CPU time of the current thread. Unlike wall-clock time, it does not make the
+/// simulator look slow on a busy machine.
 fn cpu_time() -> Option<Duration> {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     let nanos = stat.split_ascii_whitespace().next()?.parse().ok()?;
@@ -118,7 +124,7 @@ impl Totals {
         }
     }
 
-    /// Simulated seconds per second of processor time.
+    /// Returns the simulated seconds per second of CPU time.
     pub fn speed(&self) -> f64 {
         let simulated = Duration::from_nanos(self.stats.simulated_ns).as_secs_f64();
         simulated / self.busy.as_secs_f64().max(1e-9)
@@ -126,7 +132,7 @@ impl Totals {
 }
 
 impl Stats {
-    /// Adds another run's figures.
+    /// Adds the statistics of another run.
     pub fn add(&mut self, other: &Self) {
         self.events += other.events;
         self.messages += other.messages;
@@ -179,14 +185,16 @@ impl Stats {
         format!("transactions: {}", counts.join(" "))
     }
 
-    /// Reads at levels: answered, and in brackets not answered.
+    /// Formats the number of reads per read level: the successful ones, followed by the
+    /// unsuccessful ones in parentheses.
     fn levels_line(&self) -> String {
         let levels = self.levels.iter();
         let levels = levels.map(|(name, (answered, not))| format!("{name}={answered}({not})"));
         format!("levels: {}", levels.collect::<Vec<_>>().join(" "))
     }
 
-    /// Stages come to, and in brackets how often a node died there.
+    /// Formats how often each transaction stage was reached, followed in parentheses by how often a
+    /// node was crashed there.
     fn stages_line(&self) -> String {
         let stages = Stage::ALL.iter().map(|stage| {
             let (seen, died) = self.stages.get(stage).copied().unwrap_or_default();
@@ -211,7 +219,7 @@ impl Stats {
         )
     }
 
-    /// The figures in a few lines.
+    /// Formats the statistics as a few lines of text.
     pub fn lines(&self) -> Vec<String> {
         let seconds = self.simulated_ns / SEC;
         let per_second = self.ok.checked_div(seconds).unwrap_or(0);

@@ -1,4 +1,5 @@
-//! The time that a simulated node goes by: its machine's clocks and what it hears of others', put together as the shell does it.
+//! The time that a simulated node uses. It combines the node's own clocks with the clock readings
+//! of its peers, in the same way as the real server.
 
 use meridian_core::Now;
 use meridian_core::config::PlantedBugs;
@@ -9,14 +10,15 @@ use meridian_core::time::stamps::Stamps;
 
 use crate::sim::clock::NodeClock;
 
-/// What nodes tell one another of their clocks once a second.
+/// The message with clock readings that nodes send to each other once a second.
 #[derive(Clone, Copy, Debug)]
 pub struct Said {
     clocks: Telling,
     stamp_ms: u64,
 }
 
-/// The times of one node.
+/// The clock state of one node: its hardware clocks, the cluster's agreed time, and the clock for
+/// op id timestamps.
 #[derive(Debug)]
 pub struct Times {
     node: NodeId,
@@ -29,7 +31,7 @@ pub struct Times {
 }
 
 impl Times {
-    /// Those of one of so many nodes, not started yet.
+    /// Creates the clock of `node` in a cluster of `nodes` nodes. The node is not started yet.
     pub fn new(node: NodeId, nodes: usize, machine: NodeClock, planted: PlantedBugs) -> Self {
         Self {
             node,
@@ -42,14 +44,14 @@ impl Times {
         }
     }
 
-    /// The cluster has these nodes.
+    /// Sets the current members of the cluster.
     pub fn follow(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         let nodes: Vec<NodeId> = nodes.into_iter().collect();
         self.nodes = nodes.len();
         self.clocks.follow(nodes);
     }
 
-    /// The machine starts again, and has heard nobody.
+    /// Simulates a reboot, which discards all readings received from peers.
     pub fn reboot(&mut self, virtual_ns: u64) {
         self.machine.reboot(virtual_ns);
         self.clocks = Clocks::new(self.node, self.nodes);
@@ -57,30 +59,31 @@ impl Times {
         self.look(virtual_ns);
     }
 
-    /// Somebody sets the machine's wall clock, by up to `most_ms` either way. The node soon sees that.
+    /// Moves the node's wall clock forward or backward by a random amount of up to `max_ms`. The
+    /// node notices the change promptly.
     pub fn jump(&mut self, virtual_ns: u64, most_ms: u64) {
         self.machine.jump(most_ms);
         self.look(virtual_ns);
     }
 
-    /// Somebody sets the machine's wall clock, by exactly so much.
+    /// Moves the node's wall clock by exactly `by_ms`.
     pub fn set_by(&mut self, virtual_ns: u64, by_ms: i64) {
         self.machine.set_by(by_ms);
         self.look(virtual_ns);
     }
 
-    /// Somebody sets the machine's wall clock right.
+    /// Resets the node's wall clock to the true time.
     pub fn mend(&mut self, virtual_ns: u64, passed_ms: u64) {
         self.machine.mend(passed_ms);
         self.look(virtual_ns);
     }
 
-    /// Time passes in which nothing happens anywhere.
+    /// Advances the clocks by `ms` during which the entire cluster is idle.
     pub fn skip(&mut self, ms: u64) {
         self.machine.skip(ms);
     }
 
-    /// What a core is told at this virtual time.
+    /// Returns the time that is passed to a core at the given virtual time.
     pub fn now(&self, virtual_ns: u64) -> Now {
         let mono_ns = self.machine.now(virtual_ns).mono_ns;
         Now {
@@ -89,12 +92,12 @@ impl Times {
         }
     }
 
-    /// Whether most nodes agree on it.
+    /// Returns whether a majority of the nodes agrees on the time.
     pub const fn is_certain(&self) -> bool {
         self.agreed.is_certain
     }
 
-    /// The stamp of an op id that is drawn now.
+    /// Returns the timestamp for an op id that is generated now.
     pub fn stamp_ms(&self, virtual_ns: u64) -> u64 {
         if self.planted.stamps_by_wall_clock.is_on() {
             self.machine.now(virtual_ns).wall_ms
@@ -103,22 +106,22 @@ impl Times {
         }
     }
 
-    /// A stamp was applied here, or seen by another node.
+    /// Records an op id timestamp that this node applied or that another node has seen.
     pub fn saw_stamp(&mut self, virtual_ns: u64, stamp_ms: u64) {
         let after = self.stamps.after(self.now(virtual_ns), stamp_ms);
         self.stamps = after.unwrap_or(self.stamps);
     }
 
-    /// Agrees anew.
+    /// Recomputes the agreed time from the current clock readings.
     pub fn look(&mut self, virtual_ns: u64) {
         self.agreed = self.clocks.agree(self.machine.now(virtual_ns));
     }
 
-    /// What this node tells others.
+    /// Builds the clock message that this node sends to its peers.
     pub fn say(&mut self, virtual_ns: u64) -> Said {
         let mut clocks = self.clocks.tell(self.machine.now(virtual_ns));
         if self.planted.old_readings_count.is_on() {
-            // As if the clock had run evenly for ever.
+            // Pretend that the clock has always run steadily and was never adjusted.
             (clocks.since_ms, clocks.was_set) = (1, false);
         }
         Said {
@@ -127,7 +130,7 @@ impl Times {
         }
     }
 
-    /// Another node has told this.
+    /// Handles a clock message from the node `from`.
     pub fn hear(&mut self, virtual_ns: u64, from: NodeId, said: Said) {
         self.saw_stamp(virtual_ns, said.stamp_ms);
         let mono_ns = self.now(virtual_ns).mono_ns;

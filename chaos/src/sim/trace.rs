@@ -1,7 +1,7 @@
 //! The trace of a run: every event in order, with its time and a hash of every message.
 //!
-//! Two runs of one seed must give the same bytes; a test holds them against each other. Nothing is formatted unless a
-//! trace was asked for.
+//! Two runs of the same seed must produce identical bytes, and a test compares them. Nothing is
+//! formatted unless tracing is enabled.
 
 use std::fmt::{self, Write as _};
 use std::io::Write;
@@ -10,7 +10,7 @@ use meridian_core::api::message::{Admission, PeerMessage, RaftSnapshot, Replicat
 
 use crate::sim::rng::{Hash64, MS};
 
-/// Where the trace goes.
+/// The writer for the trace of a run. The default value has tracing disabled.
 #[derive(Default)]
 pub struct Trace {
     out: Option<Box<dyn Write + Send>>,
@@ -19,7 +19,8 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// A trace that goes to `out`; `whole` spells every message out instead of hashing it.
+    /// Creates a trace that is written to `out`. If `full_messages` is true, every message is
+    /// written in full instead of as a hash.
     pub fn to(out: Box<dyn Write + Send>, whole: bool) -> Self {
         Self {
             out: Some(out),
@@ -28,12 +29,12 @@ impl Trace {
         }
     }
 
-    /// Whether anybody reads it: ask before formatting.
+    /// Returns whether tracing is enabled. Check this before formatting an event.
     pub const fn on(&self) -> bool {
         self.out.is_some()
     }
 
-    /// Writes one event.
+    /// Writes one event as a line.
     pub fn line(&mut self, now_ns: u64, event: fmt::Arguments<'_>) {
         if let Some(out) = &mut self.out {
             let written = writeln!(out, "{:>10}.{:06} {event}", now_ns / MS, now_ns % MS);
@@ -41,7 +42,8 @@ impl Trace {
         }
     }
 
-    /// A message in a few words, with the hash of all of it.
+    /// Formats a message as a short summary with a hash of its entire contents, or in full if
+    /// `full_messages` is set.
     pub fn show(&self, message: &PeerMessage) -> String {
         if self.whole {
             return format!("{message:?}");
@@ -49,7 +51,7 @@ impl Trace {
         format!("{} #{:016x}", summary(message), hash_of(message))
     }
 
-    /// Flushes; tells whether any line was lost.
+    /// Flushes the trace. Returns an error if any line could not be written.
     pub fn finish(mut self) -> Result<(), std::io::Error> {
         if let Some(out) = &mut self.out {
             out.flush()?;
@@ -70,7 +72,7 @@ impl fmt::Debug for Trace {
     }
 }
 
-/// A hash over everything that a value shows in its debug form.
+/// Returns a hash of the value's entire `Debug` output.
 pub fn hash_of(value: &impl fmt::Debug) -> u64 {
     let mut hash = Hash64::default();
     // Writing into a hash never fails.

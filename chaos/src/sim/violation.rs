@@ -1,23 +1,23 @@
-//! A broken promise, and all that helps to see why.
+//! The violation of a guarantee, with the details that help to diagnose it.
 
-/// What a checker found.
+/// A violation of a guarantee that a checker detected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which checker: one word, for the reproducing line.
+    /// The one-word name of the checker, which appears in the line that reproduces the failure.
     pub check: &'static str,
-    /// What is wrong, in one line.
+    /// A one-line description of the problem.
     pub message: String,
-    /// When it was found, in virtual nanoseconds.
+    /// The time at which the violation was detected, in virtual nanoseconds.
     pub at_ns: u64,
-    /// The operations and effects concerned, one per line.
+    /// The operations and effects involved, one per line.
     pub details: Vec<String>,
 }
 
-/// What every checker answers.
+/// The return type of every checker.
 pub type Checked = Result<(), Box<Violation>>;
 
 impl Violation {
-    /// A violation without details yet.
+    /// Creates a violation without details.
     pub fn new(check: &'static str, at_ns: u64, message: String) -> Box<Self> {
         Box::new(Self {
             check,
@@ -27,7 +27,7 @@ impl Violation {
         })
     }
 
-    /// The same with details.
+    /// Returns the violation with `details` appended.
     pub fn with(mut self: Box<Self>, details: Vec<String>) -> Box<Self> {
         self.details.extend(details);
         self

@@ -1,7 +1,11 @@
-//! Keyspaces that are altered in a run: a few seeds keep every promise from one mode to the next, and a name that moves too
-//! early and an old group that serves on are found.
+//! Simulator tests for altering a keyspace during a run.
 //!
-//! Few, because this runs in a build that is hardly optimised; `kv-chaos swarm --alters always` runs them by the hundred.
+//! They check that all guarantees hold across mode changes, and that the checkers detect injected
+//! bugs, such as switching the keyspace's name to its successor too early, or an old group that
+//! keeps serving after it was sealed.
+//!
+//! Only a few seeds run here, because the test build is barely optimized.
+//! `kv-chaos swarm --alters always` runs hundreds.
 
 use meridian_chaos::sim::plant::Plant;
 use meridian_chaos::sim::run::{Report, run};
@@ -27,7 +31,8 @@ fn report(seed: u64, mode: Mode, topology: Topology, planted: PlantedBugs) -> Re
     run(options, Trace::default())
 }
 
-/// Runs seeds that keep every promise; gives the number of names that moved.
+/// Runs `seeds`, asserts that none violates a guarantee, and returns the number of alters that
+/// switched the name to a successor keyspace.
 fn moved(seeds: std::ops::Range<u64>, mode: Mode, topology: Topology) -> u64 {
     let reports = seeds.map(|seed| report(seed, mode, topology, PlantedBugs::default()));
     let moved = reports.map(|report| {
@@ -40,8 +45,9 @@ fn moved(seeds: std::ops::Range<u64>, mode: Mode, topology: Topology) -> u64 {
     moved.sum()
 }
 
-/// A home compared with the keyspace before its own, which had forgotten a delete; it forgot it as well, and its mirrors showed the
-/// key for ever (20118).
+/// Regression test for seed 20118. A home zone ran anti-entropy with its predecessor keyspace,
+/// which had already discarded the tombstone of a key. The home zone kept no tombstone either, so
+/// its mirrors returned the key forever.
 #[test]
 fn what_a_home_learns_to_be_deleted_by_comparing_goes_from_its_mirrors() {
     let options = Options {
@@ -61,8 +67,9 @@ fn what_a_home_learns_to_be_deleted_by_comparing_goes_from_its_mirrors() {
     assert!(report.violation.is_none(), "{:?}", report.line());
 }
 
-/// A transaction read in one keyspace and was compared in the next, whose log had come to the same number (2668): the number alone
-/// says nothing, and programs never get it alone.
+/// Regression test for seed 2668. A transaction read in one keyspace and was validated in the
+/// successor, whose log had reached the same index. An index is meaningless without the identity of
+/// its log, and applications never receive the index alone.
 #[test]
 fn what_was_read_of_one_log_does_not_fit_the_next() {
     let options = Options {
@@ -82,7 +89,8 @@ fn what_was_read_of_one_log_does_not_fit_the_next() {
     assert!(report.violation.is_none(), "{:?}", report.line());
 }
 
-/// The first of some seeds that finds a planted bug, and what it finds.
+/// Searches seeds 1 to 40 for a violation caused by `injected_bugs`. Returns the failure line of
+/// the first violation, or an empty string.
 fn finding(planted: PlantedBugs) -> String {
     let found = (1..=40)
         .map(|seed| report(seed, Mode::Async, Topology::THREE_BY_ONE, planted))
@@ -111,7 +119,8 @@ fn a_keyspace_of_one_zone_keeps_every_promise() {
     assert!(moved(31..33, Mode::Async, Topology::ONE_BY_THREE) > 0);
 }
 
-/// A group had begun to compare once more when the name moved, and nobody was left to compare with.
+/// Regression test: a group had started another anti-entropy round when the name switched to the
+/// successor, which left the group without a peer for that round.
 #[test]
 fn anti_entropy_that_a_move_overtakes_does_not_wait_for_ever() {
     let run_of = |seed, mode, topology| {
@@ -151,15 +160,19 @@ fn line_of_sync(seed: u64, topology: Topology) -> Option<String> {
     run(options, Trace::default()).line()
 }
 
-/// A node had lost its disk, and met catalogs of its former generation again while it caught up: its second core opened a group under
-/// the replica id that had forgotten everything (3667). A last write outlived the memory for its op id (297).
+/// Regression test for two seeds.
+/// * Seed 3667: a node lost its disk and, while catching up, received old catalogs that still
+///   listed its former generation. Its second core opened a group under the id of the replica that
+///   had lost all its state.
+/// * Seed 297: the last write of a group was kept for longer than the record of its op id.
 #[test]
 fn a_zone_whose_disks_are_lost_during_an_alter_begins_no_group_again() {
     assert_eq!(line_of_sync(297, Topology::THREE_BY_THREE), None);
     assert_eq!(line_of_sync(3667, Topology::THREE_BY_THREE), None);
 }
 
-/// A zone had said that it has everything, lost its disks before the name moved, and served without.
+/// Regression test: a zone reported that it had all data, lost its disks before the name switched
+/// to the successor, and then served requests without that data.
 #[test]
 fn a_zone_whose_disks_are_lost_before_the_name_moves_serves_nothing_until_it_has_it_back() {
     assert_eq!(line_of_sync(2258, Topology::THREE_BY_ONE), None);
@@ -185,7 +198,8 @@ fn an_old_group_that_writes_after_its_last_write_is_found() {
     assert!(line.contains("--plant unseal-in-round"), "{line:?}");
 }
 
-/// The check that first finds an injected bug of the handover. A snapshot keyspace is altered most often.
+/// Returns the name of the first check that detects an injected bug in the handover. The runs use a
+/// `snapshot` keyspace, because that mode is altered most often.
 fn check_that_finds(plant: Plant) -> &'static str {
     let options = |seed| Options {
         seed,

@@ -1,7 +1,10 @@
-//! Backups that are made amid faults, and restored at the end: a few seeds keep every promise, and an increment that forgets deletions is
-//! found.
+//! Simulator tests for backups that are taken during faults and restored at the end of the run.
 //!
-//! Few, because this runs in a build that is hardly optimised; `kv-chaos swarm --backups always` runs them by the hundred.
+//! They check that all guarantees hold, and that the checkers detect an incremental backup that
+//! omits deletions.
+//!
+//! Only a few seeds run here, because the test build is barely optimized.
+//! `kv-chaos swarm --backups always` runs hundreds.
 
 use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Alters, Options, Topology};
@@ -9,7 +12,7 @@ use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, PlantedBugs};
 
-/// Seeds tried for a planted bug.
+/// Maximum number of seeds to try until an injected bug is detected.
 const SEEDS_MAX: u64 = 40;
 
 fn report(seed: u64, mode: Mode, topology: Topology, planted: PlantedBugs) -> Report {
@@ -29,7 +32,8 @@ fn report(seed: u64, mode: Mode, topology: Topology, planted: PlantedBugs) -> Re
     run(options, Trace::default())
 }
 
-/// Runs seeds that keep every promise, and checks that there was something to keep.
+/// Runs `seeds` and asserts that none violates a guarantee. Also asserts that the runs took
+/// incremental backups and restored them, so that the checks were not vacuous.
 fn expect_kept(seeds: std::ops::Range<u64>, mode: Mode, topology: Topology) {
     let (mut increments, mut restored) = (0, 0);
     let count = seeds.end - seeds.start;
@@ -62,7 +66,7 @@ fn backups_of_a_snapshot_keyspace_are_one_cut_and_restored_in_every_zone() {
     expect_kept(21..24, Mode::Snapshot, Topology::THREE_BY_ONE);
 }
 
-/// What is said of the first seed in which a bug shows.
+/// Returns the report of the first seed in which `injected_bugs` causes a violation.
 fn first_found(planted: PlantedBugs) -> Option<Report> {
     (1..=SEEDS_MAX)
         .map(|seed| report(seed, Mode::Async, Topology::THREE_BY_ONE, planted))

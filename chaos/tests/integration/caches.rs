@@ -1,6 +1,10 @@
-//! Caches amid faults: in a few seeds they are told of every change, and a zone that changes keys in silence is found.
+//! Simulator tests for client caches under faults.
 //!
-//! Few, because this runs in a build that is hardly optimised; `kv-chaos swarm --caches always` runs them by the hundred.
+//! They check that caches receive an invalidation for every change, and that the checkers detect a
+//! zone that changes keys without sending invalidations.
+//!
+//! Only a few seeds run here, because the test build is barely optimized.
+//! `kv-chaos swarm --caches always` runs hundreds.
 
 use meridian_chaos::sim::plant::Plant;
 use meridian_chaos::sim::run::{Report, run};
@@ -9,7 +13,8 @@ use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
 use meridian_core::config::PlantedBugs;
 
-/// Seeds tried for a planted bug: one in ten or twenty finds it, the first of these among them.
+/// The seeds to try until the injected bug is detected. One seed in 10 to 20 detects it, including
+/// the first seed of this range.
 const SEEDS: std::ops::Range<u64> = 19..80;
 
 fn report(seed: u64, mode: Mode, planted: PlantedBugs) -> Report {

@@ -1,4 +1,7 @@
-//! Damaged value files amid other faults: every guarantee holds, and a replica that stores a stand-in as a value is found.
+//! Simulator tests for corrupted value files in combination with other faults.
+//!
+//! They check that all guarantees hold, and that the checkers detect a replica that stores the
+//! stand-in (the placeholder for a damaged value) as if it were the value.
 
 use meridian_chaos::sim::plant::Plant;
 use meridian_chaos::sim::run::{Report, run};

@@ -1,5 +1,7 @@
-//! All is well but one node or two, which exchange no messages with other zones: what was acknowledged reaches every zone within seconds, and
-//! everybody is served.
+//! Simulator tests for a partial network partition: one or two nodes cannot exchange messages with
+//! other zones, and the cluster is otherwise healthy.
+//!
+//! Acknowledged writes must reach every zone within seconds, and all clients must be served.
 
 use meridian_chaos::sim::rng::SEC;
 use meridian_chaos::sim::run::{Report, play};
@@ -8,7 +10,7 @@ use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, PlantedBugs};
 
-/// How long the world may take to settle while a node stays cut off.
+/// How long the cluster may take to converge while a node remains partitioned.
 const SETTLES_NS: u64 = 30 * SEC;
 
 fn report(seed: u64, mode: Mode, planted: PlantedBugs) -> Report {

@@ -1,4 +1,7 @@
-//! All disks are replaced, one after the other, each as soon as the cluster says that every copy is there: nothing is lost.
+//! Simulator tests for rolling disk replacement.
+//!
+//! All disks are replaced one after another, each as soon as the cluster reports that every replica
+//! is complete. No data may be lost.
 
 use meridian_chaos::sim::nemesis::FaultKind;
 use meridian_chaos::sim::rng::MS;
@@ -24,7 +27,7 @@ fn options(seed: u64, mode: Mode, planted: PlantedBugs) -> Options {
     }
 }
 
-/// The first scenarios in which disks are replaced.
+/// Returns the first `count` scenarios that include rolling disk replacement.
 fn scenarios(
     count: usize,
     mode: Mode,
@@ -57,7 +60,8 @@ fn copies_that_are_only_planned_and_said_to_be_there_are_found() {
         ..PlantedBugs::default()
     };
     let mut found = scenarios(10, Mode::Async, planted).map(|(options, mut scenario)| {
-        // An operator who looks at once, before what was lost is there again.
+        // The simulated operator checks almost immediately, before the lost replicas have been
+        // rebuilt.
         scenario.disk_looks_ns = Some(5 * MS);
         play(options, scenario, Trace::default())
     });

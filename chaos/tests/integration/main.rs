@@ -1,4 +1,5 @@
-//! Integration tests of the simulator, the checkers and the experiments, and checks of the repository's structure and docs.
+//! Integration tests of the simulator, the checkers and the experiments, and checks of the
+//! repository's structure and docs.
 //!
 //! They share one binary, because each additional binary is compiled and linked separately.
 #![expect(

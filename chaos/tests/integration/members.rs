@@ -1,6 +1,10 @@
-//! Nodes that come, drain, move and go in a run: a few seeds of each mode keep every promise, and the bugs planted in it are found.
+//! Simulator tests for nodes that are added, drained, moved and removed during a run.
 //!
-//! Few, because this runs in a build that is hardly optimised; `kv-chaos swarm --members always` runs them by the hundred.
+//! They check that all guarantees hold in each mode, and that the checkers detect injected
+//! membership bugs.
+//!
+//! Only a few seeds run here, because the test build is barely optimized.
+//! `kv-chaos swarm --members always` runs hundreds.
 
 use meridian_chaos::sim::nemesis::FaultKind;
 use meridian_chaos::sim::run::{Report, run};
@@ -9,7 +13,7 @@ use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, PlantedBugs};
 
-/// Seeds tried for a planted bug.
+/// Maximum number of seeds to try until an injected bug is detected.
 const SEEDS_MAX: usize = 60;
 
 fn report(seed: u64, mode: Mode, topology: Topology, planted: PlantedBugs) -> Report {
@@ -29,7 +33,8 @@ fn report(seed: u64, mode: Mode, topology: Topology, planted: PlantedBugs) -> Re
     run(options, Trace::default())
 }
 
-/// Runs seeds that keep every promise; gives the number of changes that were asked for.
+/// Runs `seeds`, asserts that none violates a guarantee, and returns the number of requested
+/// membership changes.
 fn changes(seeds: &[u64], mode: Mode, topology: Topology) -> u64 {
     let reports = seeds
         .iter()
@@ -42,7 +47,7 @@ fn changes(seeds: &[u64], mode: Mode, topology: Topology) -> u64 {
     changes.sum()
 }
 
-/// Some seed from one on finds a planted bug.
+/// Asserts that one of the `SEEDS_MAX` seeds starting at `first_seed` detects `injected_bugs`.
 fn expect_found(planted: PlantedBugs, from: u64) {
     let mut seeds = (from..).take(SEEDS_MAX);
     let is_found = |seed| {
@@ -64,91 +69,107 @@ fn zones_that_grow_and_shrink_keep_every_promise_in_each_mode() {
     }
 }
 
-/// All nodes that it had known as it joined have left (151).
+/// Regression test for seed 151. A node was wiped after all the nodes that it had known when it
+/// joined had left the cluster.
 #[test]
 fn a_node_that_is_emptied_joins_those_who_are_there() {
     changes(&[151], Mode::Async, Topology::ONE_BY_FIVE);
 }
 
-/// Every replica that was to stay drained as well, and nobody took the lead from one that was to leave (49).
+/// Regression test for seed 49. The leader's replica was being removed, but every remaining replica
+/// was on a draining node too, so none took over the leadership.
 #[test]
 fn the_lead_goes_to_a_node_that_drains_where_no_other_is_left() {
     changes(&[49], Mode::Async, Topology::THREE_BY_THREE);
 }
 
-/// The leader of the control group had joined after a node that asked to be let in, which did not know it (1091).
+/// Regression test for seed 1091. The control group's leader had joined later than a node that was
+/// requesting admission, so that node did not know the leader.
 #[test]
 fn a_node_is_let_in_by_a_leader_that_came_after_it() {
     changes(&[1091], Mode::Snapshot, Topology::THREE_BY_THREE);
 }
 
-/// The leader was to leave, and was wanted again before the joint step had ended: it neither handed over nor ended it (1225).
+/// Regression test for seed 1225. The leader was being removed, but became a target member again
+/// during joint consensus. It then neither transferred leadership nor left the joint configuration.
 #[test]
 fn a_joint_step_ends_though_its_leader_is_wanted_again() {
     changes(&[1225], Mode::Snapshot, Topology::THREE_BY_THREE);
 }
 
-/// Two of three voters had left and were erased; the third lost power before its disk knew that they had, and had no majority (2415).
+/// Regression test for seed 2415. Two of three voters had been removed and erased. The third lost
+/// power before it had persisted their removal, and could not form a quorum afterwards.
 #[test]
 fn a_voter_that_loses_power_knows_still_that_others_have_left() {
     changes(&[2415], Mode::Snapshot, Topology::THREE_BY_THREE);
 }
 
-/// Whoever was elected amid a joint step found its end in the log, by which it was no member any more, and led on (3814).
+/// Regression test for seed 3814. A leader elected during joint consensus had the final
+/// configuration in its log. That configuration removed the leader, but it continued to lead.
 #[test]
 fn a_leader_that_its_log_takes_out_steps_down() {
     changes(&[3814], Mode::Async, Topology::THREE_BY_THREE);
 }
 
-/// A node had just come, lost its disk and came again; what others had heard of its first disk was taken for news (5052).
+/// Regression test for seed 5052. A node joined, lost its disk soon afterwards, and joined again.
+/// Other nodes' stale information about its first disk was treated as current.
 #[test]
 fn a_node_that_loses_its_disk_as_it_comes_is_a_member_in_the_end() {
     changes(&[5052], Mode::Sync, Topology::THREE_BY_THREE);
 }
 
-/// One core of a node reads while the other's write has just failed: the disk has failed, and nothing is damaged (6583).
+/// Regression test for seed 6583. One core of a node read from the disk just after the other core's
+/// write had failed. This is a disk failure, and must not be reported as data corruption.
 #[test]
 fn a_disk_that_fails_is_not_taken_for_damage() {
     changes(&[6583], Mode::Snapshot, Topology::THREE_BY_THREE);
 }
 
-/// A group was erased and placed here again in one turn: its log was read as it had been, over data that was gone (9497).
+/// Regression test for seed 9497. A group was erased and placed on the same node again within one
+/// turn. The new replica read the old log, although the corresponding data had been deleted.
 #[test]
 fn a_group_that_is_placed_again_where_it_is_being_erased_begins_with_nothing() {
     changes(&[9497], Mode::Sync, Topology::THREE_BY_THREE);
 }
 
-/// A zone lost all its disks just as the keyspace became `async`: nobody was left to take the others in (9172).
+/// Regression test for seed 9172. A zone lost all its disks just as the keyspace became `async`, so
+/// no replica remained that could admit the others to their group.
 #[test]
 fn a_zone_that_has_lost_all_its_disks_gets_everything_back() {
     changes(&[9172], Mode::Sync, Topology::THREE_BY_THREE);
 }
 
-/// A node was done without while its part of a mirror moved, and came back with another cut under the number shown (9097).
+/// Regression test for seed 9097. A mirror shard was relocated without waiting for an unreachable
+/// node. That node returned with a different cut under the generation number that the mirror was
+/// serving.
 #[test]
 fn no_two_cuts_of_a_mirror_have_one_number() {
     changes(&[9097], Mode::Snapshot, Topology::THREE_BY_THREE);
 }
 
-/// Nodes that had joined later vouched for the new disk of a founder, which voted again under its old id (6947).
+/// Regression test for seed 6947. Nodes that had joined later confirmed an initial member's new
+/// disk as its original store, so that member voted again under its old id.
 #[test]
 fn a_founder_that_lost_its_disk_is_known_to_have_by_nodes_that_came_later() {
     changes(&[6947], Mode::Sync, Topology::THREE_BY_THREE);
 }
 
-/// Of three nodes one was down and another drained: the shard was left to the one that was down, and then its disk was gone (70000).
+/// Regression test for seed 70000. One of three nodes was down and another was draining. The
+/// shard's only replica was left on the node that was down, which then lost its disk.
 #[test]
 fn a_shard_is_not_left_to_a_node_that_is_down() {
     changes(&[70_000], Mode::Async, Topology::THREE_BY_THREE);
 }
 
-/// A mirror was promoted while it moved, and the node that it was to leave did not have what was shown (80184).
+/// Regression test for seed 80184. A mirror was promoted during its relocation, and the source node
+/// of the relocation did not have the generation that the mirror was serving.
 #[test]
 fn a_mirror_that_moves_is_promoted_by_whoever_has_it() {
     changes(&[80_184], Mode::Snapshot, Topology::THREE_BY_THREE);
 }
 
-/// The holder of a mirror lost its disk and numbered its cuts from 1 again, which other nodes knew as another cut (70027).
+/// Regression test for seed 70027. The node that coordinates a mirror lost its disk and restarted
+/// its generation numbers at 1. Other nodes already used that number for a different cut.
 #[test]
 fn a_holder_with_a_new_disk_uses_no_number_again() {
     changes(&[70_027], Mode::Snapshot, Topology::THREE_BY_THREE);

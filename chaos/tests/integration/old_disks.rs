@@ -1,5 +1,8 @@
-//! A disk that was replaced is put back in the simulated world: nothing is read from it, what it alone has is not lost, and a node that
-//! serves from whatever it finds is found.
+//! Simulator tests for a stale disk: one that was replaced and is later put back into its node.
+//!
+//! They check that no read is served from the stale disk, and that data that exists only on that
+//! disk is not lost. They also check that the checkers detect a node that serves from any store
+//! that it finds.
 
 use meridian_chaos::sim::nemesis::{Act, FaultKind};
 use meridian_chaos::sim::rng::SEC;
@@ -10,7 +13,8 @@ use meridian_chaos::sim::world::{Finished, World};
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, PlantedBugs};
 
-/// A run in which the first node's disk is taken out and put back, and nothing else happens.
+/// Runs a scenario in which the only fault is that the first node's disk is removed and later put
+/// back.
 fn run(seed: u64, topology: Topology, mode: Mode, planted: PlantedBugs) -> Finished {
     let mut scenario = Scenario::draw(&Options {
         seed,

@@ -1,10 +1,14 @@
-//! The pages hold: their links lead to pages and headings that exist, and so do paths that they and the sources name.
+//! Checks the references in the documentation.
+//!
+//! Links in Markdown pages must point to existing files and headings. Paths that the pages and
+//! source comments mention must exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// Every file and folder of the repository by its path from the root; pages and sources with their text.
+/// Every file and directory of the repository, keyed by its path from the root. The value is the
+/// text of a Markdown or Rust file, and is empty for other entries.
 type Files = BTreeMap<String, String>;
 
 fn repository() -> Files {
@@ -31,12 +35,13 @@ fn is_a(name: &str, extension: &str) -> bool {
     Path::new(name).extension().is_some_and(|e| e == extension)
 }
 
-/// A page without its blocks of code.
+/// Returns the text of a Markdown page without its fenced code blocks.
 fn prose(page: &str) -> String {
     page.split("```").step_by(2).collect()
 }
 
-/// Names of a page's headings in links, as GitHub makes them: a second one of the same name ends in `-1`.
+/// Returns the link anchors of a page's headings, as GitHub generates them. The second heading with
+/// the same name gets the suffix `-1`.
 fn anchors(page: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for line in prose(page).lines().filter(|line| line.starts_with('#')) {
@@ -52,7 +57,7 @@ fn anchors(page: &str) -> BTreeSet<String> {
     found
 }
 
-/// Where a relative link on a page leads, from the root.
+/// Resolves the relative link `target` on `page` to a path from the repository root.
 fn resolve(page: &str, target: &str) -> String {
     let mut parts: Vec<&str> = page.split('/').collect();
     if !target.is_empty() {
@@ -68,7 +73,7 @@ fn resolve(page: &str, target: &str) -> String {
     parts.join("/")
 }
 
-/// Relative links of a page that lead to no file, or to no heading of it.
+/// Returns the relative links on `page` whose target file or heading does not exist.
 fn dead_links(page: &str, files: &Files) -> Vec<String> {
     let text: String = prose(&files[page]).split('`').step_by(2).collect();
     let links = text
@@ -84,7 +89,7 @@ fn dead_links(page: &str, files: &Files) -> Vec<String> {
     dead.map(|link| format!("{page}: {link}")).collect()
 }
 
-/// Whether code in a page's text looks like a path of this repository.
+/// Returns whether an inline code span looks like a path in this repository.
 fn is_path(code: &str) -> bool {
     let plain = code
         .chars()
@@ -93,7 +98,7 @@ fn is_path(code: &str) -> bool {
     plain && !outside && (code.contains('/') || is_a(code, "rs") || is_a(code, "sh"))
 }
 
-/// `a/{b,c}.rs` as `a/b.rs` and `a/c.rs`.
+/// Expands the braces in a path: `a/{b,c}.rs` becomes `a/b.rs` and `a/c.rs`.
 fn expanded(path: &str) -> Vec<String> {
     let Some((before, rest)) = path.split_once('{') else {
         return vec![path.trim_end_matches('/').to_owned()];
@@ -103,7 +108,8 @@ fn expanded(path: &str) -> Vec<String> {
     each.flat_map(|path| expanded(&path)).collect()
 }
 
-/// Paths in a page's text that no file or folder ends with.
+/// Returns the paths mentioned on `page` that are not a suffix of the path of any file or
+/// directory.
 fn dead_paths(page: &str, files: &Files) -> Vec<String> {
     let text = prose(&files[page]);
     let code = text.split('`').skip(1).step_by(2);
@@ -115,7 +121,7 @@ fn dead_paths(page: &str, files: &Files) -> Vec<String> {
     dead.map(|path| format!("{page}: {path}")).collect()
 }
 
-/// Pages that comments of a source cite and that do not exist.
+/// Returns the documentation pages that the comments in `source` cite but that do not exist.
 fn dead_citations(source: &str, files: &Files) -> Vec<String> {
     let lines = files[source].lines().map(str::trim_start);
     let comments = lines.filter(|line| line.starts_with("//"));
@@ -126,7 +132,8 @@ fn dead_citations(source: &str, files: &Files) -> Vec<String> {
     dead.map(|page| format!("{source}: {page}")).collect()
 }
 
-/// Looks through the files of these places with one extension, and fails with all that is found.
+/// Runs `find_dead` on every file that has `extension` and whose path starts with one of
+/// `prefixes`. Fails with a list of all dead references.
 fn check(places: &[&str], extension: &str, dead: fn(&str, &Files) -> Vec<String>) {
     let files = repository();
     let named = files.keys().filter(|name| is_a(name, extension));

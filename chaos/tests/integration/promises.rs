@@ -1,6 +1,8 @@
-//! A few seeds keep every promise, and every bug planted by hand is found.
+//! Simulator tests for `async` keyspaces: all guarantees hold under faults, and the checkers detect
+//! each injected bug.
 //!
-//! Few, because this runs in a build that is hardly optimised; `kv-chaos swarm` runs them by the thousand.
+//! Only a few seeds run here, because the test build is barely optimized. `kv-chaos swarm` runs
+//! thousands.
 
 use std::ops::Range;
 
@@ -59,7 +61,8 @@ const NO_BUGS: PlantedBugs = PlantedBugs {
     store_stand_ins: BugSwitch::OFF,
 };
 
-/// Seconds of load in which a bug of transactions is looked for: most need a node to die at the right stage.
+/// Simulated seconds of load when searching for a transaction bug. Most of these bugs appear only
+/// if a node crashes at the right stage of a transaction.
 const TRANSACTION_SECONDS: u64 = 60;
 
 fn report_of(seed: u64, seconds: u64, topology: Topology, planted: PlantedBugs) -> Report {
@@ -101,9 +104,10 @@ fn completed_without_violation(seed: u64, seconds: u64, topology: Topology) -> u
     report.stats.ok + committed.unwrap_or(0)
 }
 
-/// Expects no violation and enough operations of each seed.
+/// Asserts that each seed completes enough operations without a violation.
 ///
-/// In one seed of six, the faults keep a single zone down for most of 20 s. Such a seed also runs for 60 s.
+/// In one seed out of six, the faults keep a single-zone cluster down for most of the 20 s run.
+/// Such a seed is run again for 60 s.
 fn expect_kept(seeds: Range<u64>, topology: Topology) {
     let mut total = 0;
     for seed in seeds.clone() {
@@ -118,16 +122,20 @@ fn expect_kept(seeds: Range<u64>, topology: Topology) {
     assert!(mean > OPERATIONS_MIN, "mean operations in 20 s: {mean}");
 }
 
-/// Seeds tried for a planted bug. Any change of the core gives every seed another course, and the rarest bug is found by one seed
-/// in ten: so many that chance does not matter, and few are run.
+/// Maximum number of seeds to try until an injected bug is detected.
+///
+/// Any change to the core changes the course of every seed, and only one seed in ten detects the
+/// rarest bug. The limit is high enough that the result does not depend on luck. The search stops
+/// at the first detection, so few seeds actually run.
 const SEEDS_MAX: u64 = 60;
 
-/// The first of some seeds that finds a planted bug.
+/// Asserts that one of the first `SEEDS_MAX` seeds detects `injected_bugs` in a 20 s run.
 fn expect_found(topology: Topology, planted: PlantedBugs) {
     expect_found_in(20, topology, planted);
 }
 
-/// The same, in runs of so many seconds.
+/// Asserts that one of the first `SEEDS_MAX` seeds detects `injected_bugs` in a run of `seconds`
+/// seconds.
 fn expect_found_in(seconds: u64, topology: Topology, planted: PlantedBugs) {
     let found = (1..=SEEDS_MAX)
         .map(|seed| report_of(seed, seconds, topology, planted))
@@ -154,14 +162,17 @@ fn one_zone_keeps_every_promise_through_faults() {
     expect_kept(306..309, Topology::ONE_BY_THREE);
 }
 
-/// A delete was dropped everywhere, and a later write's context covers what it had replaced, as that is folded.
+/// A tombstone was garbage-collected in all zones. The context of a later write then covers the
+/// versions that the delete had replaced, because their dots are folded into its version vector.
+/// This is not a violation.
 #[test]
 fn a_context_folded_over_a_dropped_delete_is_no_fault() {
     let report = report_of(4832, 60, Topology::THREE_BY_THREE, NO_BUGS);
     assert_eq!(report.line(), None);
 }
 
-/// A bounded read shows a version written after a delete, with less context, once the delete was dropped everywhere.
+/// After a tombstone was garbage-collected in all zones, a bounded read returns a version that was
+/// written after the delete but has a smaller context. This is not a stale read.
 #[test]
 fn a_version_that_came_after_a_dropped_delete_is_not_stale() {
     let report = report_of(20_524, 60, Topology::THREE_BY_THREE, NO_BUGS);
@@ -311,7 +322,7 @@ fn stamps_by_a_wall_clock_are_found() {
     );
 }
 
-/// Never more than one clock was wrong, and versions ended early.
+/// The injected bug makes versions expire early, although at most one clock is wrong at any time.
 #[test]
 fn readings_of_clocks_that_count_after_they_were_set_are_found() {
     expect_found_in(

@@ -1,8 +1,10 @@
-//! Mirrors that are promoted in a run, with the old home cut off or living on: a few seeds keep every promise, runs that once did
-//! not are run again, and a promoted zone without a fence is found.
+//! Simulator tests for promoting a mirror while the old home zone is partitioned or still running.
 //!
-//! Few, because this runs in a build that is hardly optimised; `kv-chaos swarm --mode snapshot --alters always` runs them by the
-//! thousand.
+//! They check that all guarantees hold, repeat seeds that exposed bugs, and check that the checkers
+//! detect a promotion that does not fence the old home zone.
+//!
+//! Only a few seeds run here, because the test build is barely optimized.
+//! `kv-chaos swarm --mode snapshot --alters always` runs thousands.
 
 use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Alters, Options, Topology};
@@ -10,7 +12,7 @@ use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, PlantedBugs};
 
-/// Seeds tried for a planted bug.
+/// Maximum number of seeds to try until an injected bug is detected.
 const SEEDS_MAX: u64 = 40;
 
 fn report(seed: u64, planted: PlantedBugs) -> Report {
@@ -30,7 +32,8 @@ fn report(seed: u64, planted: PlantedBugs) -> Report {
     run(options, Trace::default())
 }
 
-/// Runs seeds that keep every promise; gives the number of mirrors that were promoted.
+/// Runs `seeds`, asserts that none violates a guarantee, and returns the number of promoted
+/// mirrors.
 fn promoted(seeds: &[u64]) -> u64 {
     let reports = seeds
         .iter()
@@ -45,7 +48,8 @@ fn promoted(seeds: &[u64]) -> u64 {
     promoted.sum()
 }
 
-/// Runs a seed as `kv-chaos sim --mode snapshot` does.
+/// Runs a seed with the options of `kv-chaos sim --mode snapshot`, and asserts that it violates no
+/// guarantee.
 fn expect_kept(seed: u64, topology: Topology) {
     let options = Options {
         seed,
@@ -68,52 +72,63 @@ fn promoted_mirrors_keep_every_promise() {
     assert!(promoted(&[2, 3, 4, 6]) > 1);
 }
 
-/// A home that had handed everything over waited to mirror one that was lost as well (38); the second home took nothing over from
-/// the first once it was deposed itself (58), or did not hear what that had of others (184).
+/// Regression test for three seeds.
+/// * Seed 38: a deposed home zone had handed over all its writes, and then waited to mirror a home
+///   zone that was lost too.
+/// * Seed 58: the second home zone stopped receiving writes from the first once it was deposed
+///   itself.
+/// * Seed 184: the second home zone did not learn which writes of other zones the first one had.
 #[test]
 fn a_home_that_is_lost_before_the_first_is_back_hands_over_what_both_had() {
     promoted(&[38, 58, 184]);
 }
 
-/// A mirror was promoted that still had a key which the lost home had deleted. Comparing with that home left a tombstone under the dot
-/// of the old value, which is right, and a checker took it for a write that had changed (50843).
+/// Regression test for seed 50843. The promoted mirror still had a key that the lost home zone had
+/// deleted. Anti-entropy with that zone correctly left a tombstone under the dot of the old value,
+/// but a checker reported this as a write whose content had changed.
 #[test]
 fn what_a_returned_home_had_deleted_reads_as_deleted() {
     expect_kept(50_843, Topology::THREE_BY_ONE);
 }
 
-/// The same, learned from the mirror's next generation while a failover was under way (1276).
+/// Regression test for seed 1276. As in seed 50843, a delete leaves a tombstone under the dot of
+/// the old value. Here the delete is learned from the mirror's next generation during a failover.
 #[test]
 fn what_a_mirror_no_longer_shows_reads_as_deleted_in_what_takes_over() {
     expect_kept(1276, Topology::THREE_BY_ONE);
 }
 
-/// Two homes were deposed one after the other. The third dropped a tombstone that the second had, while the second still learned from
-/// the first of a write beside which it was to stand (2615).
+/// Regression test for seed 2615. Two home zones were deposed in succession. The third
+/// garbage-collected a tombstone that it had received from the second. The second was still
+/// receiving a concurrent write from the first, and the tombstone should have been a sibling of
+/// that write.
 #[test]
 fn a_delete_stands_until_all_deposed_homes_have_handed_over() {
     expect_kept(2615, Topology::THREE_BY_THREE);
 }
 
-/// A transaction was prepared when the home was deposed, and whoever was to say what became of it answered nobody any more.
+/// Regression test: a transaction was prepared when the home zone was deposed, and the shard that
+/// stored the transaction's outcome no longer responded to any request.
 #[test]
 fn a_deposed_home_resolves_what_was_prepared() {
     promoted(&[68, 122]);
 }
 
-/// The mirror that was to be promoted had no generation yet.
+/// Regression test: the mirror to be promoted had not yet received a generation.
 #[test]
 fn a_promotion_of_a_mirror_that_shows_nothing_is_given_up() {
     promoted(&[5, 16]);
 }
 
-/// Zones were filled from mirrors, which had swept a delete that stood beside a version from before the promotion elsewhere.
+/// Regression test: zones were filled from mirrors that had already garbage-collected a tombstone.
+/// In other zones, that tombstone was a sibling of a version from before the promotion.
 #[test]
 fn a_delete_is_known_in_every_zone_of_what_a_promoted_mirror_becomes() {
     promoted(&[146, 303, 357]);
 }
 
-/// What a deposed home had deleted and forgotten went from the new one without a trace, and stayed in its mirrors.
+/// Regression test: a deposed home zone had deleted a key and discarded the tombstone. The new home
+/// zone then removed the key without a tombstone, so the key remained in its mirrors.
 #[test]
 fn a_key_that_a_deposed_home_had_deleted_goes_from_mirrors() {
     promoted(&[782]);

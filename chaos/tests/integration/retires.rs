@@ -1,6 +1,10 @@
-//! A zone is lost for good and retired: a few seeds keep every promise, and the bugs planted in it are found.
+//! Simulator tests for retiring a zone that is permanently lost.
 //!
-//! Few, because this runs in a build that is hardly optimised; `kv-chaos swarm --retires always` runs them by the hundred.
+//! They check that all guarantees hold, and that the checkers detect injected bugs in zone
+//! retirement.
+//!
+//! Only a few seeds run here, because the test build is barely optimized.
+//! `kv-chaos swarm --retires always` runs hundreds.
 
 use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Alters, Options, Topology};
@@ -8,7 +12,7 @@ use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, PlantedBugs};
 
-/// Seeds tried for a planted bug.
+/// Maximum number of seeds to try until an injected bug is detected.
 const SEEDS_MAX: usize = 60;
 
 fn report(seed: u64, topology: Topology, planted: PlantedBugs) -> Report {
@@ -28,7 +32,7 @@ fn report(seed: u64, topology: Topology, planted: PlantedBugs) -> Report {
     run(options, Trace::default())
 }
 
-/// Some seed from one on finds a planted bug.
+/// Asserts that one of the `SEEDS_MAX` seeds starting at `first_seed` detects `injected_bugs`.
 fn expect_found(planted: PlantedBugs, from: u64) {
     let mut seeds = (from..).take(SEEDS_MAX);
     let is_found = |seed| {

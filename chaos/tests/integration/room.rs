@@ -1,4 +1,5 @@
-//! Disks that run full in the simulated world: a zone of three nodes takes every put while one of them has no room.
+//! Simulator tests for full disks. A zone of three nodes must accept every put while one of its
+//! nodes has no free disk space.
 
 use meridian_chaos::sim::nemesis::FaultKind;
 use meridian_chaos::sim::scenario::{Alters, Options, Scenario, Topology};
@@ -7,7 +8,7 @@ use meridian_chaos::sim::world::{Finished, World};
 use meridian_core::catalog::Mode;
 use meridian_core::config::PlantedBugs;
 
-/// A run in which disks fill for a while, and nothing else happens.
+/// Runs a scenario in which the only fault is that disks fill up temporarily.
 fn run(seed: u64, topology: Topology, mode: Mode) -> Finished {
     let mut scenario = Scenario::draw(&Options {
         seed,
@@ -46,7 +47,8 @@ fn a_zone_of_three_nodes_refuses_nobody_while_one_disk_is_full() {
 
 #[test]
 fn groups_that_span_zones_refuse_nobody_while_one_disk_in_three_is_full() {
-    // A second zone's disk may fill meanwhile, so that most have no room: some seeds have refusals, and this one none.
+    // A second zone's disk may fill up at the same time, which leaves a majority of the replicas
+    // without free space. Some seeds therefore have rejected writes, but this seed has none.
     let stats = run(1, Topology::THREE_BY_ONE, Mode::Sync).stats;
     assert!(stats.ok > 100, "{stats:?}");
 }

@@ -1,4 +1,7 @@
-//! The same seed twice gives the same bytes: every event, with its time and a hash of every message.
+//! Checks that the simulator is deterministic: two runs of the same seed produce byte-identical
+//! traces.
+//!
+//! A trace contains every event with its time, and a hash of every message.
 
 use std::io::Write;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,7 +11,7 @@ use meridian_chaos::sim::scenario::{Alters, Options, Topology};
 use meridian_chaos::sim::trace::Trace;
 use meridian_core::config::PlantedBugs;
 
-/// Bytes that outlive the trace that wrote them.
+/// An in-memory trace output that remains readable after the `Trace` that wrote to it is dropped.
 #[derive(Clone, Default)]
 struct Shared(Arc<Mutex<Vec<u8>>>);
 

@@ -1,6 +1,10 @@
-//! Keyspaces of mode `snapshot`: a few seeds keep every promise, and a pointer that flips too early is found.
+//! Simulator tests for `snapshot` keyspaces.
 //!
-//! Few, because this runs in a build that is hardly optimised; `kv-chaos swarm --mode snapshot` runs them by the hundred.
+//! They check that all guarantees hold, and that the checkers detect a mirror that switches to a
+//! new generation too early.
+//!
+//! Only a few seeds run here, because the test build is barely optimized.
+//! `kv-chaos swarm --mode snapshot` runs hundreds.
 
 use meridian_chaos::sim::run::{Report, run};
 use meridian_chaos::sim::scenario::{Alters, Options, Topology};
@@ -52,7 +56,8 @@ fn mirrors_of_zones_of_three_nodes_show_whole_cuts_through_faults() {
     (5..7).for_each(|seed| expect_kept(seed, Topology::THREE_BY_THREE));
 }
 
-/// A part had received a generation when the zone, which had not heard of that, gave its number to another cut.
+/// Regression test: a mirror shard had received a generation without the zone's mirror coordinator
+/// learning of it. The coordinator then assigned the same generation number to a different cut.
 #[test]
 fn a_number_that_a_part_has_used_for_another_cut_holds_no_mirror_up() {
     let options = Options {

@@ -1,7 +1,11 @@
-//! Sync keyspaces: a few seeds keep every promise of one store over all zones, also when a zone's disks are lost, and a
-//! commit counted in one zone only is found.
+//! Simulator tests for `sync` keyspaces.
 //!
-//! Few, because this runs in a build that is hardly optimised; `kv-chaos swarm --mode sync` runs them by the thousand.
+//! They check that all zones together provide the guarantees of a single store, even if one zone
+//! loses its disks. They also check that the checkers detect a write that is committed while it is
+//! durable in only one zone.
+//!
+//! Only a few seeds run here, because the test build is barely optimized.
+//! `kv-chaos swarm --mode sync` runs thousands.
 
 use meridian_chaos::sim::nemesis::FaultKind;
 use meridian_chaos::sim::run::{Report, run};
@@ -10,7 +14,7 @@ use meridian_chaos::sim::trace::Trace;
 use meridian_core::catalog::Mode;
 use meridian_core::config::{BugSwitch, PlantedBugs};
 
-/// Simulated seconds of load, where nothing else is said.
+/// The default duration of the load, in simulated seconds.
 const SECONDS: u64 = 20;
 
 fn report(seed: u64, topology: Topology, planted: PlantedBugs) -> Report {
@@ -36,7 +40,8 @@ fn report_of(seed: u64, seconds: u64, topology: Topology, planted: PlantedBugs) 
     )
 }
 
-/// The report of a seed that keeps every promise.
+/// Runs a seed, asserts that it violates no guarantee and completes enough operations, and returns
+/// its report.
 fn kept(seed: u64, topology: Topology) -> Report {
     let report = report(seed, topology, PlantedBugs::default());
     let details = report.violation.as_ref();
@@ -72,21 +77,24 @@ fn a_zone_whose_disks_are_lost_takes_nothing_acknowledged_with_it() {
     assert_eq!(reports.len(), 2, "a zone is wiped in two of the seeds");
 }
 
-/// A replica had taken a Raft snapshot, and its answer was lost: the leader offered snapshots for ever.
+/// Regression test: a replica installed a Raft snapshot, but its response was lost. The leader then
+/// offered snapshots forever.
 #[test]
 fn a_raft_snapshot_that_is_offered_again_is_answered() {
     let report = report_of(1638, 60, Topology::THREE_BY_THREE, PlantedBugs::default());
     assert_eq!(report.line(), None);
 }
 
-/// A write of unknown outcome stood in the log after the restart, and was acknowledged.
+/// Regression test: a disk write with an unknown outcome turned out to be in the log after the
+/// restart, and was acknowledged.
 #[test]
 fn what_a_failed_write_left_in_the_log_counts_as_durable() {
     let report = report_of(26, 60, Topology::THREE_BY_ONE, PlantedBugs::default());
     assert_eq!(report.line(), None);
 }
 
-/// A node that had lost its disk joined its group while no Raft snapshot could reach it, and said that it held nothing of a key.
+/// Regression test: a node that had lost its disk rejoined its group while no Raft snapshot could
+/// reach it. It then reported that it had no version of a key.
 #[test]
 fn a_replica_without_its_first_raft_snapshot_is_not_asked_what_it_holds() {
     let report = report_of(40_668, 60, Topology::THREE_BY_THREE, PlantedBugs::default());

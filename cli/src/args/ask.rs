@@ -1,4 +1,5 @@
-//! What cannot be undone is asked for at a terminal.
+//! The `--yes` flag, which skips the confirmation prompt that irreversible commands show at a
+//! terminal.
 
 use clap::Args;
 

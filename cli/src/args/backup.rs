@@ -1,4 +1,4 @@
-//! `backup` and `restore`: what they take.
+//! Arguments of `kv backup` and `kv restore`.
 
 use clap::{ArgGroup, Args, Subcommand};
 use meridian_backup::Id;

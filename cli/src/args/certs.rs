@@ -1,4 +1,4 @@
-//! `certs`: the CA of a cluster, and the certificates that it makes.
+//! Arguments of `kv certs`, which creates a cluster's CA and issues certificates with it.
 
 use std::path::PathBuf;
 use std::time::Duration;

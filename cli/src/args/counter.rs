@@ -1,4 +1,4 @@
-//! Numbers that all zones add to.
+//! Arguments of `kv counter`, which reads and increments counters that all zones can update.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Examples that `--help` ends with, for whoever writes a script.
+//! The examples at the end of each command's `--help`, intended for authors of scripts.
 
 pub(super) const KV: &str = "\
 Examples:

@@ -1,4 +1,4 @@
-//! `fault`: what it takes.
+//! Arguments of `kv fault`, which injects network faults between zones.
 
 use std::time::Duration;
 

@@ -1,11 +1,13 @@
-//! The commands in groups, for whoever looks for one. clap knows a single heading for all of them.
+//! Groups the commands in `kv --help` into sections, so that they are easier to find. clap supports
+//! only one heading for all subcommands.
 //!
-//! What a line says is the first clause of the command's own text, so it cannot say something else than `kv COMMAND --help`.
+//! The summary of each command is the first clause of its own help text, so it cannot contradict
+//! `kv COMMAND --help`.
 
 use clap::Subcommand;
 use clap::builder::{StyledStr, Styles};
 
-/// What a newcomer looks for first stands first.
+/// The heading and command names of each section. The commands that new users need most come first.
 const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Data",
@@ -44,10 +46,10 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Local tools", &["demo", "shell", "completions", "manual"]),
 ];
 
-/// A heading and what stands below it.
+/// A heading and the commands under it.
 type Group<'a> = (&'static str, Vec<&'a clap::Command>);
 
-/// The groups of the commands that `kv` has; those without any are left out.
+/// Returns the subcommands of `kv`, grouped into sections. Empty sections are omitted.
 pub(crate) fn groups(kv: &clap::Command) -> Vec<Group<'_>> {
     let found = |names: &[&str]| {
         let commands = names.iter().filter_map(|name| kv.find_subcommand(name));
@@ -59,7 +61,7 @@ pub(crate) fn groups(kv: &clap::Command) -> Vec<Group<'_>> {
     all.filter(|(_, commands)| !commands.is_empty()).collect()
 }
 
-/// The commands of `T`, a line each.
+/// Formats the commands of `T` by section, one command per line.
 pub(crate) fn list<T: Subcommand>() -> StyledStr {
     let kv = T::augment_subcommands(clap::Command::new("kv"));
     let names = kv.get_subcommands().map(clap::Command::get_name);
@@ -72,7 +74,7 @@ pub(crate) fn list<T: Subcommand>() -> StyledStr {
     StyledStr::from(parts.collect::<Vec<_>>().join("\n"))
 }
 
-/// The template of `kv --help`.
+/// Returns the clap template for `kv --help`.
 pub(super) fn help() -> StyledStr {
     let (commands, options) = (list::<super::Command>(), styled_heading("Options"));
     let commands = commands.ansi();
@@ -108,7 +110,7 @@ mod tests {
     use super::*;
     use crate::args::{Cli, ClusterCommand, Command};
 
-    /// A terminal that nobody has made wider.
+    /// The default width of a terminal.
     const COLUMNS: usize = 80;
 
     #[test]

@@ -1,4 +1,4 @@
-//! Keys: one, or a range of them.
+//! Arguments of the commands that read or write one key or a range of keys.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -138,7 +138,8 @@ pub(crate) struct RangeArgs {
 }
 
 impl RangeArgs {
-    /// Those that are there and empty, which is as if they were not there.
+    /// Returns the names of the range options that were given an empty value. Such options are
+    /// ignored.
     pub(crate) fn empty_options(&self) -> Vec<&'static str> {
         let options = [
             ("--prefix", &self.prefix),

@@ -1,4 +1,4 @@
-//! `keyspace`: what it takes.
+//! Arguments of `kv keyspace`.
 
 use clap::Subcommand;
 

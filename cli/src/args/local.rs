@@ -1,4 +1,4 @@
-//! What works on this machine: the demo, the shell, profiles, completions.
+//! Arguments of the local tools: `kv demo`, `kv shell`, `kv profile` and `kv completions`.
 
 use std::path::PathBuf;
 

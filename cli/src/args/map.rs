@@ -1,4 +1,4 @@
-//! Maps: keys with fields that all zones write.
+//! Arguments of `kv map`, which reads and writes maps whose fields all zones can update.
 
 use std::ffi::OsString;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `mirror`: what it takes.
+//! Arguments of `kv mirror`.
 
 use clap::Subcommand;
 

@@ -1,4 +1,5 @@
-//! The forms of the command line. What they mean stands in `commands`.
+//! The syntax of the command line, defined with clap. The `commands` module executes the parsed
+//! commands.
 
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -60,7 +61,7 @@ pub(crate) use txn::TxnArgs;
 pub(crate) use users::{OnArgs, RightsArgs, RoleCommand, UserCommand};
 pub(crate) use waiting::{HoldArgs, LeaseCommand, LockArgs, WatchArgs};
 
-/// The release, and the commit where the build was told it.
+/// The version string: the release, followed by the commit if `KV_COMMIT` was set at build time.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let release = env!("CARGO_PKG_VERSION");
     match option_env!("KV_COMMIT") {

@@ -1,4 +1,4 @@
-//! `node` and `zone`: what they take.
+//! Arguments of `kv node` and `kv zone`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What `keyspace create` and `alter` take to say how a keyspace is replicated.
+//! The replication policy options of `kv keyspace create` and `kv keyspace alter`.
 
 use std::time::Duration;
 
@@ -122,7 +122,8 @@ pub(crate) struct AlterArgs {
 }
 
 impl PolicyArgs {
-    /// As it is sent: what was not said is left to the node.
+    /// Converts the options to a protobuf policy. Options that were not given stay unset, so that
+    /// the node chooses their values.
     pub(crate) fn to_wire(&self) -> wire::Policy {
         let (read_level, read_max_age_ms, read_zones) = read_level(self.read_level);
         wire::Policy {
@@ -144,7 +145,8 @@ impl PolicyArgs {
     }
 }
 
-/// The word of a level, its age and its zones.
+/// Returns the protobuf fields of a read level: its name, its maximum age in milliseconds and its
+/// number of zones.
 fn read_level(level: Option<ReadLevel>) -> (&'static str, u64, u32) {
     match level {
         None | Some(ReadLevel::OfKeyspace) => ("", 0, 0),
@@ -163,7 +165,8 @@ fn word<T: ValueEnum>(choice: Option<T>) -> String {
         .unwrap_or_default()
 }
 
-/// Under a millisecond is still a duration, not an absent one.
+/// Converts an optional duration to milliseconds, where 0 means unset. A duration under one
+/// millisecond therefore becomes 1.
 fn millis(duration: Option<Duration>) -> u64 {
     duration.map_or(0, |duration| {
         u64::try_from(duration.as_millis())

@@ -1,4 +1,4 @@
-//! `promote` and `divergence`: what they take.
+//! Arguments of `kv promote` and `kv divergence`.
 
 use std::time::Duration;
 

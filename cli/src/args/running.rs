@@ -1,11 +1,12 @@
-//! What whoever runs a command must know of it beforehand.
+//! Properties of a command that its caller needs before running it, such as its use of standard
+//! input and signals.
 
 use std::path::Path;
 
 use super::{ClusterCommand, ExportArgs, RangeArgs};
 
 impl ClusterCommand {
-    /// Whether it takes all of standard input.
+    /// Returns whether the command consumes standard input.
     pub(crate) fn reads_input(&self) -> bool {
         let is_input = |file: &Path| file == Path::new("-");
         if let Self::Put(put) = self {
@@ -17,7 +18,8 @@ impl ClusterCommand {
         matches!(self, Self::Txn(txn) if txn.file.as_deref().is_none_or(is_input))
     }
 
-    /// Whether it has something to do before a signal may end it, and sees to that itself.
+    /// Returns whether the command handles signals itself, because it must clean up before it
+    /// exits.
     pub(crate) fn heeds_signals(&self) -> bool {
         matches!(
             self,
@@ -25,19 +27,21 @@ impl ClusterCommand {
         )
     }
 
-    /// Whether it is an import or export: an interrupt leaves behind what the next one goes on with.
+    /// Returns whether the command is an import or export. If interrupted, these commands save
+    /// their progress so that the next run can resume.
     pub(crate) fn is_transfer(&self) -> bool {
         matches!(self, Self::Import(_) | Self::Export(_))
     }
 
-    /// Whether it does nothing but print, so that nothing is left to do once nobody reads that.
+    /// Returns whether the command's only effect is its output, so that it can stop as soon as the
+    /// reader closes the pipe.
     pub(crate) fn only_prints(&self) -> bool {
         let is_output = |export: &ExportArgs| export.file == Path::new("-");
         matches!(self, Self::Scan(_) | Self::Conflicts(_))
             || matches!(self, Self::Export(export) if is_output(export))
     }
 
-    /// The keys that are read, where a range of them is.
+    /// Returns the key range that the command reads, if it reads one.
     pub(crate) fn range(&self) -> Option<&RangeArgs> {
         if let Self::Scan(scan) = self {
             return Some(&scan.range);

@@ -13,7 +13,8 @@ fn the_definition_is_sound() {
     Cli::command().debug_assert();
 }
 
-/// The contract: what parses once goes on parsing.
+/// Command lines that must remain valid. For compatibility, a form that was once accepted is always
+/// accepted.
 const ACCEPTED: &[&str] = &[
     "put k v",
     "put k -",

@@ -1,4 +1,4 @@
-//! Import and export.
+//! Arguments of `kv import` and `kv export`.
 
 use std::path::PathBuf;
 
@@ -158,7 +158,7 @@ pub(crate) enum Form {
     Turns,
 }
 
-/// What turns a file's bytes into text.
+/// The character encoding with which an input file is decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SavedIn {
     /// No decoding: keys and values may contain any bytes.

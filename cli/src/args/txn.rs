@@ -1,4 +1,4 @@
-//! Several keys as one.
+//! Arguments of `kv txn`, which reads and writes several keys atomically.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,7 +8,8 @@ use meridian_client::{OpId, TxnOptions};
 
 use crate::parse;
 
-/// Somebody who types is given time to think: nothing is locked before the commit.
+/// Default time limit of an interactive transaction. It can be long enough for a person to think,
+/// because nothing is locked before the commit.
 const TYPED_DURATION: Duration = Duration::from_mins(10);
 
 const FORMS: &str = r#"The input is either a JSON object (if it starts with "{") or a script.

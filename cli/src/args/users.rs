@@ -1,4 +1,4 @@
-//! `role`, `user` and `whoami`: what they take.
+//! Arguments of `kv role`, `kv user` and `kv whoami`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

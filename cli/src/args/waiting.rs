@@ -1,4 +1,4 @@
-//! What waits: leases, locks, watches.
+//! Arguments of `kv lease`, `kv lock` and `kv watch`.
 
 use std::ffi::OsString;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What a cluster has, as one of its nodes knows it.
+//! The cluster's zones and keyspaces, as reported by one node, and the choice of the zone through
+//! which a keyspace is accessed.
 
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Client};
@@ -29,7 +30,8 @@ impl Cluster {
         self.keyspaces.iter().find(|keyspace| keyspace.name == name)
     }
 
-    /// The keyspaces of these names, or all.
+    /// Returns the keyspaces called `names`, or all keyspaces if `names` is empty. Fails if one of
+    /// them does not exist.
     pub(super) fn wanted(&self, names: &[String]) -> Result<Vec<wire::Keyspace>, Failure> {
         if names.is_empty() {
             return Ok(self.keyspaces.clone());
@@ -53,7 +55,10 @@ impl Cluster {
     }
 }
 
-/// The zone in which a keyspace is read and written: its home, if it has the one; else the nearest that holds it.
+/// Returns the zone in which to read and write a keyspace.
+///
+/// This is the home zone of a `snapshot` keyspace. For other modes it is `nearest` if the keyspace
+/// is in that zone, or else the keyspace's first zone.
 pub(super) fn zone_of(policy: &wire::Policy, nearest: &str) -> String {
     if policy.mode == "snapshot" {
         return policy.home.clone();
@@ -63,7 +68,10 @@ pub(super) fn zone_of(policy: &wire::Policy, nearest: &str) -> String {
     zone.map_or_else(|| nearest.to_owned(), Clone::clone)
 }
 
-/// The same among zones that answer. The name of one that has to is the error.
+/// Returns the keyspace's preferred zone or, if that zone is in `unreachable`, another of its
+/// zones.
+///
+/// If no other zone can be used, returns the name of the preferred zone as the error.
 pub(super) fn zone_that_answers(
     policy: &wire::Policy,
     nearest: &str,
@@ -78,7 +86,7 @@ pub(super) fn zone_that_answers(
     other.cloned().ok_or(best)
 }
 
-/// A client of a keyspace that stays in a zone.
+/// Returns a client for `keyspace` that sends requests only to `zone`.
 pub(super) async fn client_in(
     app: &mut App<'_>,
     zone: &str,

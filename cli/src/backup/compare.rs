@@ -1,4 +1,5 @@
-//! Whether a keyspace that was restored holds what was written into it, and shows readers what they found before.
+//! Verifies that a restored keyspace stores the data that was loaded into it, and that reads return
+//! the same values as before the backup.
 
 use meridian_backup::Digest;
 use meridian_client::proto::admin::v1 as wire;
@@ -11,10 +12,12 @@ use super::viewed::Viewed;
 use crate::app::App;
 use crate::exit::Failure;
 
-/// Views that are opened for it: each is lost with a node that holds a part of it.
+/// Maximum number of views to open for one comparison. A view is lost when any node that holds a
+/// part of it fails.
 const VIEWS_MAX: u32 = 5;
 
-/// Reads it through a view, and compares digests.
+/// Reads the restored keyspace `name` through a view and with a scan, and compares the digests with
+/// those computed during the load.
 pub(super) async fn run(
     app: &mut App<'_>,
     site: &Site,
@@ -50,7 +53,8 @@ pub(super) async fn run(
     )))
 }
 
-/// Reads all of it as any client does.
+/// Scans the entire keyspace like an ordinary client, and checks that the digest of the result
+/// equals `expected`.
 async fn read(client: &Client, shown: Digest) -> Result<(), Failure> {
     let mut scan = client.scan(ScanQuery {
         read: ReadOptions::level(ReadLevel::Linearizable),

@@ -1,13 +1,18 @@
-//! `backup` and `restore`: keyspaces at one point in time, in a folder or a bucket.
+//! The `kv backup` and `kv restore` commands, which copy point-in-time snapshots of keyspaces to
+//! and from a directory or an S3 bucket.
 //!
-//! **What this is.** Everything between a cluster and a place of backups. What a backup is stands in [`meridian_backup`].
+//! This module moves data between a cluster and a backup destination. The backup format is defined
+//! in [`meridian_backup`].
 //!
-//! **Invariants.**
-//! * Nodes never see a bucket or its credentials.
-//! * A backup counts once its manifest is there, which is written last. Whatever ends one before leaves the others as they were.
-//! * A restored keyspace has no name, and serves nobody, until all of it is there and is what the backup says.
+//! Invariants:
+//! * Nodes never access a bucket or receive its credentials.
+//! * A backup is valid once its manifest exists, and the manifest is written last. A backup that is
+//!   interrupted before then leaves the other backups unchanged.
+//! * A restored keyspace is hidden, and serves no requests, until all of its data is loaded and
+//!   matches the backup.
 //!
-//! **What to read.** `create` (zones, a cut, its shards), `reading` (layers as one), `restore`.
+//! Start with `create` (waits for the zones, takes a cut and copies its shards), then read `reader`
+//! (merges a shard's layers) and `restore`.
 
 mod cluster;
 mod compare;
@@ -35,15 +40,16 @@ use meridian_backup::Damage;
 use crate::exit::Failure;
 use crate::out::Out;
 
-/// Shards that are copied at a time: while one waits for its next page or object, others go on.
+/// Number of shards that are copied concurrently, so that the others make progress while one waits
+/// for its next page or object.
 const SHARDS_AT_ONCE: usize = 4;
 
-/// Something that was stored is not what it should be.
+/// Returns the error for a backup file that is damaged or cannot be decoded.
 fn damaged(what: &str, damage: &Damage) -> Failure {
     Failure::other(format!("{what}: {damage}"))
 }
 
-/// Counts keys, where somebody looks.
+/// Creates a progress bar that counts keys. The bar is hidden if progress output is disabled.
 fn progress_bar(out: &Out) -> ProgressBar {
     let bar = ProgressBar::no_length();
     if !out.progress {
@@ -56,7 +62,7 @@ fn progress_bar(out: &Out) -> ProgressBar {
     bar
 }
 
-/// By this machine's clock, in milliseconds since 1970.
+/// Returns the current time of this machine's clock, in Unix milliseconds.
 fn now_ms() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     crate::json::millis(now.unwrap_or_default())

@@ -1,4 +1,4 @@
-//! The nodes of one zone, asked one after the other.
+//! Sends admin requests to the nodes of one zone, failing over from one node to the next.
 
 use std::time::{Duration, Instant};
 
@@ -7,20 +7,21 @@ use meridian_client::proto::admin::v1 as wire;
 use meridian_client::proto::kv::v1 as kv;
 use meridian_client::{Admin, Error, NodeAdmin, reason};
 
-/// How long nodes that do not answer are asked again: a leader that has died has a successor long before.
+/// How long a request is retried. A failed leader is replaced in much less time.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The same, where others can do without them.
+/// How long a reachability probe is retried. This is shorter than `RETRY_TIMEOUT`, because the
+/// command can continue without the zone.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(8);
 
-/// Between two tries.
+/// Delay between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Of google.rpc.Code.
+/// Status codes, as defined by `google.rpc.Code`.
 const UNAVAILABLE: i32 = 14;
 const INTERNAL: i32 = 13;
 
-/// See the module.
+/// An admin client for the nodes of one zone, which retries a failed request on the next node.
 #[derive(Clone)]
 pub(super) struct Nodes {
     admin: Admin,
@@ -39,7 +40,7 @@ impl Nodes {
         &self.zone
     }
 
-    /// Whether any of them answers within some seconds.
+    /// Returns whether any node of the zone responds within a few seconds.
     async fn answer(&self) -> bool {
         let call = |node: NodeAdmin| async move { node.topology(wire::TopologyRequest {}).await };
         let asked = self.ask_for(ANSWER_PATIENCE, 0, call);
@@ -47,8 +48,11 @@ impl Nodes {
         answer.is_ok_and(|answer| answer.is_ok())
     }
 
-    /// Asks until a node answers, or says what waiting does not change. Only for calls that may be made twice. `turn` spreads callers over
-    /// the nodes.
+    /// Runs `call` on one node after another, until it succeeds, fails with a non-retryable error,
+    /// or `RETRY_TIMEOUT` has passed.
+    ///
+    /// The call must be idempotent. `node_index` selects the first node to try, so that callers can
+    /// spread their requests over the nodes.
     pub(super) async fn ask<T, F>(
         &self,
         turn: usize,
@@ -89,7 +93,7 @@ impl Nodes {
     }
 }
 
-/// Those of these zones of which no node answers.
+/// Returns the zones among `zones` in which no node responds.
 pub(super) async fn silent(admin: &Admin, zones: &[String]) -> Vec<String> {
     let asked = zones.iter().map(|zone| {
         let nodes = Nodes::of(admin, zone);
@@ -98,7 +102,7 @@ pub(super) async fn silent(admin: &Admin, zones: &[String]) -> Vec<String> {
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// What is told of a keyspace that is in such zones alone.
+/// Returns the error for a keyspace that can be accessed only in `zone`, which is unreachable.
 pub(super) fn silence(zone: &str) -> Error {
     error(
         UNAVAILABLE,
@@ -107,7 +111,7 @@ pub(super) fn silence(zone: &str) -> Error {
     )
 }
 
-/// What is told of a zone without nodes.
+/// Returns the error for a zone that has no nodes.
 fn nobody(zone: &str) -> Error {
     error(
         UNAVAILABLE,
@@ -116,7 +120,7 @@ fn nobody(zone: &str) -> Error {
     )
 }
 
-/// A node has answered what the contract does not allow.
+/// Returns the error for a response whose `field` violates the protocol.
 pub(super) fn bad_answer(what: &str) -> Error {
     error(
         INTERNAL,

@@ -1,4 +1,5 @@
-//! `backup prune`: deletes old backups, and what none of the others needs.
+//! The `kv backup prune` command, which deletes old backups and the objects that no remaining
+//! backup needs.
 
 use std::collections::BTreeSet;
 
@@ -14,12 +15,14 @@ use crate::exit::{Done, Failure, Outcome};
 pub(crate) async fn run(app: &mut App<'_>, args: BackupPruneArgs) -> Outcome {
     let dest = Dest::to_read(&args.dest.place).await?;
     let mut contents = shelf::contents(&dest).await?;
-    // A clock that is ahead here gives up nothing that runs: by that of the place it is no later than the last thing written.
+    // Cap the current time at that of the destination's most recent write. Otherwise, a local clock
+    // that is ahead could make a running backup look abandoned.
     let written_ms = contents.written_ms.values().max().copied();
     let now_ms = now_ms().min(written_ms.unwrap_or(u64::MAX));
     let keep = usize::try_from(args.keep).unwrap_or(usize::MAX);
     let outdated = contents.outdated(keep, now_ms);
-    // Before their manifests: one that says that it runs, and is not whole, would keep what it builds on.
+    // Delete the running markers before the manifests. A marker without a manifest looks like a
+    // running backup, and would prevent its bases from being pruned.
     delete_notes(&dest, &contents, outdated.iter()).await?;
     let manifests = outdated.iter().map(|id| paths::manifest(*id));
     dest.delete(manifests.collect()).await?;
@@ -43,7 +46,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupPruneArgs) -> Outcome {
     Ok(Done::AsAsked)
 }
 
-/// Deletes what is there of notes that these run.
+/// Deletes the running markers of the backups `ids`, where they exist.
 async fn delete_notes(
     dest: &Dest,
     contents: &Contents,
@@ -54,7 +57,8 @@ async fn delete_notes(
         .await
 }
 
-/// Puts back what a backup builds on that has begun meanwhile. Gives those that are gone for good.
+/// Restores the deleted manifests that have become the base of a backup which started during this
+/// prune. Returns the backups that remain deleted.
 async fn revive(
     dest: &Dest,
     contents: &mut Contents,
@@ -74,7 +78,8 @@ async fn revive(
     Ok(gone)
 }
 
-/// Removes what is left of backups that are gone or were given up.
+/// Removes the leftovers of deleted and abandoned backups: running markers, and directories that
+/// contain no listed files.
 async fn clear(
     dest: &Dest,
     contents: &Contents,

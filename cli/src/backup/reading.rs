@@ -1,4 +1,4 @@
-//! What a shard of a backup holds: its layers, read as one.
+//! Reads a shard from a backup by merging its layers.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,8 @@ use super::dest::Dest;
 use super::{SHARDS_AT_ONCE, damaged};
 use crate::exit::Failure;
 
-/// See the module. Holds one object of each layer in memory.
+/// Reads the entries of one shard of a backup in key order, merging its layers. Keeps one object
+/// per layer in memory.
 pub(super) struct Reading<'a> {
     dest: &'a Dest,
     merge: Merge,
@@ -36,7 +37,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// The next key; `None` after the last one.
+    /// Returns the entry of the next key, or `None` after the last key.
     pub(super) async fn next(&mut self) -> Result<Option<BackupEntry>, Failure> {
         loop {
             let wanted = match self.merge.step() {
@@ -54,7 +55,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Reads all of it, and counts.
+    /// Reads all remaining entries, and returns their counts and digest.
     pub(super) async fn tally(mut self) -> Result<Tally, Failure> {
         let mut tally = Tally::default();
         while let Some(entry) = self.next().await? {
@@ -64,7 +65,8 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// Reads every object that a keyspace needs, and counts what it holds.
+/// Reads and verifies every object that the backup of `keyspace` needs. Returns the counts of its
+/// entries.
 pub(super) async fn verify(
     dest: &Dest,
     keyspace: &Keyspace,
@@ -85,7 +87,8 @@ pub(super) async fn verify(
     shards.try_fold(Counts::default(), sum).await
 }
 
-/// A shard whose objects are all as they were written, and are not what the manifest says.
+/// Returns the error for a shard whose objects are all intact, but whose merged contents do not
+/// match the digest in the manifest.
 pub(super) fn differs(keyspace: &str, shard: u32) -> Failure {
     Failure::other(format!(
         "the backup data of shard {shard} of keyspace {keyspace} does not match the checksum in the backup's manifest; select \
@@ -94,7 +97,8 @@ pub(super) fn differs(keyspace: &str, shard: u32) -> Failure {
 }
 
 impl Layer {
-    /// The entries of the next frame, and where they lie.
+    /// Returns the path of the current object and the entries of its next frame. The entries are
+    /// `None` at the end of the layer.
     async fn next(&mut self, dest: &Dest) -> Result<(String, Option<Vec<BackupEntry>>), Failure> {
         loop {
             if let Some((frames, path)) = &mut self.open {

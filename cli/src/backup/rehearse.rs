@@ -1,4 +1,7 @@
-//! `backup rehearse`: restores a backup, compares it, deletes it, and says what a disaster would have cost.
+//! The `kv backup rehearse` command, which tests a restore.
+//!
+//! It restores a backup into temporary keyspaces, compares them with the backup, and deletes them.
+//! It then reports the cost of a real disaster: the restore time and the age of the data.
 
 use std::time::{Duration, Instant};
 
@@ -18,13 +21,14 @@ use crate::commands::signals::Signals;
 use crate::exit::{Done, Failure, Outcome};
 use crate::human;
 
-/// Longest name of a keyspace.
+/// Maximum length of a keyspace name.
 const NAME_CHARS_MAX: usize = 63;
 
-/// What ends so soon is restored without an end: it would be gone before it is compared.
+/// Upper bound on the duration of a rehearsal. Versions that expire within this time are restored
+/// without a TTL, because they could otherwise expire before the comparison.
 const REHEARSAL_MAX_MS: u64 = 86_400_000;
 
-/// What was rehearsed of one keyspace.
+/// The result of the rehearsal of one keyspace.
 struct Rehearsed {
     name: String,
     keys: u64,
@@ -77,7 +81,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupRehearseArgs) -> Outcome 
     }
 }
 
-/// What has lost would be gone, too, before it is compared.
+/// Returns `policy` with LWW losers retained for `REHEARSAL_MAX_MS`, because they could otherwise
+/// be dropped before the comparison.
 fn lasting(policy: Policy) -> Policy {
     let is_kept = policy.conflicts == "newest";
     Policy {
@@ -86,7 +91,10 @@ fn lasting(policy: Policy) -> Policy {
     }
 }
 
-/// The same each time, so that a rehearsal drops what one that was killed has left.
+/// Returns the name of the temporary keyspace for `keyspace`.
+///
+/// The name is the same in every rehearsal, so that a rehearsal drops the partial restore left by
+/// one that was killed.
 fn name_of(keyspace: &str) -> String {
     format!("rehearsal-{keyspace}")
         .chars()
@@ -94,7 +102,8 @@ fn name_of(keyspace: &str) -> String {
         .collect()
 }
 
-/// Restores a keyspace, compares it, and deletes it, whatever came out.
+/// Restores one keyspace and compares it with the backup. Deletes the keyspace afterwards, whatever
+/// the outcome.
 async fn one(
     app: &mut App<'_>,
     dest: &Dest,

@@ -1,7 +1,8 @@
-//! Which places this user's backups went to, and when the last one was taken.
+//! A local record of this user's backup destinations and of the time of the latest backup in each.
 //!
-//! Where a share is not mounted an empty folder of the system's own disk is in its place. A backup there would look like the first one, and be
-//! whole, until the disk is full or the share is back.
+//! The record detects a network share that is not mounted. Its mount point is then an empty
+//! directory on the system disk, which looks like a new destination. Backups to that directory
+//! would succeed unnoticed, until the disk is full or the share is mounted again.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -10,10 +11,10 @@ use std::path::{Path, PathBuf};
 use super::dest::endpoint;
 use crate::exit::Failure;
 
-/// By their names, in milliseconds since 1970 by the cluster's time.
+/// The time of the latest backup, by destination name. Times are cluster time in Unix milliseconds.
 type Places = BTreeMap<String, u64>;
 
-/// Where it is kept, if there is a home for it.
+/// Returns the path of the state file, or `None` if neither `XDG_STATE_HOME` nor `HOME` is set.
 fn file() -> Option<PathBuf> {
     let named = |name| std::env::var_os(name).filter(|folder| !folder.is_empty());
     let home = || Some(PathBuf::from(named("HOME")?).join(".local/state"));
@@ -21,11 +22,11 @@ fn file() -> Option<PathBuf> {
     Some(state.join("meridian/backup-places.json"))
 }
 
-/// One name for one place, from whatever folder it is named.
+/// Returns a name for a destination that does not depend on the working directory.
 fn name_of(place: &str) -> String {
     if place.starts_with("s3://") {
         let place = place.trim_end_matches('/');
-        // Two services may have buckets of one name.
+        // Include the endpoint, because two services may have buckets with the same name.
         let endpoint = endpoint(|name| std::env::var(name).ok());
         return endpoint.map_or_else(|| place.to_owned(), |(_, url)| format!("{place} at {url}"));
     }
@@ -41,12 +42,12 @@ fn places(file: &Path) -> Places {
     serde_json::from_slice(&bytes).unwrap_or_default()
 }
 
-/// When the last backup was taken that this user has made there.
+/// Returns the time of the latest backup that this user wrote to `location`, if one is recorded.
 pub(super) fn taken_ms(place: &str) -> Option<u64> {
     places(&file()?).get(&name_of(place)).copied()
 }
 
-/// Notes that a place has a backup of that time.
+/// Records that `location` contains a backup taken at `taken_ms`.
 pub(super) fn note(place: &str, taken_ms: u64) -> std::io::Result<()> {
     let file = file().ok_or_else(|| {
         std::io::Error::other(
@@ -67,7 +68,7 @@ fn note_in(file: &Path, place: String, taken_ms: u64) -> std::io::Result<()> {
     Ok(())
 }
 
-/// What is said of a place whose backups have gone.
+/// Returns the error for a destination from which the latest recorded backup is missing.
 pub(super) fn gone(place: &str) -> Failure {
     Failure::other(format!(
         "{place}: the latest backup written to this destination is missing; check that the disk or network share is mounted. If you \

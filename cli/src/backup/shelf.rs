@@ -1,6 +1,7 @@
-//! Which backups a place has, and which of them is meant.
+//! Lists the backups in a destination and selects the one that a command should use.
 //!
-//! The newest is the one that the cluster has made last, by its own time. Ids are of the clocks of whoever made them.
+//! Backups are ordered by the cluster time at which they were taken. Ids are not used for ordering,
+//! because they come from the clock of whichever machine created the backup.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,13 +14,13 @@ use super::dest::{Dest, Listed};
 use crate::exit::Failure;
 use crate::human;
 
-/// Manifests that are read at a time.
+/// Number of manifests that are read concurrently.
 const READ_AT_ONCE: usize = 8;
 
-/// All that lies below `backups/`.
+/// All files under `backups/`, by path.
 pub(super) type Listing = BTreeMap<String, Listed>;
 
-/// The backups of a place by name.
+/// Returns the ids of the backups that have a manifest, in id order.
 pub(super) fn ids(listed: &Listing) -> impl DoubleEndedIterator<Item = Id> {
     listed.keys().filter_map(|path| match paths::part(path) {
         Some(paths::Part::Manifest(id)) => Some(id),
@@ -27,14 +28,17 @@ pub(super) fn ids(listed: &Listing) -> impl DoubleEndedIterator<Item = Id> {
     })
 }
 
-/// The manifest of a backup.
+/// Reads and parses the manifest of backup `id`.
 pub(super) async fn manifest(dest: &Dest, id: Id) -> Result<Manifest, Failure> {
     let path = paths::manifest(id);
     let bytes = dest.get(&path).await?;
     Manifest::from_bytes(&bytes).map_err(|damage| damaged(&path, &damage))
 }
 
-/// Every manifest, the newest first. One that cannot be read stands where its name says: it matters only to whoever gets as far.
+/// Reads all manifests and returns them newest first.
+///
+/// An unreadable manifest is returned as an error, and is ordered by the time in its id. It
+/// therefore affects only callers that iterate that far.
 pub(super) async fn newest_first(
     dest: &Dest,
     listed: &Listing,
@@ -49,7 +53,8 @@ pub(super) async fn newest_first(
     read
 }
 
-/// The backup of that name; without one the newest that fits.
+/// Returns the manifest of backup `at` or, if `at` is `None`, the newest manifest that satisfies
+/// `is_match`.
 pub(super) async fn find(
     dest: &Dest,
     at: Option<Id>,
@@ -75,7 +80,8 @@ pub(super) async fn find(
     Ok(None)
 }
 
-/// Nothing older is taken in place of one that cannot be read, unless somebody says so.
+/// Returns the error for an unreadable manifest found while searching for the newest backup. An
+/// older backup is used instead only if the user selects it explicitly.
 fn passed_over(dest: &Dest, id: Id, failure: &Failure) -> Failure {
     let (place, why) = (dest.name(), human::reason(failure));
     Failure::other(format!(
@@ -83,7 +89,7 @@ fn passed_over(dest: &Dest, id: Id, failure: &Failure) -> Failure {
     ))
 }
 
-/// What is said of a place without backups that are whole.
+/// Returns the error for a destination that has no complete backup which the command can use.
 pub(super) fn empty(dest: &Dest) -> Failure {
     Failure::other(format!(
         "{0} has no completed backup that this command can use; to list the backups, run `kv backup list {0}`",
@@ -91,7 +97,7 @@ pub(super) fn empty(dest: &Dest) -> Failure {
     ))
 }
 
-/// All that lies in a place, with every manifest read.
+/// Builds the inventory of all files in a destination. Fails if any manifest cannot be read.
 pub(super) async fn contents(dest: &Dest) -> Result<Contents, Failure> {
     let listed = dest.list().await?;
     let mut contents = Contents {
@@ -116,7 +122,10 @@ pub(super) async fn contents(dest: &Dest) -> Result<Contents, Failure> {
     Ok(contents)
 }
 
-/// What an unread manifest names is not known, and may be needed: it may be of a later release, or come back from a copy.
+/// Returns the error that stops a prune when a manifest cannot be read.
+///
+/// The objects that the manifest lists are unknown and may still be needed: it may have been
+/// written by a later release, or may yet be replaced from an intact copy.
 fn unpruned(id: Id, failure: &Failure) -> Failure {
     Failure::other(format!(
         "nothing was deleted because the manifest of backup {id} cannot be read ({}), and pruning could delete files that this \
@@ -126,7 +135,8 @@ fn unpruned(id: Id, failure: &Failure) -> Failure {
     ))
 }
 
-/// Backups that say that they run. One whose note is damaged may build on any of the `known` ones.
+/// Reads the running markers in `listing`. A backup whose marker is damaged is assumed to build on
+/// all `known` backups.
 pub(super) async fn running(
     dest: &Dest,
     listed: &Listing,
@@ -137,7 +147,7 @@ pub(super) async fn running(
         let Some(paths::Part::Running(id)) = paths::part(path) else {
             continue;
         };
-        // One that has just ended has removed it.
+        // A backup that has just finished may have removed its marker since the listing.
         if let Some(bytes) = dest.find(path).await? {
             let read = serde_json::from_slice(&bytes);
             running.insert(id, read.unwrap_or_else(|_damage| of_any(known)));

@@ -1,4 +1,4 @@
-//! `backup list` and `backup show`: what a place has.
+//! The `kv backup list`, `show` and `verify` commands, which inspect the backups in a destination.
 
 use std::collections::BTreeMap;
 
@@ -82,7 +82,7 @@ fn summary(manifest: &Manifest) -> serde_json::Value {
     })
 }
 
-/// Bytes that this backup has stored itself.
+/// Returns the number of bytes that this backup wrote, excluding the objects of earlier backups.
 fn own(manifest: &Manifest) -> u64 {
     let folder = paths::folder(manifest.id);
     length(
@@ -93,7 +93,7 @@ fn own(manifest: &Manifest) -> u64 {
 }
 
 fn length<'a>(objects: impl Iterator<Item = &'a Object>) -> u64 {
-    // An object is in one layer of one shard.
+    // Each object belongs to exactly one layer of one shard.
     let by_path: BTreeMap<&str, u64> = objects.map(|one| (one.path.as_str(), one.bytes)).collect();
     by_path.values().sum()
 }
@@ -174,7 +174,7 @@ fn details(manifest: &Manifest, keyspace: &Keyspace) -> serde_json::Value {
     })
 }
 
-/// Reads all that a backup needs.
+/// Runs `kv backup verify`, which reads and verifies every object that a backup needs.
 pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
     let dest = Dest::to_read(&args.dest.place).await?;
     let manifest = shelf::find(&dest, args.at.at, |_| true).await?;
@@ -221,7 +221,8 @@ pub(crate) async fn verify(app: &mut App<'_>, args: BackupShowArgs) -> Outcome {
     whole(app, &manifest)
 }
 
-/// What was asked of a backup is done, for all that it was to have.
+/// Returns the outcome of a command that has processed an entire backup. If the backup is partial,
+/// prints the missing keyspaces and fails.
 pub(super) fn whole(app: &mut App<'_>, manifest: &Manifest) -> Outcome {
     if manifest.missing.is_empty() {
         return Ok(Done::AsAsked);

@@ -1,4 +1,4 @@
-//! An open view of a keyspace, read shard by shard.
+//! Reads an open view of a keyspace, shard by shard.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use meridian_client::proto::admin::v1 as wire;
 
 use super::nodes::{self, Nodes};
 
-/// Nodes close a view that nobody has asked for 30 s.
+/// Interval between keep-alive requests. Nodes close a view that has not been used for 30 s.
 const KEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy)]
@@ -21,7 +21,7 @@ pub(super) struct Viewed<'a> {
 }
 
 impl Viewed<'_> {
-    /// Asks for one page. It also keeps the view open where the shard is.
+    /// Requests one page of a shard. The request also keeps the view open for that shard.
     pub(super) async fn page(
         &self,
         shard: u32,
@@ -45,7 +45,7 @@ impl Viewed<'_> {
         self.nodes.ask(turn, call).await
     }
 
-    /// The digest of all that a shard holds, by its nodes.
+    /// Returns the digest of the shard's entire contents, as computed by its nodes.
     pub(super) async fn digest(&self, shard: u32) -> Result<Digest, Error> {
         let (mut digest, mut from) = (Digest::default(), Bytes::new());
         loop {
@@ -59,7 +59,9 @@ impl Viewed<'_> {
         }
     }
 
-    /// Asks for every shard now and then, and never ends. What is lost is told to whoever reads.
+    /// Keeps the view open by sending a periodic request for every shard. Never returns.
+    ///
+    /// Errors are ignored: if the view is lost, the next read reports that.
     pub(super) async fn keep_open(&self, shards: u32) {
         loop {
             tokio::time::sleep(KEEP_INTERVAL).await;

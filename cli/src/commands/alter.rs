@@ -1,4 +1,5 @@
-//! `keyspace alter`: changes how a keyspace is replicated, and waits until it is so.
+//! `kv keyspace alter`: changes a keyspace's replication policy and waits for the change to
+//! complete.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +17,7 @@ use crate::json;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Alters, and shows the keyspace as it is then.
+/// Alters a keyspace and prints its resulting state.
 pub(super) async fn run(app: &mut App<'_>, admin: &Admin, alter: AlterArgs) -> Outcome {
     let request = wire::KeyspaceAlterRequest {
         name: alter.name.clone(),
@@ -33,7 +34,8 @@ pub(super) async fn run(app: &mut App<'_>, admin: &Admin, alter: AlterArgs) -> O
     let altering = begun.altering.as_ref();
     let after = altering.map_or(&begun.policy, |altering| &altering.to);
     let mut warnings = weaker::promises(&before, &after.clone().unwrap_or_default());
-    // Before the wait: the alter can still be cancelled, and continues even if the wait fails.
+    // Print the warnings before the wait: the alter can still be cancelled now, and it continues
+    // even if the wait fails.
     for line in &warnings {
         app.out.hint(&format!("warning: after this change, {line}"));
     }
@@ -47,7 +49,8 @@ pub(super) async fn run(app: &mut App<'_>, admin: &Admin, alter: AlterArgs) -> O
     Ok(Done::AsAsked)
 }
 
-/// Prints the keyspace after an alter. In JSON the object also has the warnings and lagging nodes, which text mode prints as notes.
+/// Prints the keyspace after an alter. The JSON object also contains the warnings and the lagging
+/// nodes, which text mode prints as separate notes.
 pub(super) fn show(
     app: &mut App<'_>,
     keyspace: &wire::Keyspace,
@@ -70,7 +73,7 @@ pub(super) async fn policy_of(admin: &Admin, name: &str) -> Result<wire::Policy,
     Ok(keyspace.policy.unwrap_or_default())
 }
 
-/// A keyspace, from the node with the newest catalog in `survey`.
+/// Fetches a keyspace from the node that has the newest catalog according to `survey`.
 pub(super) async fn keyspace_by(
     survey: &Survey,
     admin: &Admin,
@@ -83,7 +86,8 @@ pub(super) async fn keyspace_by(
     Ok(shown.await?.keyspace.unwrap_or_default())
 }
 
-/// Submits an alter. Returns the keyspace as it is once the control group has accepted that.
+/// Submits an alter. Returns the state of the keyspace after the control group has accepted the
+/// request.
 pub(super) async fn begin(
     admin: &Admin,
     request: wire::KeyspaceAlterRequest,
@@ -101,12 +105,14 @@ pub(super) async fn begin(
     if keyspace.altering.is_some() && !request.cancel {
         return Ok(keyspace);
     }
-    // A follower may respond before it has applied a change that moves no groups. The change stands even if this read fails.
+    // A follower may respond before it has applied a change that moves no groups, so read the
+    // keyspace again. The change is committed even if this read fails.
     let newest = keyspace_by(&Survey::take(admin).await, admin, &request.name).await;
     Ok(newest.unwrap_or(keyspace))
 }
 
-/// Waits for the end of an accepted alter, if `wait` is given, and then for the nodes to learn of its state.
+/// Waits for an accepted alter to complete, if `wait` is given, and then for the keyspace's state
+/// to propagate to the nodes.
 pub(super) async fn finish(
     app: &mut App<'_>,
     admin: &Admin,
@@ -122,11 +128,12 @@ pub(super) async fn finish(
     Ok((keyspace, control::await_propagation(app, admin).await))
 }
 
-/// Polls without the alter after which it counts as given up. Nodes of the oldest release report no revision, so a poll may read one
-/// that has not applied the alter yet.
+/// Number of polls that must find no alter in progress before the alter is considered abandoned.
+/// Nodes of the oldest release report no catalog revision, so a poll may read from a node that has
+/// not applied the alter yet.
 const GONE_POLLS: u32 = 3;
 
-/// Waits until the majority's catalog has the keyspace at the epoch that the alter leads to.
+/// Waits until the keyspace has reached the alter's target epoch in the majority's catalog.
 async fn completed(
     app: &mut App<'_>,
     admin: &Admin,
@@ -143,7 +150,8 @@ async fn completed(
             match keyspace_by(&survey, admin, &name).await {
                 Ok(keyspace) if epoch_of(&keyspace) >= epoch => return Ok(keyspace),
                 Ok(keyspace) if keyspace.altering.is_some() => (seen, gone) = (keyspace, 0),
-                // Without a quorum, this may be a node that the alter has not reached.
+                // Without a quorum, the response may come from a node that has not received the
+                // alter.
                 Ok(_) => gone += u32::from(survey.has_quorum()),
                 Err(error) if error.is_retryable() || survey.missing_quorum().is_some() => {}
                 Err(error) => return Err(error.into()),
@@ -196,7 +204,8 @@ fn epoch_to_come(keyspace: &wire::Keyspace) -> u64 {
     to.map_or_else(|| epoch_of(keyspace), |to| to.epoch)
 }
 
-/// How far: groups that have passed a stage, over all stages.
+/// Returns the alter's progress: the number of groups that have completed a stage, summed over all
+/// stages.
 fn stage_of(keyspace: &wire::Keyspace) -> u64 {
     let altering = keyspace.altering.as_ref();
     altering.map_or(0, |at| {

@@ -1,4 +1,4 @@
-//! What is amiss in a cluster, as `status` tells it: for programs, and in words.
+//! Formats the problems that nodes report in their status, as JSON and as text for `kv status`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use crate::human;
 
-/// Keyspaces whose acknowledgements do without zones for now, each with these zones.
+/// Returns, as JSON, the degraded keyspaces, each with the zones that it currently does not wait
+/// for before it acknowledges a write.
 pub(super) fn degraded(status: &wire::StatusResponse) -> Vec<Value> {
     let degraded = status.keyspaces.iter().filter_map(|keyspace| {
         let zones = &keyspace.degraded_zones;
@@ -19,7 +20,8 @@ pub(super) fn degraded(status: &wire::StatusResponse) -> Vec<Value> {
     degraded.collect()
 }
 
-/// Keyspaces that are past their bound on lag, each with how far the slowest zone is behind.
+/// Returns, as JSON, the keyspaces that exceed their lag limit, each with the lag of its slowest
+/// zone.
 pub(super) fn breaches(status: &wire::StatusResponse) -> Vec<Value> {
     let breaches = status.keyspaces.iter().filter_map(|keyspace| {
         let lag_ms = keyspace.breach_lag_ms;
@@ -29,7 +31,8 @@ pub(super) fn breaches(status: &wire::StatusResponse) -> Vec<Value> {
     breaches.collect()
 }
 
-/// Keyspaces that zones have lost with their disks, each with these zones.
+/// Returns, as JSON, the keyspaces whose data a zone has lost with its disks, each with the
+/// affected zones.
 pub(super) fn disk_lost(status: &wire::StatusResponse) -> Vec<Value> {
     let lost = status.keyspaces.iter().filter_map(|keyspace| {
         let zones = &keyspace.disk_lost_zones;
@@ -39,7 +42,8 @@ pub(super) fn disk_lost(status: &wire::StatusResponse) -> Vec<Value> {
     lost.collect()
 }
 
-/// Keyspaces that give no locks for now, each with when they do again.
+/// Returns, as JSON, the keyspaces that currently grant no locks, each with the time at which it
+/// resumes granting them.
 pub(super) fn locks_wait(status: &wire::StatusResponse) -> Vec<Value> {
     let waits = status.keyspaces.iter().filter_map(|keyspace| {
         let until_ms = keyspace.locks_from_ms;
@@ -49,7 +53,7 @@ pub(super) fn locks_wait(status: &wire::StatusResponse) -> Vec<Value> {
     waits.collect()
 }
 
-/// Shards that refuse clients, by keyspace and reason.
+/// Returns, as JSON, the shards that reject client requests, grouped by keyspace and reason.
 pub(super) fn refused(status: &wire::StatusResponse) -> Vec<Value> {
     let refused = status.refused.iter().map(|refusal| {
         json!({
@@ -62,7 +66,8 @@ pub(super) fn refused(status: &wire::StatusResponse) -> Vec<Value> {
     refused.collect()
 }
 
-/// What a node's disk and shards refuse, a line each.
+/// Returns a line for a full or nearly full disk on the node, and a line for each set of shards
+/// that rejects requests.
 pub(super) fn refusals(node: &str, status: &wire::StatusResponse) -> Vec<String> {
     let mut lines = Vec::new();
     match status.disk.as_str() {
@@ -117,7 +122,7 @@ fn in_words(reason: &str) -> String {
     format!("{words} ({reason})")
 }
 
-/// Ascending numbers, neighbours drawn together: `0-3, 7`.
+/// Formats ascending numbers, collapsing consecutive ones into ranges: `0-3, 7`.
 fn ranges(numbers: &[u32]) -> String {
     let mut runs: Vec<(u32, u32)> = Vec::new();
     for number in numbers {
@@ -136,7 +141,7 @@ fn ranges(numbers: &[u32]) -> String {
     words.collect::<Vec<_>>().join(", ")
 }
 
-/// Nodes whose clocks are wrong, as a node sees it.
+/// Returns, as JSON, the nodes whose clocks are skewed according to one node's status.
 pub(super) fn clocks_apart(status: &wire::StatusResponse) -> Vec<Value> {
     let apart = status.clocks_apart.iter();
     apart
@@ -144,7 +149,7 @@ pub(super) fn clocks_apart(status: &wire::StatusResponse) -> Vec<Value> {
         .collect()
 }
 
-/// The same by all nodes, a line for each clock.
+/// Returns one line for each node whose clock is skewed according to any of the statuses.
 pub(super) fn wrong_clocks<'a>(all: impl Iterator<Item = &'a wire::StatusResponse>) -> Vec<String> {
     let apart = all.flat_map(|status| &status.clocks_apart);
     let by_node: BTreeMap<&str, i64> = apart
@@ -195,7 +200,7 @@ fn after_disk_loss(
     }
 }
 
-/// What a node of a zone says of a keyspace that is not as it should be, a line each.
+/// Returns one line for each problem that `node`, in `zone`, reports for a keyspace.
 pub(super) fn warnings(
     node: &str,
     zone: &str,
@@ -229,7 +234,7 @@ pub(super) fn warnings(
     if status.locks_from_ms > 0 {
         let until = UNIX_EPOCH + Duration::from_millis(status.locks_from_ms);
         let until = humantime::format_rfc3339_seconds(until);
-        // In `sync` a lock holds in all zones together, and none is named.
+        // A lock in a `sync` keyspace applies to all zones, so the suggested command names no zone.
         let of_zone = if keyspace.mode == "sync" {
             String::new()
         } else {

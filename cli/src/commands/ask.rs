@@ -1,6 +1,7 @@
-//! The question before what cannot be undone.
+//! Confirmation prompts for operations that cannot be undone.
 //!
-//! Somebody at a terminal is told what will be lost, and asked. A script has said it by its line.
+//! A user at a terminal is shown which data will be lost and must confirm. Scripts are not
+//! prompted: the command line itself counts as confirmation.
 
 use std::io::{BufRead as _, IsTerminal as _, stderr, stdin};
 use std::sync::Arc;
@@ -16,30 +17,33 @@ use crate::args::AskArgs;
 use crate::exit::Failure;
 use crate::human;
 
-/// So many keys are counted for a question.
+/// Maximum number of keys to count for a prompt.
 const COUNTED_MAX: u32 = 1000;
 
-/// A question is worth no longer wait.
+/// Maximum time to delay a prompt in order to count keys.
 const COUNT_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// How long input is awaited before it is looked whether anybody still wants it.
+/// How long to wait for input before checking whether the prompt has been cancelled.
 const LOOK: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 100_000_000,
 };
 
-/// Whether somebody has typed the command, reads the question and can answer it. A shell gives each line that is typed a process group of
-/// its own; what a script runs belongs to the group of the script.
+/// Returns whether a user typed the command at a terminal, and can therefore see a prompt and
+/// respond to it.
+///
+/// A shell runs each typed command line in its own process group, whereas a command that a script
+/// runs belongs to the script's group.
 pub(crate) fn is_somebody_there() -> bool {
     stdin().is_terminal() && stderr().is_terminal() && getpgrp() == getpid()
 }
 
-/// Whether somebody is to be asked.
+/// Returns whether the command should prompt for confirmation.
 pub(super) fn is_due(app: &App<'_>, args: AskArgs) -> bool {
     !args.yes && !app.is_scripted && is_somebody_there()
 }
 
-/// Asks whether that is to be.
+/// Prints `warning` and prompts for confirmation. Returns an error unless the user confirms.
 pub(super) async fn agree(app: &mut App<'_>, what: &str) -> Result<(), Failure> {
     app.out.note(&format!("{what}. Continue? [y/N]"));
     if matches!(answer().await?.trim(), "y" | "Y" | "yes") {
@@ -50,7 +54,10 @@ pub(super) async fn agree(app: &mut App<'_>, what: &str) -> Result<(), Failure> 
     ))
 }
 
-/// The next line. Who interrupts the question waits for none: what is typed then is for the prompt that follows.
+/// Reads one line from standard input.
+///
+/// If the prompt is interrupted, which drops this future, the read stops too. Input typed
+/// afterwards is then left for the next prompt.
 async fn answer() -> Result<String, Failure> {
     let waiting = Arc::new(());
     let is_awaited = Arc::downgrade(&waiting);
@@ -71,7 +78,8 @@ async fn answer() -> Result<String, Failure> {
     Ok(read.map_err(|error| Failure::other(error.to_string()))??)
 }
 
-/// How many keys begin so, as far as that is soon known.
+/// Returns the number of keys with `prefix` as text for a prompt. The text gives a lower bound or
+/// "unknown" if the keys cannot be counted quickly.
 pub(super) async fn count(client: &Client, prefix: Bytes) -> String {
     let mut scan = client.scan(ScanQuery {
         prefix,

@@ -1,4 +1,4 @@
-//! `backup` and `restore`.
+//! Dispatches `kv backup` and `kv restore` to their implementation in `crate::backup`.
 
 use crate::app::App;
 use crate::args::BackupCommand;

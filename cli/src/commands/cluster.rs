@@ -1,4 +1,8 @@
-//! `status` and `health`: every node is asked.
+//! `kv status` and `kv health`: query every node and report the state of the cluster.
+//!
+//! The submodules produce the parts of the report: `summary` the first lines, `partitions` lost
+//! contact and replication backlogs, `replica_health` missing replicas, `problems` the faults of
+//! disks, shards and clocks, and `tls` and `loopback_names` the configuration warnings.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -40,7 +44,8 @@ pub(crate) async fn status(app: &mut App<'_>) -> Outcome {
     Ok(Done::AsAsked)
 }
 
-/// Whether some nodes have an older catalog than others, so that the first endpoint's node list may be stale.
+/// Returns whether some nodes have an older catalog than others. In that case the first endpoint's
+/// node list may be stale.
 fn revisions_differ<'a>(statuses: impl Iterator<Item = &'a wire::StatusResponse>) -> bool {
     let mut revisions = statuses.filter_map(|status| Some(status.copies.as_ref()?.revision));
     let first = revisions.next();
@@ -82,7 +87,7 @@ fn copies_of(nodes: &[Answered]) -> Copies {
     Copies::of(answers.map(|(node, answer)| (node.node.as_str(), answer.as_ref().ok())))
 }
 
-/// The feature level of the cluster: of the node that is furthest.
+/// Returns the cluster's feature level, which is the highest level that any node reports.
 fn level(nodes: &[Answered]) -> Option<u32> {
     let answers = nodes.iter().flat_map(|(_, answer)| answer);
     answers.map(|status| status.level).max()
@@ -130,7 +135,8 @@ fn node_json((node, answer): &Answered, copies: &Copies) -> Value {
     object
 }
 
-/// All groups, those led here, those without a known leader.
+/// Counts a node's Raft groups. Returns the total, the number that the node leads, and the number
+/// without a known leader.
 fn groups(status: &wire::StatusResponse) -> (u32, u32, u32) {
     let mut sums = (0, 0, 0);
     for keyspace in &status.keyspaces {
@@ -218,7 +224,7 @@ fn seen(nodes: &[Answered]) -> Vec<Seen<'_>> {
     seen.collect()
 }
 
-/// What nobody has told.
+/// Table cell for a value that the node did not report.
 const UNKNOWN: &str = "unknown";
 
 fn row((node, answer): &Answered, seen: &[Seen<'_>]) -> [String; 7] {
@@ -260,13 +266,15 @@ fn row((node, answer): &Answered, seen: &[Seen<'_>]) -> [String; 7] {
     [zone, name, addr, state, leads, store, uptime]
 }
 
-/// For display: 4 GiB and more lose nothing that would be shown.
+/// Converts a byte count for display. The result is rounded down to whole KiB, so that sizes of 4
+/// GiB and more convert without a visible loss of precision.
 fn bytes_as_f64(bytes: u64) -> f64 {
     let kib = u32::try_from(bytes / 1024).unwrap_or(u32::MAX);
     f64::from(kib) * 1024.0
 }
 
-/// Whether the process behind the first endpoint lives, whatever the cluster is like.
+/// Checks that the node process at the first endpoint is alive, regardless of the state of the
+/// cluster.
 pub(crate) async fn liveness(app: &mut App<'_>) -> Outcome {
     let settings = &app.settings;
     let endpoint = settings.endpoints.first().map_or("", String::as_str);
@@ -282,7 +290,8 @@ pub(crate) async fn liveness(app: &mut App<'_>) -> Outcome {
     Ok(Done::AsAsked)
 }
 
-/// Whether every node serves its clients. A zone that is cut off may do so: then that is said beside it.
+/// Checks that every node serves its clients. A partitioned zone may still serve them; the
+/// partition is then reported in an additional note.
 pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
     let check = |node: NodeAdmin| async move {
         let health = node.health().await?;
@@ -348,11 +357,14 @@ pub(crate) async fn health(app: &mut App<'_>) -> Outcome {
 
 const SERVING: &str = "serving";
 
-/// The reason shown for a node that serves although its store is damaged. The exit code stays 0: it gates restarts, and a repair may need one.
+/// The reason printed for a node that is serving although its store is damaged. The exit code stays
+/// 0, because it gates restarts and a repair may require a restart.
 const DAMAGED: &str = "the node has damaged values on disk, and its log lists the affected keys";
 
-/// How a node is, and why it does not serve if it does not. One that refuses some of its clients is not well, whatever its health service
-/// tells load balancers.
+/// Returns a node's health and, if the node is not serving, the reason.
+///
+/// A node that rejects some client requests counts as not serving, even if its health service
+/// reports it as serving to load balancers.
 fn judged(answer: Option<&(Health, Option<wire::StatusResponse>)>) -> (&'static str, &str) {
     let Some((health, status)) = answer else {
         return ("unreachable", "");

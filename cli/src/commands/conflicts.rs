@@ -1,4 +1,4 @@
-//! `conflicts`: keys that hold several siblings.
+//! `kv conflicts`: lists the keys that have several siblings.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ConflictsArgs) -> Outcome {
     } else if args.count {
         app.out.line(&count.to_string())?;
     } else if !app.out.json {
-        // Others have conflicts of their own.
+        // Name the keyspace, because other keyspaces may have conflicts that are not counted here.
         let keyspace = app.settings.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
         let line = format!(
             "{} with conflicting values in keyspace {keyspace}",
@@ -60,7 +60,7 @@ fn show(app: &mut App<'_>, versions: &Versions) -> std::io::Result<()> {
     app.out.line(&line)
 }
 
-/// Zones that wrote the siblings, each once.
+/// Returns the zones that wrote the siblings, sorted and without duplicates.
 fn zones_of(versions: &Versions) -> Vec<&str> {
     let mut zones: Vec<_> = versions
         .siblings
@@ -72,7 +72,7 @@ fn zones_of(versions: &Versions) -> Vec<&str> {
     zones
 }
 
-/// Age of the youngest sibling: how long the conflict has stood as it is.
+/// Returns the age of the newest sibling, which is how long the conflict has been unchanged.
 fn youngest(versions: &Versions) -> Duration {
     let ages = versions.siblings.iter().map(|sibling| sibling.age);
     ages.min().unwrap_or_default()

@@ -1,4 +1,4 @@
-//! `console`: a way into the page that a node shows to browsers.
+//! `kv console`: prints a one-time login link for a node's web console.
 
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::json;

@@ -1,4 +1,8 @@
-//! Reads and changes of the catalog that follow the control group's majority, whichever node `kv` contacted first.
+//! Reads and changes the catalog through the majority of the control group, regardless of which
+//! node `kv` contacted first.
+//!
+//! `survey` finds the nodes that are in the majority, and `topology` reads the cluster topology
+//! from them.
 
 use std::time::{Duration, Instant};
 
@@ -13,19 +17,21 @@ use crate::settings::Settings;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long the control group may be without a leader before that counts as a lost quorum: enough for an election.
+/// How long the control group may be without a leader before its quorum is considered lost. This is
+/// long enough for an election.
 const ELECTION_WAIT: Duration = Duration::from_secs(4);
 
-/// How long a change may take to reach a node that is connected to the leader.
+/// How long to wait for a change to reach a node that is connected to the leader.
 const PROPAGATION_WAIT: Duration = Duration::from_secs(10);
 
-/// The same for any other node: it may receive the change through a relay.
+/// How long to wait for a change to reach a node that is not connected to the leader. Such a node
+/// may still receive the change through a relay.
 const RELAY_WAIT: Duration = Duration::from_millis(500);
 
 /// Whether a change may be sent again after an attempt with an unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Resend {
-    /// It is idempotent.
+    /// The change is idempotent.
     Safe,
     /// A second attempt would be rejected if the first one took effect.
     Never,
@@ -35,15 +41,16 @@ fn node_named(admin: &Admin, name: &str) -> Option<NodeAdmin> {
     admin.nodes().into_iter().find(|node| node.node == name)
 }
 
-/// Whether another node may succeed where one has returned this error.
+/// Returns whether a request that failed with `error` may succeed on another node.
 fn is_transient(error: &Error) -> bool {
     error.is_retryable() || error.reason() == reason::UNIMPLEMENTED
 }
 
-/// An admin client that knows the majority's nodes.
+/// Returns an admin client whose node list matches the majority's catalog.
 ///
-/// The usual client has the node list of its first endpoint. If that node lags, for example because its zone was retired, a command that
-/// waits for all nodes would wait for removed ones and miss added ones.
+/// The default client uses the node list of its first endpoint. If that node lags, for example
+/// because its zone was retired, a command that waits for all nodes would wait for removed nodes
+/// and miss added ones.
 pub(super) async fn connect(app: &mut App<'_>) -> Result<Admin, Failure> {
     let admin = app.client().await?.admin();
     let survey = Survey::take(&admin).await;
@@ -69,7 +76,7 @@ pub(super) async fn connect(app: &mut App<'_>) -> Result<Admin, Failure> {
     Ok(app.clients.client(&settings).await?.admin())
 }
 
-/// Reads from the node with the newest catalog.
+/// Sends a read request to the node with the newest catalog.
 pub(super) async fn read<T, F>(admin: &Admin, call: impl Fn(NodeAdmin) -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
@@ -77,7 +84,8 @@ where
     read_by(&Survey::take(admin).await, admin, call).await
 }
 
-/// Reads from the node with the newest catalog in `survey`, or from the next one if that fails.
+/// Sends a read request to the node that has the newest catalog according to `survey`. After a
+/// transient failure, tries the node with the next newest catalog.
 pub(super) async fn read_by<T, F>(
     survey: &Survey,
     admin: &Admin,
@@ -109,7 +117,8 @@ struct Attempts {
 }
 
 impl Attempts {
-    /// Records a failure. Returns the error to report if no later attempt succeeds, and whether another attempt is allowed.
+    /// Records a failure. Returns the error to report if no later attempt succeeds, and whether
+    /// another attempt is allowed.
     fn record(&mut self, error: Error) -> (Error, bool) {
         if error.effect() == Effect::None {
             if !is_transient(&error) {
@@ -117,13 +126,15 @@ impl Attempts {
             }
             return (self.uncertain.clone().unwrap_or(error), true);
         }
-        // One resend covers a node that was partitioned just before the survey; each attempt may take the whole timeout.
+        // Resend only once, because each attempt may take the full timeout. One resend is enough to
+        // get past a node that was partitioned just before the survey.
         let may_resend = self.resend == Resend::Safe && self.uncertain.is_none();
         (self.uncertain.get_or_insert(error).clone(), may_resend)
     }
 }
 
-/// Sends a change to a node that reaches the control leader, and to the next one after a transient failure.
+/// Sends a catalog change to a node that can reach the leader of the control group. After a
+/// transient failure, tries the next such node.
 pub(super) async fn change<T, F>(
     admin: &Admin,
     resend: Resend,
@@ -144,7 +155,8 @@ where
     };
     let mut tried = Vec::new();
     loop {
-        // Only the first attempt can be made without a quorum, and its node gets another one after an election.
+        // Only the first attempt can be made without a quorum. Its node is then not marked as
+        // tried, so that it gets another attempt after an election.
         tried.extend(survey.has_quorum().then(|| node.node.clone()));
         let (error, may_continue) = match Box::pin(call(node)).await {
             Ok(response) => return Ok(response),
@@ -172,7 +184,8 @@ where
     }
 }
 
-/// The first survey that finds a quorum, or the first one after `until`.
+/// Surveys the nodes repeatedly, and returns the first survey that finds a quorum or that ends
+/// after `deadline`.
 async fn await_quorum(admin: &Admin, until: Instant) -> Survey {
     loop {
         let survey = Survey::take(admin).await;
@@ -183,18 +196,21 @@ async fn await_quorum(admin: &Admin, until: Instant) -> Survey {
     }
 }
 
-/// Follows the catalog while a command waits for the cluster to finish a change.
+/// Tracks the catalog revision and the quorum while a command waits for the cluster to finish a
+/// change.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// The highest revision seen so far.
     revision: Option<u64>,
     quorum_lost_at: Option<Instant>,
-    /// Set once the quorum has been missing for longer than an election.
+    /// The message that explains the lost quorum. Set once the quorum has been missing for longer
+    /// than an election takes.
     missing_quorum: Option<String>,
 }
 
 impl Progress {
-    /// Takes a survey, and reports a lost quorum once. Returns `None` if the responding nodes only have states older than one seen before.
+    /// Takes a survey, and prints a note when the quorum is first found to be lost. Returns `None`
+    /// if all responding nodes have a catalog older than one that an earlier poll found.
     pub(super) async fn poll(&mut self, app: &mut App<'_>, admin: &Admin) -> Option<Survey> {
         let survey = Survey::take(admin).await;
         let missing = survey.missing_quorum();
@@ -210,7 +226,8 @@ impl Progress {
         (!is_stale).then_some(survey)
     }
 
-    /// The failure of a wait that has timed out.
+    /// Returns the error for a wait that has timed out. The error also explains a lost quorum, if
+    /// there is one.
     pub(super) fn timed_out(&self, message: String) -> Failure {
         Failure::other(match &self.missing_quorum {
             Some(missing) => format!("{message}\n{missing}"),
@@ -219,7 +236,7 @@ impl Progress {
     }
 }
 
-/// The members of the cluster that are not known to have a committed change.
+/// The cluster members that are not known to have applied a committed change.
 #[derive(Debug, Default)]
 pub(super) struct Lagging {
     behind: Vec<String>,
@@ -250,7 +267,8 @@ impl Lagging {
     }
 }
 
-/// Waits until the nodes have the majority's catalog, so that the next command may go to any of them, and reports those that do not.
+/// Waits until the nodes have the majority's catalog, so that the next command can be sent to any
+/// of them. Reports and returns the nodes that do not catch up in time.
 pub(super) async fn await_propagation(app: &mut App<'_>, admin: &Admin) -> Lagging {
     let began = Instant::now();
     let mut survey = Survey::take(admin).await;
@@ -258,7 +276,8 @@ pub(super) async fn await_propagation(app: &mut App<'_>, admin: &Admin) -> Laggi
         return Lagging::default();
     };
     let topology = topology_by(&survey, admin).await;
-    // Removed nodes never catch up. The change has succeeded, so without a topology every known node is listed instead of failing.
+    // Ignore removed nodes, which never catch up. If the topology is unavailable, treat every known
+    // node as a member instead of failing, because the change has already succeeded.
     let is_member = |name: &&str| {
         topology.as_ref().map_or(true, |topology| {
             let mut nodes = topology.nodes.iter();
@@ -302,7 +321,8 @@ mod tests {
         })
     }
 
-    /// The reported reason after each of these errors, and whether the change is sent again.
+    /// Records an error for each of `reasons` in order. Returns, for each, the reason that would be
+    /// reported and whether the change may be resent.
     fn decisions(resend: Resend, reasons: &[&str]) -> Vec<(String, bool)> {
         let mut attempts = Attempts {
             resend,

@@ -1,5 +1,7 @@
-//! Whether every shard has all the copies that it should have, as all nodes together say (`Copies` in `admin.v1`): what `health`,
-//! `node settle` and drains go by.
+//! Determines whether every shard has all of its replicas, by combining the reports of all nodes
+//! (`Copies` in `admin.v1`).
+//!
+//! `kv health`, `kv node settle` and `kv node drain` rely on this check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,29 +9,33 @@ use std::time::Duration;
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Error, NodeAdmin};
 
-/// What nodes have said.
+/// The state of the cluster's replicas, aggregated from the reports of all nodes.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Copies {
     silent: Vec<String>,
     strangers: Vec<String>,
     late: Vec<String>,
-    /// By zone, node and keyspace.
+    /// Number of missing or incomplete replicas, keyed by zone, node and keyspace.
     missing: BTreeMap<(String, String, String), u32>,
-    /// Nodes of these that are not heard by those who lead: they may have all.
+    /// The nodes in `missing` that the shard leaders cannot reach. Their replicas may in fact be
+    /// complete.
     unheard: BTreeSet<String>,
     leaderless: u32,
-    /// Shards that would not survive the loss of one more disk.
+    /// Number of shards that would not survive the loss of one more disk.
     fragile: u32,
-    /// Nodes of an earlier release, which do not tell.
+    /// Nodes that responded without a replica report, as nodes of an earlier release do.
     untold: Vec<String>,
 }
 
-/// Looks of which one has to find every copy there, so that what has only just been written is not taken for missing.
+/// Maximum number of times to query the nodes. One query that finds every replica complete is
+/// enough. The retries keep a write that is still being replicated from making a replica appear
+/// incomplete.
 const LOOKS: u32 = 3;
 
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The first of some looks that finds all there, or else the last.
+/// Queries the nodes up to `ATTEMPTS_MAX` times. Returns the first result in which all replicas are
+/// complete, or else the last result.
 pub(super) async fn look(admin: &Admin) -> Result<Copies, Error> {
     let mut copies = ask(admin).await?;
     for _ in 1..LOOKS {
@@ -42,7 +48,7 @@ pub(super) async fn look(admin: &Admin) -> Result<Copies, Error> {
     Ok(copies)
 }
 
-/// Asks every node there is.
+/// Refreshes the node list and queries every node once.
 pub(super) async fn ask(admin: &Admin) -> Result<Copies, Error> {
     admin.refresh().await?;
     let ask = |node: NodeAdmin| async move { node.status(wire::StatusRequest {}).await };
@@ -54,7 +60,8 @@ pub(super) async fn ask(admin: &Admin) -> Result<Copies, Error> {
 }
 
 impl Copies {
-    /// From the answer of each node.
+    /// Aggregates the status responses, given by node name. `None` means that the node did not
+    /// respond.
     pub(super) fn of<'a>(
         answers: impl Iterator<Item = (&'a str, Option<&'a wire::StatusResponse>)>,
     ) -> Self {
@@ -91,19 +98,21 @@ impl Copies {
             *of.or_default() += missing.copies;
         }
         self.fragile = told.iter().map(|(_, copies)| copies.fragile).sum();
-        // What others lead is not known while some have not told.
+        // The number of leaderless groups is known only if every node has reported how many groups
+        // it leads.
         if self.untold.is_empty() && self.silent.is_empty() {
             let led: u32 = told.iter().map(|(_, copies)| copies.led).sum();
             self.leaderless = newest.wanted.saturating_sub(led);
         }
     }
 
-    /// Whether every copy is there, as far as nodes tell.
+    /// Returns whether every replica is complete, as far as the nodes' reports indicate.
     pub(super) fn are_there(&self) -> bool {
         self.left() == 0
     }
 
-    /// How much is not known to be as it should.
+    /// Returns the number of outstanding problems: missing replicas, leaderless groups, and nodes
+    /// that are unresponsive, have not joined or have an outdated catalog.
     pub(super) fn left(&self) -> u32 {
         let nodes = self.silent.len() + self.strangers.len() + self.late.len();
         let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
@@ -113,12 +122,14 @@ impl Copies {
             .saturating_add(nodes)
     }
 
-    /// For how many shards no disk is to be replaced yet though all copies are there.
+    /// Returns the number of shards for which no disk may be replaced yet, even though they have
+    /// all their replicas.
     pub(super) const fn fragile(&self) -> u32 {
         self.fragile
     }
 
-    /// The same in words, with what ends it.
+    /// Returns a warning about the fragile shards that includes the remedy, or `None` if no shard
+    /// is fragile.
     pub(super) fn fragility(&self) -> Option<String> {
         let count = self.fragile;
         (count > 0).then(|| {
@@ -130,13 +141,17 @@ impl Copies {
         })
     }
 
-    /// How many copies a node lacks.
+    /// Returns the number of missing or incomplete replicas on `node`.
     pub(super) fn missing_on(&self, node: &str) -> u32 {
         let own = self.missing.iter().filter(|((_, of, _), _)| of == node);
         own.map(|(_, copies)| copies).sum()
     }
 
-    /// The copies without which others could not do while this node of a zone is restarted: those of shards that have one there.
+    /// Describes the missing replicas that make it unsafe to restart `node` in `zone`, with one
+    /// line per node.
+    ///
+    /// These are the replicas on other nodes whose shards may also have a replica on `node`: those
+    /// in the same zone, and those of the keyspaces listed in `sync`.
     pub(super) fn needed_beside(&self, zone: &str, node: &str, sync: &[&str]) -> Vec<String> {
         let mut lacking: BTreeMap<&str, u32> = BTreeMap::new();
         for ((of_zone, of, keyspace), copies) in &self.missing {
@@ -152,7 +167,7 @@ impl Copies {
             .collect()
     }
 
-    /// What is not as it should be, with what can be done where that is not a matter of time.
+    /// Describes every outstanding problem, with a remedy if waiting will not resolve the problem.
     pub(super) fn reasons(&self) -> Vec<String> {
         let silent = self.silent.iter().map(|node| {
             format!(
@@ -165,7 +180,8 @@ impl Copies {
         silent.chain(strangers).chain(self.lacking()).collect()
     }
 
-    /// What is missing though its node answers.
+    /// Describes the problems that the responding nodes report: missing replicas, leaderless shards
+    /// and outdated catalogs.
     pub(super) fn lacking(&self) -> Vec<String> {
         let late = self.late.iter();
         let late =
@@ -191,7 +207,7 @@ impl Copies {
         missing.chain(leaderless).chain(late).collect()
     }
 
-    /// That some nodes could not be looked at, if so.
+    /// Returns a note that lists the nodes whose replicas could not be checked, if there are any.
     pub(super) fn untold(&self) -> Option<String> {
         let nodes = self.untold.join(", ");
         (!nodes.is_empty()).then(|| {
@@ -204,7 +220,7 @@ impl Copies {
     }
 }
 
-/// Whose copies a node names as missing, and does not hear.
+/// Returns the nodes that `status` reports both as missing replicas and as unreachable.
 fn unheard_of(status: &wire::StatusResponse) -> impl Iterator<Item = String> {
     let missing = status.copies.iter().flat_map(|copies| &copies.missing);
     let is_silent = |node: &str| {

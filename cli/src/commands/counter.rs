@@ -1,4 +1,4 @@
-//! `counter`: numbers that all zones add to.
+//! `kv counter`: increments and reads counters, which sum the increments from all zones.
 
 use meridian_client::WriteOptions;
 use serde_json::Value;

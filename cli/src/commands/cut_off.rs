@@ -1,7 +1,9 @@
-//! Who does not hear whom, and what waits for that reason: told from all nodes' answers together, so that it does not matter which of them
-//! is cut off.
+//! Reports network partitions and the replication backlogs that they cause.
 //!
-//! What is so between two zones is said of the zones. What remains is said of nodes: one that is down, or cut off while its zone is not.
+//! The report combines the responses of all nodes, so it does not depend on which side of a
+//! partition `kv` contacted. Lost contact between two entire zones is reported by zone. Any other
+//! lost contact is reported by node: a node that is down, or that is partitioned while the rest of
+//! its zone is not.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,16 +14,19 @@ use serde_json::{Value, json};
 
 use crate::human;
 
-/// Silences that began so close together are told as one, in milliseconds.
+/// Losses of contact that began within this many milliseconds of each other are reported in one
+/// line.
 const TOGETHER_MS: u64 = 5_000;
 
-/// What has waited for longer is told, whoever hears whom, in milliseconds.
+/// A replication backlog older than this many milliseconds is reported even if there is no
+/// partition.
 const LONG_MS: u64 = 5_000;
 
-/// A zone from which nothing has come for longer may be lost for good, in milliseconds.
+/// A zone from which no message has arrived for this many milliseconds is reported as possibly lost
+/// permanently.
 const LOST_MS: u64 = 10_000;
 
-/// A node, and what it says if it answers.
+/// A node and, if it responded, its status, which shows the peers that it can reach.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Seen<'a> {
     pub(super) zone: &'a str,
@@ -30,14 +35,16 @@ pub(super) struct Seen<'a> {
 }
 
 impl Seen<'_> {
-    /// For how long this node has not heard another; `None` while it does, or does not say.
+    /// Returns the milliseconds since this node last received a message from `other`. Returns
+    /// `None` if `other` is reachable or this node has not reported on it.
     fn silence(&self, other: &Seen<'_>) -> Option<u64> {
         let mut peers = self.status?.peers.iter();
         let peer = peers.find(|peer| peer.node == other.node)?;
         (peer.silent_ms > 0).then_some(peer.silent_ms)
     }
 
-    /// Whether a link from the other node stands here, and says something.
+    /// Returns whether `other` has an established connection to this node and messages are arriving
+    /// on it.
     fn hears(&self, other: &Seen<'_>) -> bool {
         let mut peers = self.status.iter().flat_map(|status| &status.peers);
         let peer = peers.find(|peer| peer.node == other.node);
@@ -45,10 +52,11 @@ impl Seen<'_> {
     }
 }
 
-/// One does not hear the other, for so many milliseconds.
+/// A directed link without traffic: the observing node or zone, the peer from which it receives
+/// nothing, and the duration in milliseconds.
 type Pair<'a> = (&'a str, &'a str, u64);
 
-/// The same of several at once.
+/// A set of nodes or zones that all lost contact with the same peers at about the same time.
 #[derive(Debug)]
 struct Silence<'a> {
     listeners: Vec<&'a str>,
@@ -56,9 +64,10 @@ struct Silence<'a> {
     ms: u64,
 }
 
-/// What is to be told, a line each.
+/// Returns the lines of the report: lost contact between zones and between nodes, replication
+/// backlogs, and advice for zones that may be lost.
 pub(super) fn lines(nodes: &[Seen<'_>]) -> Vec<String> {
-    // One that neither answers nor is missed by anybody has not come yet.
+    // A node that did not respond, and that no peer reports as unreachable, has not joined yet.
     let is_there = |node: &&Seen<'_>| {
         let is_missed = |other: &Seen<'_>| other.silence(node).is_some();
         node.status.is_some() || nodes.iter().any(is_missed)
@@ -80,7 +89,8 @@ pub(super) fn lines(nodes: &[Seen<'_>]) -> Vec<String> {
     zones.chain(alone).chain(waits).chain(lost).collect()
 }
 
-/// Zones of which no node answers, and whom no other zone hears.
+/// Returns the zones in which no node responded, and with which every responding zone has been out
+/// of contact for at least `ZONE_LOST_MS`.
 fn lost_zones<'a>(nodes: &[Seen<'a>], cuts: &[Pair<'a>]) -> impl Iterator<Item = &'a str> {
     let answers = |zone: &str| {
         let mut of_zone = nodes.iter().filter(|node| node.zone == zone);
@@ -123,7 +133,8 @@ fn between_zones<'a>(nodes: &[Seen<'a>]) -> Vec<Pair<'a>> {
         .collect()
 }
 
-/// For how long no node of a zone has heard any of another zone, as far as they answer.
+/// Returns the milliseconds for which no responding node in zone `from` has received a message from
+/// any node in zone `to`, or `None` if the zones are not known to be partitioned.
 fn cut(nodes: &[Seen<'_>], from: &str, to: &str) -> Option<u64> {
     let listeners = nodes.iter().filter(|node| node.zone == from);
     let mut least = None;
@@ -148,7 +159,8 @@ fn between_nodes<'a>(nodes: &[Seen<'a>], is_cut: impl Fn(&str, &str) -> bool) ->
     pairs
 }
 
-/// Draws together whom one does not hear, and then those who do not hear the same.
+/// Groups the broken links for display. First collects the peers that each observer cannot reach,
+/// then merges the observers that cannot reach the same peers.
 fn gathered<'a>(pairs: &[Pair<'a>]) -> Vec<Silence<'a>> {
     let at_once = |known: u64, ms: u64| known.abs_diff(ms) <= TOGETHER_MS;
     let mut by_listener: Vec<Silence<'a>> = Vec::new();
@@ -190,7 +202,8 @@ impl Silence<'_> {
     }
 }
 
-/// What zones have written and others lack, where they are cut off, or for long.
+/// Returns a line for each replication backlog between two zones that are partitioned or whose lag
+/// exceeds `LONG_LAG_MS`, and a line for each backlog of unknown size.
 fn waiting(nodes: &[Seen<'_>], are_cut: impl Fn(&str, &str) -> bool) -> Vec<String> {
     let mut lines = Vec::new();
     for (from, to) in zone_pairs(nodes) {
@@ -220,7 +233,7 @@ fn waiting(nodes: &[Seen<'_>], are_cut: impl Fn(&str, &str) -> bool) -> Vec<Stri
     lines
 }
 
-/// Whom a node does not hear, for programs.
+/// Returns, as JSON, the peers from which a node receives no messages.
 pub(super) fn unheard(status: &wire::StatusResponse) -> Vec<Value> {
     let silent = status.peers.iter().filter(|peer| peer.silent_ms > 0);
     silent
@@ -228,7 +241,7 @@ pub(super) fn unheard(status: &wire::StatusResponse) -> Vec<Value> {
         .collect()
 }
 
-/// What a node's groups have written and other zones lack, for programs.
+/// Returns, as JSON, the replication backlog from a node's groups to each other zone.
 pub(super) fn waits(status: &wire::StatusResponse) -> Vec<Value> {
     let waits = status.waiting.iter().map(|waiting| {
         json!({
@@ -242,14 +255,15 @@ pub(super) fn waits(status: &wire::StatusResponse) -> Vec<Value> {
     waits.collect()
 }
 
-/// Whether a node hears none of the other zones.
+/// Returns whether a node has lost contact with all nodes of all other zones.
 pub(super) fn is_cut_off(status: &wire::StatusResponse) -> bool {
     let mut others = status.peers.iter().filter(|peer| peer.zone != status.zone);
     let first = others.next();
     first.is_some_and(|first| first.silent_ms > 0) && others.all(|peer| peer.silent_ms > 0)
 }
 
-/// A node that hears one which does not answer here.
+/// Returns the name of a node that is in contact with `node`. Used for a node that did not respond
+/// to `kv`.
 pub(super) fn heard_by<'a>(nodes: &[Seen<'a>], node: &str) -> Option<&'a str> {
     let gone = nodes.iter().find(|seen| seen.node == node)?;
     let hears = |seen: &&Seen<'_>| seen.hears(gone);
@@ -262,7 +276,8 @@ mod tests {
 
     const LONG: u64 = 120_000;
 
-    /// A node of a zone that does not hear these, all others of the cluster being there.
+    /// Builds the status of a node in `zone` that cannot reach the nodes in `unreachable` but
+    /// reaches all others.
     fn status(zone: &str, silent: &[&str], waits: &[(&str, u64)]) -> wire::StatusResponse {
         let peer = |(zone, node): &(&str, &str)| wire::PeerStatus {
             overdue: false,
@@ -321,7 +336,7 @@ mod tests {
             stuck.contains("has no quorum") && !stuck.contains("kv zone retire"),
             "{stuck}"
         );
-        // A zone that hears it will pass on what it has.
+        // A zone that is still in contact with zone `c` will relay its writes, so `c` is not lost.
         let heard = told(&[misses("a"), misses("a"), Some(status("b", &[], &[])), None]);
         assert!(!heard.contains("retire"), "{heard}");
     }

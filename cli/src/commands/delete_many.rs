@@ -1,4 +1,5 @@
-//! `delete --prefix` and `delete --all`: many keys, each as it was read.
+//! `kv delete --prefix` and `kv delete --all`: scans a range of keys and deletes the versions that
+//! the scan returned.
 
 use futures::{StreamExt as _, stream};
 use meridian_client::{
@@ -51,7 +52,7 @@ pub(super) async fn run(app: &mut App<'_>, args: &DeleteArgs) -> Outcome {
     deleted.report(app.out, read)
 }
 
-/// How many keys were deleted, and how many could not be.
+/// The number of keys that were deleted, and the number whose delete failed.
 #[derive(Default)]
 struct Deleted {
     done: u64,
@@ -83,7 +84,10 @@ impl Deleted {
         Ok(())
     }
 
-    /// Keys that could not even be read are a failure without effect only while nothing was deleted.
+    /// Prints the counts and returns the command's outcome.
+    ///
+    /// A scan error is returned as a failure without effect only if no delete was attempted.
+    /// Otherwise it is a partial failure.
     fn report(&self, out: &mut Out, read: Result<(), Error>) -> Outcome {
         let (deleted, failed) = (self.done, self.failed);
         let is_whole = read.is_ok();
@@ -105,7 +109,7 @@ impl Deleted {
     }
 }
 
-/// What was read goes, and nothing that has arrived meanwhile.
+/// Deletes exactly the versions that were read. A write that has arrived since the read survives.
 async fn delete(client: &Client, read: Versions, level: WriteLevel) -> Result<(), Error> {
     let options = WriteOptions {
         intent: Intent::Context(read.context),

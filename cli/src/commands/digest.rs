@@ -1,6 +1,7 @@
-//! `digest`: a hash over what each zone holds, and what a comparison of them says.
+//! `kv digest`: fetches a hash of each keyspace's data from each zone and compares the hashes.
 //!
-//! Invariant: zones are the same only where all that have a keyspace were compared; the others are named.
+//! Invariant: the output states that all zones hold the same data only if every zone that stores
+//! the keyspace was compared. Zones that were not compared are listed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -24,7 +25,8 @@ pub(crate) async fn digest(app: &mut App<'_>, args: WaitArgs) -> Outcome {
             keyspace: keyspace.clone(),
         };
         let rows = node.digest(request).await?.rows;
-        // A zone that has just lost its part in a keyspace, or does not know yet that it has one.
+        // A zone returns no rows if it has just been removed from the keyspace, or has not yet
+        // learned that it was added.
         let has_part = !rows.is_empty();
         has_part
             .then_some(rows)
@@ -44,12 +46,12 @@ pub(crate) async fn digest(app: &mut App<'_>, args: WaitArgs) -> Outcome {
     }
 }
 
-/// What was compared with what.
+/// The digests that the zones returned, and the zones that returned none, by keyspace.
 #[derive(Debug, Default)]
 struct Compared<'a> {
-    /// Of each keyspace, what the zones that told hold.
+    /// For each keyspace, the digests of the zones that responded.
     digests: BTreeMap<&'a str, Vec<&'a str>>,
-    /// Zones that have a part in a keyspace, and have not told.
+    /// For each keyspace, the zones that store it but returned no digest.
     missing: BTreeMap<&'a str, BTreeSet<&'a str>>,
 }
 
@@ -69,7 +71,7 @@ impl<'a> Compared<'a> {
         all
     }
 
-    /// Whether the zones that told of a keyspace hold the same; `None` where there is nothing to compare.
+    /// Returns whether all digests of `keyspace` are equal, or `None` if there are fewer than two.
     fn is_same(&self, keyspace: &str) -> Option<bool> {
         let digests = self.digests.get(keyspace)?;
         let (first, others) = digests.split_first()?;
@@ -86,7 +88,7 @@ impl<'a> Compared<'a> {
         self.where_same(Some(false))
     }
 
-    /// In words, a line for each thing to say.
+    /// Returns the result of the comparison as text, one finding per line.
     fn verdict(&self) -> Vec<String> {
         let (same, different) = (self.where_same(Some(true)), self.differing());
         let mut lines = Vec::new();
@@ -161,7 +163,8 @@ fn show(
     Ok(())
 }
 
-/// A row, with what the comparison says of its keyspace: whether those that told hold the same, and who has not told.
+/// Returns a row as JSON, with the comparison result for its keyspace: whether the responding zones
+/// hold the same data, and which zones were not compared.
 fn as_json(row: &wire::DigestRow, compared: &Compared<'_>) -> Value {
     let mut object = json::digest(row);
     let missing = compared.missing.get(row.keyspace.as_str());
@@ -178,7 +181,8 @@ fn as_json(row: &wire::DigestRow, compared: &Compared<'_>) -> Value {
 mod tests {
     use super::*;
 
-    /// Zone, keyspace, and what it holds, if it has told.
+    /// Returns the verdict for the given reports. Each has a zone, a keyspace and, if the zone
+    /// responded, a digest.
     fn verdict(told: &[(&str, &str, Option<&str>)]) -> Vec<String> {
         let row = |(zone, keyspace, digest): &(&str, &str, Option<&str>)| {
             let row = |digest: &str| wire::DigestRow {

@@ -1,4 +1,5 @@
-//! `node drain` and `node settle`: waiting until copies of shards are where they should be, and telling what that waits for.
+//! `kv node drain` and `kv node settle`: wait until all shard replicas are complete and on their
+//! assigned nodes, and report the reason if there is no progress.
 
 use std::time::{Duration, Instant};
 
@@ -19,16 +20,18 @@ use crate::human;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Looks that must find nothing left: the first may have gone to a node that has not heard of it yet.
+/// Number of consecutive polls that must find no remaining work. The first poll may have reached a
+/// node that has not received the change yet.
 const SETTLED_POLLS: u32 = 3;
 
-/// A lead that nobody has taken over by then, nobody can.
+/// Maximum time to wait for leadership transfers. A group whose leadership has not moved by then
+/// has no other replica that can lead.
 const REST_MAX: Duration = Duration::from_secs(15);
 
-/// How long nothing moves until it is told why.
+/// How long a wait may make no progress before the reasons are printed.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 
-/// What a wait is for: how much is left, and what it waits for.
+/// The result of one poll: the number of replicas or nodes that are not ready, and the reasons.
 type Look = (u32, Vec<String>);
 
 pub(super) async fn ask(
@@ -75,7 +78,8 @@ pub(super) async fn run(app: &mut App<'_>, admin: &Admin, args: DrainArgs) -> Ou
     told(app, &name, &format!("node {name} {done}"))
 }
 
-/// That a zone keeps one copy of each shard instead of three without this node, if so.
+/// Returns a warning if draining the node `name` reduces its zone from three replicas per shard to
+/// one.
 fn fewer_copies(topology: &wire::TopologyResponse, name: &str) -> Option<String> {
     let node = topology.nodes.iter().find(|node| node.name == name)?;
     let takes = |other: &&wire::Node| other.zone == node.zone && !other.draining && !other.awaited;
@@ -91,7 +95,7 @@ fn fewer_copies(topology: &wire::TopologyResponse, name: &str) -> Option<String>
     })
 }
 
-/// Waits until every copy of every shard is there, and any disk may be replaced.
+/// Waits until every replica of every shard is complete and any disk can safely be replaced.
 pub(super) async fn settle(
     app: &mut App<'_>,
     admin: &Admin,
@@ -106,7 +110,8 @@ pub(super) async fn settle(
     wait_for(app, admin, wait, left).await
 }
 
-/// Has a node hand over what others can lead, once they can do without it.
+/// Prepares a node for a restart. Waits until the other replicas of its shards are complete, then
+/// has the node transfer the leadership of every group that another node can lead.
 async fn rest(app: &mut App<'_>, admin: &Admin, name: &str, wait: Duration) -> Outcome {
     let node = admin.nodes().into_iter().find(|node| node.node == name);
     let node = node.ok_or_else(|| {
@@ -146,7 +151,8 @@ async fn rest(app: &mut App<'_>, admin: &Admin, name: &str, wait: Duration) -> O
     told(app, name, &line)
 }
 
-/// Waits until nothing is left, shows how much is, and tells why where nothing moves.
+/// Polls until `check` finds no remaining work, and displays a progress bar. Prints the reasons if
+/// there is no progress for `STUCK_AFTER`.
 async fn wait_for(
     app: &mut App<'_>,
     admin: &Admin,

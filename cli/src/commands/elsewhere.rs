@@ -1,6 +1,8 @@
-//! What a zone with one copy of each shard has written, and whether another one has it: else it goes with the disk.
+//! Waits until the writes of zones with one replica per shard have reached another zone. Until
+//! then, replacing a disk in such a zone loses them.
 //!
-//! Clients write on meanwhile, so that is asked of what was there when the wait began. One other zone that has it is enough.
+//! Clients keep writing during the wait, so only the writes made before the wait began are checked.
+//! It is enough that one other zone has them.
 
 use std::time::{Duration, Instant};
 
@@ -12,10 +14,11 @@ use super::topology::topology;
 use crate::app::App;
 use crate::exit::Failure;
 
-/// From so many nodes on, each shard has three copies in a zone; below it has one.
+/// A zone with at least this many nodes keeps three replicas of each shard. A smaller zone keeps
+/// one.
 pub(super) const NODES_FOR_THREE: usize = 3;
 
-/// A keyspace that a zone writes, and nobody else in that zone has.
+/// A keyspace in a zone that accepts its writes and stores only one replica of each shard.
 #[derive(Debug, PartialEq, Eq)]
 struct Alone {
     zone: String,
@@ -23,12 +26,14 @@ struct Alone {
     is_mirrored: bool,
 }
 
-/// Waits until other zones have what zones with one copy had written when this began, and tells what that does not cover.
+/// Waits until every write that a single-replica zone accepted before this call has reached another
+/// zone. Then prints a note that later writes are not covered.
 pub(super) async fn wait(app: &mut App<'_>, admin: &Admin, wait: Duration) -> Result<(), Failure> {
     let began = Instant::now();
     let all = alone(&topology(admin).await?);
     let cuts: Vec<_> = all.iter().filter(|one| one.is_mirrored).collect();
-    // Each is answered once all mirrors show it, and one of them is enough: so nobody waits for the answer.
+    // Request an immediate cut of each mirrored keyspace. The response arrives only once all
+    // mirrors have the cut, but one mirror is enough, so the wait does not depend on the responses.
     let cuts = futures::future::join_all(cuts.into_iter().map(|one| mirrors(admin, one, true)));
     tokio::select! {
         () = async { drop(cuts.await); std::future::pending().await } => {}
@@ -45,7 +50,8 @@ pub(super) async fn wait(app: &mut App<'_>, admin: &Admin, wait: Duration) -> Re
     Ok(())
 }
 
-/// Those that are not, once the time is up.
+/// Polls until the writes of all `keyspaces` have reached another zone or the wait times out.
+/// Returns the keyspaces that are still not replicated.
 async fn are_elsewhere<'a>(
     admin: &Admin,
     all: &'a [Alone],
@@ -85,7 +91,8 @@ async fn is_elsewhere(admin: &Admin, one: &Alone, began: Instant) -> Result<bool
     Ok(is_sent(&told, &one.zone, elapsed_ms(began)))
 }
 
-/// Whether some zone has all that `from` wrote longer than that ago.
+/// Returns whether at least one zone has received every write that zone `from` accepted more than
+/// `since_ms` ago.
 fn is_sent(told: &[Told<wire::LagRow>], from: &str, since_ms: u64) -> bool {
     let rows = told.iter().flat_map(|told| &told.rows).flatten();
     let mut rows = rows.filter(|row| row.from == from && row.untold_shards == 0);
@@ -104,7 +111,8 @@ async fn mirrors(admin: &Admin, one: &Alone, now: bool) -> Result<wire::MirrorRe
     asked.await
 }
 
-/// What has one copy in the zone that writes it, and could have another one elsewhere.
+/// Returns the keyspaces that have one replica per shard in a zone that accepts their writes, and
+/// that are also replicated to another zone.
 fn alone(topology: &wire::TopologyResponse) -> Vec<Alone> {
     let keeps_one = |zone: &str| {
         let nodes = topology.nodes.iter();
@@ -148,7 +156,8 @@ fn unfinished(left: &[&Alone], wait: Duration) -> Failure {
     ))
 }
 
-/// What is written from now on.
+/// Returns a note that new writes in the single-replica zones are still at risk, or `None` if there
+/// are no such zones.
 fn note(all: &[Alone]) -> Option<String> {
     let mut zones: Vec<&str> = all.iter().map(|one| one.zone.as_str()).collect();
     zones.sort_unstable();

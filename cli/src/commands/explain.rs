@@ -1,4 +1,4 @@
-//! `explain`: what there is of one key, and where.
+//! `kv explain`: prints every version of one key and the zones that store each version.
 
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Entry, ReadLevel, ReadOptions};
@@ -22,7 +22,8 @@ pub(crate) async fn run(app: &mut App<'_>, key: KeyArgs) -> Outcome {
     })
 }
 
-/// From as many zones as answer: those that are away say nothing of what they have.
+/// Reads all versions of the key from as many zones as respond. Versions that exist only in
+/// unreachable zones are not included.
 async fn find(app: &mut App<'_>, key: &KeyArgs) -> Result<Entry, Failure> {
     let key = key.bytes()?;
     let client = app.client().await?;
@@ -39,6 +40,6 @@ async fn find(app: &mut App<'_>, key: &KeyArgs) -> Result<Entry, Failure> {
             return Ok(found);
         }
     }
-    // Not every mode has that level.
+    // Fall back to the default read level, because not every mode supports `zones:N`.
     Ok(client.every_version(&key, &ReadOptions::default()).await?)
 }

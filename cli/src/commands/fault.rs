@@ -1,4 +1,7 @@
-//! `fault`: told to every node directly, so that healing works while zones are cut off from each other.
+//! `kv fault`: injects, lists and heals network faults between zones.
+//!
+//! Each request is sent directly to every node, so that healing works while the zones are
+//! partitioned from each other.
 
 use std::time::Duration;
 
@@ -80,7 +83,8 @@ pub(crate) async fn run(app: &mut App<'_>, command: FaultCommand) -> Outcome {
     report(app, &answers)
 }
 
-/// A time is never nothing: that would be for ever.
+/// Returns the fault's duration in milliseconds. A given duration is rounded up to at least 1 ms,
+/// because 0 means that the fault never expires.
 fn for_ms(how: FaultArgs) -> u64 {
     how.lasts.map_or(0, |lasts| json::millis(lasts).max(1))
 }
@@ -112,8 +116,11 @@ fn check(admin: &Admin, pair: &PairArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Nodes that are down are named, and need not be told: they keep no faults over a restart. A refusal fails the
-/// command, and so does nobody's answer.
+/// Reports the nodes' responses. The command fails if any node rejected the request or no node
+/// responded.
+///
+/// Nodes that are down are only listed. They do not need the update, because faults do not survive
+/// a restart.
 fn report(app: &mut App<'_>, answers: &Answers) -> Outcome {
     let mut told = 0_u32;
     for (node, answer) in answers {
@@ -169,7 +176,8 @@ async fn list(app: &mut App<'_>, admin: &Admin) -> Outcome {
     Ok(Done::AsAsked)
 }
 
-/// Nodes were told one after the other: of what they have in common, the longest time counts.
+/// Adds one node's fault to the list, merging it with an entry that has the same settings. The
+/// nodes received the fault at slightly different times, so the longest remaining duration is kept.
 fn note(faults: &mut Vec<wire::Fault>, fault: wire::Fault) {
     let settings = |one: &wire::Fault| wire::Fault {
         block_for_ms: 0,
@@ -187,7 +195,7 @@ fn note(faults: &mut Vec<wire::Fault>, fault: wire::Fault) {
     }
 }
 
-/// With the time after which it ends by itself, if it does.
+/// Appends the remaining duration to a fault's description, if the fault expires automatically.
 fn ending(fault: String, left_ms: u64) -> String {
     if left_ms == 0 {
         return fault;

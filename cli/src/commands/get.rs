@@ -1,7 +1,8 @@
-//! `get`: one key.
+//! `kv get`: reads one key.
 //!
-//! Somebody at a terminal sees what there is of it, and where it comes from. A script gets a value or nothing: what else there is to say
-//! goes to standard error, and the exit code tells which it is.
+//! On a terminal, the output contains the key's values and their origin. In a script, standard
+//! output contains exactly one value or nothing. Any explanation is written to standard error, and
+//! the exit code distinguishes the cases.
 
 use std::io;
 
@@ -40,13 +41,13 @@ fn show(out: &mut Out, entry: &Entry, raw: bool, keyspace: Option<&str>) -> io::
     if raw || (text.is_none() && !out.is_terminal) {
         return out.bytes(value);
     }
-    // A file that was stored ends with a line end already.
+    // A value that was stored from a file already ends with a newline; do not print a second one.
     let shown = text.map_or_else(|| human::text(value), str::to_owned);
     let shown = shown.strip_suffix('\n').unwrap_or(&shown);
     out.result(shown, &human::origin(entry))
 }
 
-/// Why there is no one value.
+/// Explains why the key has no single value: it is absent or in conflict.
 fn explain(out: &mut Out, entry: &Entry, raw: bool, keyspace: Option<&str>) -> io::Result<()> {
     let why = human::versions(entry);
     if out.is_terminal && !raw {

@@ -1,8 +1,9 @@
-//! The first lines of `status`: how the cluster is, and what to do.
+//! Formats the first lines of `kv status`: the overall health of the cluster and the recommended
+//! actions.
 
 use meridian_headline::{Finding, Headline};
 
-/// Findings that are shown: the lines below the table have all.
+/// Maximum number of findings in the summary. The lines below the node table list all problems.
 const FINDINGS_MAX: usize = 5;
 
 pub(super) fn text(headline: &Headline) -> String {

@@ -1,6 +1,7 @@
-//! A command with every process that came of it, found below our own in `/proc`.
+//! Tracks a child command and all of its descendant processes, which are found through `/proc`.
 //!
-//! A process whose parent ends is given to us, so none gets away, but for those that change their user and cannot be signalled.
+//! `kv` registers as a subreaper, so orphaned descendants are reparented to it. No process can
+//! therefore escape, except one that changes its user and so cannot be signalled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,13 +14,14 @@ use rustix::process::{
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
-/// How often is looked whether all have ended.
+/// Interval between checks for whether all processes have exited.
 const POLL: Duration = Duration::from_millis(20);
 
-/// See the module.
+/// A spawned command and all of its descendant processes.
 pub(super) struct Job {
     child: Child,
-    /// Children of ours that are none of the job's: the nodes of a demo.
+    /// Child processes of `kv` that do not belong to this tree, such as the nodes of a demo
+    /// cluster.
     others: BTreeSet<i32>,
 }
 
@@ -31,7 +33,8 @@ impl Job {
         Ok(Self { child, others })
     }
 
-    /// Waits for the command, and then for all that it has left running.
+    /// Waits for the command to exit, and then for all descendants that it left running. Returns
+    /// the command's exit status.
     pub(super) async fn done(&mut self) -> io::Result<ExitStatus> {
         let status = self.child.wait().await?;
         while !self.processes().is_empty() {
@@ -40,15 +43,16 @@ impl Job {
         Ok(status)
     }
 
-    /// Tells every process.
+    /// Sends `signal` to every process in the tree.
     pub(super) fn signal(&self, signal: Signal) {
         for pid in self.processes() {
-            // One that has ended takes no signal.
+            // The call fails if the process has already exited, which is harmless.
             let _gone = kill_process(pid, signal);
         }
     }
 
-    /// Asks all to end, and ends those that have not after `grace`. None is left then.
+    /// Sends SIGTERM to every process, and SIGKILL to those still running after `grace`. Returns
+    /// once all have exited.
     pub(super) async fn end(&mut self, grace: Duration) -> io::Result<()> {
         self.signal(Signal::TERM);
         let until = Instant::now() + grace;
@@ -61,7 +65,7 @@ impl Job {
         Ok(())
     }
 
-    /// Those that run, the command among them.
+    /// Returns the running processes of the tree, including the command itself.
     fn processes(&self) -> Vec<Pid> {
         let (parents, own) = (parents(), getpid().as_raw_pid());
         let own = children(&parents, own).filter(|pid| !self.others.contains(pid));
@@ -70,7 +74,8 @@ impl Job {
         let runs = |pid: &i32| {
             let has_ended = parents.get(pid).is_some_and(|(_, has_ended)| *has_ended);
             if has_ended && Some(*pid) != command {
-                // One that was given to us is ours to bury.
+                // Reap the zombie: an orphan that was reparented to `kv` has no other parent to do
+                // so.
                 let _gone = waitpid(Pid::from_raw(*pid), WaitOptions::NOHANG);
             }
             !has_ended
@@ -80,13 +85,14 @@ impl Job {
     }
 }
 
-/// Every process with its parent, and whether it has ended and waits to be buried.
+/// Returns a map from the id of every process to its parent's id and whether the process is a
+/// zombie.
 fn parents() -> BTreeMap<i32, (i32, bool)> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let parent = |entry: std::fs::DirEntry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;
         let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
-        // A name in brackets may hold anything.
+        // The process name in parentheses may contain any character, so split at the last `)`.
         let (_, rest) = stat.rsplit_once(')')?;
         let mut fields = rest.split_whitespace();
         let has_ended = matches!(fields.next()?, "Z" | "X");
@@ -100,7 +106,7 @@ fn children(parents: &BTreeMap<i32, (i32, bool)>, of: i32) -> impl Iterator<Item
     below.map(|(pid, _)| *pid)
 }
 
-/// Ends a process and all below it at once.
+/// Immediately kills a process and all of its descendants with SIGKILL.
 pub(super) fn kill_below(process: Option<u32>) {
     let parents = parents();
     let first = process.and_then(|id| i32::try_from(id).ok());

@@ -1,4 +1,4 @@
-//! `put` and `delete`: one key.
+//! `kv put` and `kv delete` for a single key.
 
 use std::path::Path;
 
@@ -12,7 +12,8 @@ use crate::args::{DeleteArgs, PutArgs, WriteArgs};
 use crate::exit::{Done, Failure, Outcome};
 use crate::{human, json};
 
-/// Standard input and files are read no further: nodes take no larger message, and tell a value that is too large for them.
+/// Maximum number of bytes to read from standard input or a file. Nodes accept no larger message.
+/// Below this limit, the node itself reports a value that is too large.
 const VALUE_BYTES_MAX: u64 = 15 << 20;
 
 pub(crate) async fn put(app: &mut App<'_>, args: PutArgs) -> Outcome {

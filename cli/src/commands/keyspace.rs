@@ -1,4 +1,8 @@
-//! `keyspace`: create, show, list, delete.
+//! `kv keyspace`, which creates, shows, lists, unlocks and deletes keyspaces, and `kv failover`.
+//!
+//! `alter` changes a keyspace's replication policy, and `alter_warnings` lists the guarantees that
+//! such a change weakens. `mirror` and `promote` implement the commands for the mirrors of
+//! `snapshot` keyspaces.
 
 use std::time::{Duration, Instant};
 
@@ -72,7 +76,7 @@ pub(crate) async fn run(app: &mut App<'_>, command: KeyspaceCommand) -> Outcome 
     Ok(Done::AsAsked)
 }
 
-/// Locks are given again, though a zone has forgotten who holds one.
+/// Lets a keyspace grant locks again, even though a zone has lost its record of the lock holders.
 async fn unlock(
     app: &mut App<'_>,
     admin: &Admin,
@@ -115,7 +119,8 @@ async fn unlock(
     Ok(Done::AsAsked)
 }
 
-/// Where several zones wait, one has to be named.
+/// Adds advice to specify `--zone` to the error that occurs when several zones have suspended locks
+/// and the request names none.
 fn which_zone(failure: Failure, request: &wire::KeyspaceUnlockRequest) -> Failure {
     let Failure::Client(error) = failure else {
         return failure;
@@ -130,7 +135,8 @@ fn which_zone(failure: Failure, request: &wire::KeyspaceUnlockRequest) -> Failur
     Failure::Unreached { error, advice }
 }
 
-/// What goes with a keyspace.
+/// Returns the confirmation text for deleting a keyspace, which states how many keys are deleted
+/// and from which zones.
 async fn loss(app: &mut App<'_>, admin: &Admin, name: &str) -> Result<String, Failure> {
     let policy = alter::policy_of(admin, name).await?;
     let client = app.client().await?.keyspace(name);
@@ -171,7 +177,7 @@ pub(super) fn show(app: &mut App<'_>, keyspaces: &[wire::Keyspace]) -> std::io::
     ))
 }
 
-/// Moves a keyspace's home: an alter that names nothing else.
+/// Moves a keyspace's home zone by submitting an alter that changes nothing else.
 pub(crate) async fn failover(
     app: &mut App<'_>,
     name: String,
@@ -194,7 +200,8 @@ pub(crate) async fn failover(
     Box::pin(alter::run(app, &admin, args)).await
 }
 
-/// What its policy says beyond the mode, as the flags that would say it.
+/// Formats the keyspace's policy, except for its mode, as the equivalent command-line flags.
+/// Appends the progress of an ongoing alter.
 fn details(keyspace: &wire::Keyspace) -> String {
     let policy = keyspace.policy.clone().unwrap_or_default();
     let duration = human::duration;
@@ -233,7 +240,8 @@ fn details(keyspace: &wire::Keyspace) -> String {
     said.join(" ")
 }
 
-/// Waits until every node that answers knows the keyspace, so that the next command may go to any of them.
+/// Waits until every responding node has the keyspace in its catalog, so that the next command can
+/// be sent to any of them.
 pub(crate) async fn wait_until_known(app: &mut App<'_>, admin: &Admin, name: &str) {
     let until = Instant::now() + app.settings.timeout;
     while Instant::now() < until {

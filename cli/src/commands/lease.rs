@@ -1,4 +1,7 @@
-//! `lease`: acquire, renew, end, show. For scripts that keep a lease themselves; `lock` keeps one for a command.
+//! `kv lease`: acquires, renews, ends and shows leases.
+//!
+//! These commands are for scripts that manage a lease themselves. `kv lock` holds a lease
+//! automatically while it runs a command.
 
 use std::time::Duration;
 
@@ -39,7 +42,7 @@ fn show(app: &mut App<'_>, shown: Option<LeaseShown>) -> Outcome {
     print(app, &shown.lease, shown.ttl, Some(shown.acquired_at_ms))
 }
 
-/// How the lease of these arguments is taken.
+/// Builds the options for acquiring a lease from the command-line arguments.
 pub(super) fn options(args: &HoldArgs) -> LeaseOptions {
     LeaseOptions {
         ttl: args.ttl,

@@ -1,9 +1,11 @@
-//! `lock`: runs a command while holding a lease.
+//! `kv lock`: runs a command while holding a lease.
 //!
-//! Invariant: every process of the command has ended before the lease is given up, whatever ends us but SIGKILL.
+//! Invariant: every process of the command has exited before the lease is released, unless `kv`
+//! itself is killed with SIGKILL.
 //!
-//! What it does not do: it cannot stop a command in the middle of something. When the lease is lost the command is
-//! killed, but what it has begun may still happen; what it works on should see `KV_LOCK_TOKEN` and refuse an older one.
+//! The lock cannot undo an operation that the command has already started. If the lease is lost,
+//! the command is killed, but such an operation may still take effect. The protected resource
+//! should therefore check the fencing token in `KV_LOCK_TOKEN` and reject older tokens.
 
 use std::ffi::OsStr;
 use std::io::ErrorKind;
@@ -24,7 +26,8 @@ use crate::args::LockArgs;
 use crate::exit::{self, Done, Failure, Outcome, SIGNALLED};
 use crate::human;
 
-/// How a shell says that a command was not found, and that it cannot be run.
+/// The exit codes that shells use for a command that was not found (127) or cannot be executed
+/// (126).
 const NOT_FOUND: u8 = 127;
 const NOT_RUNNABLE: u8 = 126;
 
@@ -57,7 +60,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: LockArgs) -> Outcome {
         give_up(app, lease).await;
         return outcome_of(status);
     }
-    // The cluster may give the lease to another when the last tenth of its time is over.
+    // The cluster may grant the lease to another client once the last tenth of its TTL has passed.
     job.end(args.hold.ttl / 10).await?;
     let name = human::text(&name);
     app.out.note(&format!(
@@ -66,7 +69,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: LockArgs) -> Outcome {
     Err(Failure::lock_lost())
 }
 
-/// Takes the lease, unless a signal ends the waiting.
+/// Acquires the lease. If a signal arrives first, cancels the acquisition and returns the signal.
 async fn take_or_leave(
     app: &mut App<'_>,
     args: &LockArgs,
@@ -82,7 +85,10 @@ async fn take_or_leave(
     Err(signal)
 }
 
-/// Waits no longer. The lease may have been granted just now: asked for once more under the same op id, the cluster names it.
+/// Cancels a pending acquisition.
+///
+/// The lease may have just been granted. Repeating the request with the same op id returns that
+/// lease, which can then be released.
 async fn leave(app: &mut App<'_>, args: &LockArgs, op_id: OpId) {
     let left = async {
         let client = app.client().await?;
@@ -96,13 +102,14 @@ async fn leave(app: &mut App<'_>, args: &LockArgs, op_id: OpId) {
         client.lease_end(&held.lease).await?;
         Ok::<(), Failure>(())
     };
-    // What is not given back in time ends by itself.
+    // A lease that is not released within the timeout expires by itself.
     drop(tokio::time::timeout(LEAVE_TIMEOUT, left).await);
 }
 
 async fn take(app: &mut App<'_>, args: &LockArgs, op_id: OpId) -> Result<Lease, Failure> {
     let client = app.client().await?;
-    // Asked before there is a lease: whoever is stopped meanwhile holds none.
+    // Query the topology before acquiring the lease, so that `kv` holds no lease if it is stopped
+    // during the query.
     let in_one_zone = holds_in_one_zone(app, &client).await;
     let options = LeaseOptions {
         op_id: Some(op_id),
@@ -118,13 +125,15 @@ async fn take(app: &mut App<'_>, args: &LockArgs, op_id: OpId) -> Result<Lease, 
     Ok(lease)
 }
 
-/// How long giving back may take when the waiting was ended.
+/// Maximum time to spend releasing the lease after a signal has interrupted the acquisition.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long is asked what a lease here is worth elsewhere.
+/// Maximum time to wait for the topology, which determines whether the lock also excludes other
+/// zones.
 const TOPOLOGY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Whether other zones know nothing of a lease here. What cannot be found out is no reason to stop.
+/// Returns whether a lease in this keyspace is exclusive only within one zone. Returns `false` if
+/// the topology is unavailable, which is no reason to fail the command.
 async fn holds_in_one_zone(app: &App<'_>, client: &Client) -> bool {
     let keyspace = app.settings.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
     let admin = client.admin();
@@ -163,7 +172,8 @@ fn not_run(program: &OsStr, error: &std::io::Error) -> (u8, String) {
     (code, format!("cannot run {}: {error}", program.display()))
 }
 
-/// Waits for the job to end, and passes signals on to it. `None`: the lease was lost first.
+/// Waits for all of the command's processes to exit, and forwards signals to them. Returns `None`
+/// if the lease is lost first.
 async fn attend(
     job: &mut Job,
     lease: &Lease,
@@ -180,7 +190,8 @@ async fn attend(
     }
 }
 
-/// The command is done: what becomes of the lease does not change its outcome.
+/// Releases the lease after the command has finished. A failure to release it does not change the
+/// command's outcome.
 async fn give_up(app: &mut App<'_>, lease: Lease) {
     if let Err(error) = lease.end().await {
         app.out.hint(&format!(

@@ -1,4 +1,4 @@
-//! `map`: keys with fields that all zones write.
+//! `kv map`: reads and writes maps, whose fields can be written independently in every zone.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;

@@ -1,7 +1,8 @@
-//! Asks each zone about each keyspace that it has a part in, and keeps who could not tell.
+//! Queries each zone about each keyspace that it stores, and records the queries that failed.
 //!
-//! Every zone says itself what there is: one that is cut off may not know of the others' last change. Keyspaces come and go meanwhile;
-//! then it is asked again, until the zones agree or a short time is over.
+//! The list of keyspaces is fetched from every zone, because a partitioned zone may not have the
+//! latest catalog change. Keyspaces may also be created or deleted during the query. In that case
+//! the query is repeated until the zones agree or a short timeout expires.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,31 +16,32 @@ use crate::app::App;
 use crate::exit::{Done, Failure, Outcome};
 use crate::{human, json};
 
-/// Between two times that the same is asked.
+/// Interval between repetitions of a query.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long zones may be of two minds about which keyspaces there are: a change is everywhere within that time.
+/// How long the zones may disagree about which keyspaces exist. A catalog change reaches every zone
+/// within this time.
 const CHANGE_SPREADS: Duration = Duration::from_secs(2);
 
-/// Of google.rpc.Code.
+/// The `NOT_FOUND` status code of `google.rpc.Code`.
 const NOT_FOUND: i32 = 5;
 
-/// Questions under way.
+/// Maximum number of concurrent queries.
 const AT_ONCE: usize = 16;
 
-/// What one zone says of one keyspace.
+/// The result of querying one zone about one keyspace.
 #[derive(Clone, Debug)]
 pub(super) struct Told<T> {
     pub(super) zone: String,
     pub(super) keyspace: String,
-    /// Its groups span zones.
+    /// Whether the keyspace's Raft groups span zones, as they do in `sync` mode.
     pub(super) spans: bool,
-    /// The zone answers, whatever it says of this keyspace.
+    /// Whether the zone responded at all, even if the query for this keyspace failed.
     is_reached: bool,
     pub(super) rows: Result<Vec<T>, Failed>,
 }
 
-/// Why something is not known: of a whole zone, or of one of its keyspaces.
+/// A failed query. `keyspace` is `None` if the entire zone was unreachable.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Untold<'a> {
     keyspace: Option<&'a str>,
@@ -54,22 +56,23 @@ impl<T> Told<T> {
     }
 }
 
-/// A zone that answers, or why it does not.
+/// A zone with the keyspaces in its catalog, or with the error that fetching them returned.
 struct Zone {
     name: String,
-    /// The one that answered first.
+    /// The zone's nodes. The node that responded to the topology request comes first.
     nodes: Vec<NodeAdmin>,
     keyspaces: Result<Vec<wire::Keyspace>, Failed>,
 }
 
-/// A keyspace that a zone is to tell of.
+/// A zone and a keyspace to query it about.
 struct Wanted<'a> {
     zone: &'a Zone,
     keyspace: String,
     spans: bool,
 }
 
-/// What the zones of the keyspace of that name say of it, or those of all.
+/// Runs `call` in every zone that stores the keyspace `name`. If `name` is empty, does so for every
+/// keyspace.
 pub(super) async fn each<T, F>(
     admin: &Admin,
     name: &str,
@@ -93,7 +96,8 @@ where
     }
 }
 
-/// Whether some zone does not know of a keyspace that another one has told of.
+/// Returns whether some, but not all, of the queries failed because the zone did not have the
+/// keyspace.
 fn is_torn<T>(told: &[Told<T>]) -> bool {
     let knows_not = |told: &&Told<T>| {
         let failed = told.rows.as_ref().err();
@@ -103,7 +107,7 @@ fn is_torn<T>(told: &[Told<T>]) -> bool {
     unknown > 0 && unknown < told.len()
 }
 
-/// What a zone says that knows nothing of a keyspace.
+/// Returns the error for a zone that does not have `keyspace`.
 pub(super) fn unknown(keyspace: &str) -> Error {
     Error::from(kv::Error {
         code: NOT_FOUND,
@@ -137,7 +141,8 @@ async fn zone(admin: &Admin, name: String) -> Zone {
     }
 }
 
-/// Which zone is asked about which keyspace: by zone, then in the order of the keyspaces. One that nobody knows is asked about everywhere.
+/// Returns the pairs of zone and keyspace to query, ordered by zone and then by keyspace. A
+/// keyspace that is in no zone's catalog is queried in every zone.
 fn wanted<'a>(zones: &'a [Zone], name: &str) -> Vec<Wanted<'a>> {
     let mut known: Vec<(&str, bool, BTreeSet<&str>)> = Vec::new();
     for keyspace in zones.iter().flat_map(|zone| &zone.keyspaces).flatten() {
@@ -189,7 +194,8 @@ where
     }
 }
 
-/// Asks the nodes of a zone one after the other, until one answers or says what another would say too.
+/// Calls the nodes of a zone one after another, until one succeeds or returns an error that
+/// retrying on another node would not change.
 async fn first_answer<T, F>(nodes: &[NodeAdmin], call: impl Fn(NodeAdmin) -> F) -> Result<T, Failed>
 where
     F: Future<Output = Result<T, Error>>,
@@ -210,11 +216,12 @@ where
             break;
         }
     }
-    // A zone is known by its nodes.
+    // The list of zones is derived from the list of nodes, so `nodes` is never empty.
     Err(last.unwrap_or_else(|| unreachable!("every listed zone has at least one node")))
 }
 
-/// Says who could not tell, each reason of a zone once, and how the command ends.
+/// Prints the failed queries, each distinct error once per zone. Returns success only if no query
+/// failed and `goal_met` is true.
 pub(super) fn finish(app: &mut App<'_>, untold: &[Untold<'_>], reached: bool) -> Outcome {
     let mut said: Vec<(&str, String, Vec<&str>)> = Vec::new();
     for Untold { keyspace, failed } in untold {
@@ -252,7 +259,8 @@ mod tests {
     use super::*;
 
     impl<T> Told<T> {
-        /// What a zone that answers says of a keyspace; `None`: it can't tell.
+        /// Builds the report of a reachable zone. If `rows` is `None`, the query for the keyspace
+        /// failed.
         pub(in crate::commands) fn of(zone: &str, keyspace: &str, rows: Option<Vec<T>>) -> Self {
             let failed = || Failed {
                 zone: zone.to_owned(),
@@ -295,7 +303,7 @@ mod tests {
     #[test]
     fn a_zone_is_asked_about_the_keyspaces_that_it_has_a_part_in() {
         let known: [(&str, &[&str]); 3] = [("all", &["a", "b"]), ("own", &["b"]), ("late", &["a"])];
-        // The first has not heard of the last change.
+        // The first zone has not received the latest catalog change.
         let zones = [zone("a", &known[..2]), zone("b", &known)];
         assert_eq!(asked(&zones, ""), ["a/all", "a/late", "b/all", "b/own"]);
         assert_eq!(asked(&zones, "own"), ["b/own"]);

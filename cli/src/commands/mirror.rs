@@ -1,4 +1,4 @@
-//! `mirror`: what zones mirror of a keyspace, and a cut on demand.
+//! `kv mirror`: prints the state of a keyspace's mirrors, and takes a cut on demand.
 
 use meridian_client::proto::admin::v1 as wire;
 

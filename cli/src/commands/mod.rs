@@ -1,4 +1,9 @@
-//! The commands, one file per concern.
+//! The `kv` commands that operate on a running cluster.
+//!
+//! * Data: `keys`, `txn`, `locks` and `backup`.
+//! * Administration: `keyspaces`, `cluster` and `users`. They change the catalog through `control`.
+//! * Monitoring: `status`, `lag` and `digest`. The last two query each zone through `zone_query`.
+//! * Shared helpers: `confirm`, `signals`, `broken_pipe` and `process_tree`.
 
 mod alter;
 mod amiss;
@@ -50,7 +55,10 @@ use crate::args::{ClusterCommand, RangeArgs};
 use crate::exit::{Done, Outcome};
 use crate::transfer;
 
-/// Carries out any command that works on a running cluster. One that only prints ends with whoever reads it.
+/// Runs a command against a running cluster.
+///
+/// A command whose only effect is its output stops as soon as the reader of standard output closes
+/// the pipe.
 pub(crate) async fn run(app: &mut App<'_>, command: ClusterCommand) -> Outcome {
     let range = command.range().into_iter();
     for option in range.flat_map(RangeArgs::empty_options) {

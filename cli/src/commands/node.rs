@@ -1,4 +1,4 @@
-//! `node` and `zone`: machines come, move, drain and go.
+//! `kv node` and `kv zone`: add and remove nodes and zones, and list, readdress and drain nodes.
 
 use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
@@ -107,7 +107,8 @@ async fn remove(app: &mut App<'_>, admin: &Admin, name: String) -> Outcome {
     let id = done.await?.id;
     control::await_propagation(app, admin).await;
     let name = &request.name;
-    // A node of an earlier release says so of whatever it has not heard of itself.
+    // An id of 0 means that the node does not exist. However, a node of an earlier release also
+    // returns 0 if its own catalog does not have that node yet, so check the topology.
     let is_there = |nodes: &[wire::Node]| nodes.iter().any(|node| node.name == *name);
     if id == 0 && is_there(&topology(admin).await?.nodes) {
         return Err(Failure::other(format!(

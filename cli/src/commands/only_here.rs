@@ -1,9 +1,10 @@
-//! Where nodes listen by a name that leads back to their own machine: nobody else reaches them there.
+//! Reports listen addresses whose host name resolves to a loopback address on the node's machine.
+//! Other machines cannot connect to such an address.
 
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::{Value, json};
 
-/// A line each.
+/// Returns one warning line for each of the node's addresses that resolves to a loopback address.
 pub(super) fn lines(node: &str, status: &wire::StatusResponse) -> Vec<String> {
     let only_here = status.only_here.iter();
     let lines = only_here.map(|only| {
@@ -13,7 +14,8 @@ pub(super) fn lines(node: &str, status: &wire::StatusResponse) -> Vec<String> {
             found,
         } = only;
         let port = address.rsplit_once(':').map_or("PORT", |(_, port)| port);
-        // Where to listen is said apart from where others find the node.
+        // These settings hold the advertised address. The address to listen on has a separate
+        // setting.
         let other = match setting.as_str() {
             "addr" => "listen",
             "peer_addr" => "listen_peer",
@@ -29,7 +31,7 @@ pub(super) fn lines(node: &str, status: &wire::StatusResponse) -> Vec<String> {
     lines.collect()
 }
 
-/// For programs.
+/// Returns, as JSON, the node's addresses that resolve to a loopback address.
 pub(super) fn objects(status: &wire::StatusResponse) -> Vec<Value> {
     let only_here = status.only_here.iter();
     only_here

@@ -1,4 +1,8 @@
-//! `promote`: makes a mirror the home zone while the old one is not there to agree. `divergence`: what the mirror lacked.
+//! `kv promote` and `kv divergence`: failover of a `snapshot` keyspace whose home zone is
+//! unavailable.
+//!
+//! `kv promote` makes a mirror the home zone without the cooperation of the old home zone.
+//! `kv divergence` reports the writes that the mirror was missing.
 
 use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
@@ -10,7 +14,8 @@ use crate::args::{DivergenceArgs, PromoteArgs};
 use crate::exit::{Done, Outcome};
 use crate::{human, json};
 
-/// Promotes, and shows the keyspace and what its mirror lacked.
+/// Promotes a mirror, then prints the keyspace and a summary of the writes that the mirror was
+/// missing.
 pub(super) async fn promote(app: &mut App<'_>, args: PromoteArgs) -> Outcome {
     let admin = app.client().await?.admin();
     if let Some(zone) = args.zone.as_ref().filter(|_| ask::is_due(app, args.ask)) {
@@ -40,7 +45,8 @@ pub(super) async fn promote(app: &mut App<'_>, args: PromoteArgs) -> Outcome {
     Ok(Done::AsAsked)
 }
 
-/// Reports what a promoted mirror lacked, and lists what has come back.
+/// Reports the writes that a promoted mirror was missing, and lists those that have since been
+/// recovered from the old home zone.
 pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outcome {
     let admin = app.client().await?.admin();
     if args.give_up {
@@ -90,7 +96,7 @@ pub(super) async fn divergence(app: &mut App<'_>, args: DivergenceArgs) -> Outco
     Ok(Done::AsAsked)
 }
 
-/// What has come back to one shard, a page at a time.
+/// Prints up to `limit` recovered writes of one shard, fetching them page by page.
 async fn list(
     app: &mut App<'_>,
     admin: &Admin,

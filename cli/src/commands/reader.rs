@@ -1,4 +1,5 @@
-//! Whoever reads standard output may leave before there is anything to tell, as in `kv watch | head -1`.
+//! Detects that the reader of standard output has closed the pipe, even while there is nothing to
+//! print, as in `kv watch | head -1`.
 
 use std::io::stdout;
 use std::sync::LazyLock;
@@ -7,8 +8,11 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use tokio::sync::watch;
 
-/// Whether the reader has left. A thread waits for that: asked for no event, `poll` returns once the other end is closed, and for a file
-/// never. Without the thread the next line that is printed finds out.
+/// Becomes `true` when the reader of standard output closes the pipe.
+///
+/// A background thread calls `poll` with an empty event set. The call returns once the other end is
+/// closed, and never returns for a regular file. If the thread cannot be started, the next write to
+/// standard output detects the closed pipe instead.
 static HAS_LEFT: LazyLock<watch::Receiver<bool>> = LazyLock::new(|| {
     let (tell, told) = watch::channel(false);
     let thread = std::thread::Builder::new().name("reader".to_owned());
@@ -32,7 +36,7 @@ fn is_closed_at_last() -> bool {
     }
 }
 
-/// Waits until nobody can read standard output any more.
+/// Waits until standard output no longer has a reader.
 pub(super) async fn left() {
     let mut has_left = HAS_LEFT.clone();
     if has_left.wait_for(|left| *left).await.is_err() {

@@ -1,6 +1,8 @@
-//! `resolve`: replaces exactly the siblings that were read, by what a command or a choice says.
+//! `kv resolve`: replaces exactly the siblings that were read, with the output of a merge command
+//! or with one chosen sibling.
 //!
-//! A sibling that arrives between the read and the write survives, since the context does not cover it.
+//! A sibling that arrives between the read and the write survives, because the write's context does
+//! not cover it.
 
 use std::io;
 use std::process::Stdio;
@@ -21,15 +23,15 @@ use crate::args::ResolveArgs;
 use crate::exit::{Done, Failure, Outcome};
 use crate::{human, json};
 
-/// A command that prints more is stopped by the server's limit on values anyway.
+/// Maximum number of failed keys that `kv resolve --all` prints. Further failures are only counted.
 const FAILURES_SHOWN_MAX: u64 = 20;
 
-/// How siblings become one value.
+/// How to turn a key's siblings into one value.
 #[derive(Clone, Debug)]
 enum Way {
-    /// A shell command merges them.
+    /// Merge the siblings with a shell command.
     Merge { command: String, timeout: Duration },
-    /// The sibling of this dot stays.
+    /// Keep the sibling with this dot.
     Choose { dot: String },
 }
 
@@ -97,7 +99,8 @@ async fn resolve_all(app: &mut App<'_>, way: &Way, jobs: usize) -> Outcome {
                 done += 1;
                 if app.out.json {
                     let shown = show(app, &written).map_err(Failure::from);
-                    // Whoever reads this may leave: the other keys are resolved all the same.
+                    // If the reader has closed standard output, continue to resolve the remaining
+                    // keys.
                     if let Err(failure) = shown
                         && !failure.is_unread()
                     {
@@ -157,7 +160,8 @@ async fn resolve(client: &Client, versions: &Entry, way: &Way) -> Result<Written
     }
 }
 
-/// What is left of a key whose values all expire: as long as the last of them. What is made of them is temporary too.
+/// Returns the longest remaining TTL of the key's values, or `None` if any value has no TTL. A
+/// value merged from expiring values must expire too.
 fn last_expiry(entry: &Entry) -> Option<Duration> {
     let live = entry.siblings.iter().enumerate();
     let live = live.filter(|(_, sibling)| !sibling.deleted);
@@ -167,7 +171,7 @@ fn last_expiry(entry: &Entry) -> Option<Duration> {
     left?.into_iter().max()
 }
 
-/// The place of the sibling with this dot.
+/// Returns the index of the sibling with this dot.
 fn choose(siblings: Iter<'_, Sibling>, dot: &str) -> Result<usize, Failure> {
     let chosen = siblings
         .clone()
@@ -181,8 +185,11 @@ fn choose(siblings: Iter<'_, Sibling>, dot: &str) -> Result<usize, Failure> {
     })
 }
 
-/// Runs the command with `input` on its standard input; what it prints is the value, one line break at its end taken
-/// off.
+/// Runs a merge command with `input` on its standard input. Returns the command's output, with one
+/// trailing newline removed.
+///
+/// The size of the output is not limited here, because the server rejects a value that is too
+/// large.
 async fn merge(command: &str, input: &[u8], timeout: Duration) -> Result<Bytes, Failure> {
     let failed =
         |error: io::Error| Failure::other(format!("cannot run merge command `{command}`: {error}"));
@@ -198,7 +205,8 @@ async fn merge(command: &str, input: &[u8], timeout: Duration) -> Result<Bytes, 
     let stdin = child.stdin.take();
     let feeding = async {
         if let Some(mut stdin) = stdin {
-            // A command that needs not all of its input may close it.
+            // Ignore write errors: a command that does not need all of its input may close the
+            // pipe.
             drop(stdin.write_all(input).await);
         }
     };
@@ -259,7 +267,7 @@ mod tests {
         );
         let pid = std::fs::read_to_string(path).unwrap();
         let stat = || std::fs::read_to_string(format!("/proc/{}/stat", pid.trim()));
-        // It ends within a moment, and may wait to be buried.
+        // The process exits shortly, and may then remain a zombie until it is reaped.
         while stat().is_ok_and(|stat| !stat.contains(") Z")) {
             tokio::task::yield_now().await;
         }

@@ -1,4 +1,7 @@
-//! `zone retire`: the others go on without a zone that is lost for good. They do so by themselves; this waits, and tells how far they are.
+//! `kv zone retire`: removes a permanently lost zone from the cluster.
+//!
+//! The remaining zones perform the removal on their own. This command starts it, waits for it and
+//! reports its progress.
 
 use std::time::{Duration, Instant};
 
@@ -48,7 +51,8 @@ pub(super) async fn run(app: &mut App<'_>, admin: &Admin, args: RetireArgs) -> O
     report(app, admin, &name, state).await
 }
 
-/// Waits until the zone has left the majority's catalog. The zone's own nodes never learn of that.
+/// Waits until the zone has been removed from the majority's catalog. The zone's own nodes never
+/// receive that change.
 async fn await_removal(
     app: &mut App<'_>,
     admin: &Admin,
@@ -83,7 +87,8 @@ fn found(topology: &wire::TopologyResponse, name: &str) -> Option<wire::Zone> {
     zones.find(|zone| zone.name == name).cloned()
 }
 
-/// What the other zones are at, and which of them is not through.
+/// Describes the current stage of a zone's retirement and the zones that have not completed that
+/// stage. Returns `None` if the zone is not being retired.
 pub(super) fn progress(zone: &wire::Zone) -> Option<String> {
     let retiring = zone.retiring.as_ref()?;
     let does = match retiring.stage.as_str() {

@@ -1,4 +1,4 @@
-//! `scan`: keys in order.
+//! `kv scan`: lists a range of keys in order.
 
 use std::os::unix::ffi::OsStrExt as _;
 
@@ -24,7 +24,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> Outcome {
         ..args.range.query(read)
     };
     if let Some(after) = &args.after {
-        // The first key that may come after it.
+        // Appending a zero byte gives the smallest key that sorts after `after`.
         query.from = [after.as_bytes(), &[0]].concat().into();
     }
     let mut scan = app.client().await?.scan(query);
@@ -70,7 +70,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: ScanArgs) -> Outcome {
     Ok(Done::AsAsked)
 }
 
-/// For programs that split at zero bytes. Of a key in conflict there is no one value: it is left empty.
+/// Appends an entry in the NUL-separated format of `--null`. A key in conflict has no single value,
+/// so its value is left empty.
 fn raw(entry: &Versions, keys_only: bool, into: &mut Vec<u8>) {
     into.extend_from_slice(&entry.key);
     into.push(0);

@@ -1,11 +1,13 @@
-//! Signals that ask to end: they end what waits, and `lock` passes them on to its command.
+//! Handling of termination signals. They interrupt commands that wait, and `kv lock` forwards them
+//! to its child command.
 
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// See the module.
+/// A listener for SIGINT, SIGTERM, SIGHUP and SIGQUIT.
 pub(crate) struct Signals {
-    /// Those that whoever started us wants ignored, as `nohup` does: a bit for each.
+    /// Bit mask of the signals that were already ignored when `kv` started, as SIGHUP is under
+    /// `nohup`.
     ignored: u64,
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
@@ -15,7 +17,7 @@ pub(crate) struct Signals {
 
 impl Signals {
     pub(crate) fn listen() -> std::io::Result<Self> {
-        // In a root without /proc nobody says: then every signal counts.
+        // If `/proc` is not mounted, the mask is unavailable and no signal is ignored.
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         Ok(Self {
             ignored: ignored(&status),
@@ -26,7 +28,7 @@ impl Signals {
         })
     }
 
-    /// The next one that counts.
+    /// Waits for the next signal that is not ignored.
     pub(crate) async fn next(&mut self) -> Signal {
         loop {
             let signal = tokio::select! {
@@ -46,7 +48,7 @@ const fn bit(signal: Signal) -> u64 {
     1 << (signal.as_raw() - 1)
 }
 
-/// What a process ignores, by its own `/proc/PID/status`.
+/// Parses the mask of ignored signals from the contents of `/proc/PID/status`.
 fn ignored(status: &str) -> u64 {
     let mut lines = status.lines();
     let mask = lines.find_map(|line| line.strip_prefix("SigIgn:"));

@@ -1,7 +1,9 @@
-//! A survey of all nodes: the catalog revision of each, and which of them reach the leader of the control group.
+//! Surveys all nodes to find the catalog revision of each, and which of them can reach the leader
+//! of the control group.
 //!
-//! `kv` may reach nodes that are partitioned from the majority, so no single node's catalog can be assumed current. A node applies only
-//! committed entries, so the highest revision is the majority's state, as far as any responding node has it.
+//! `kv` may reach nodes that are partitioned from the majority, so no single node's catalog can be
+//! assumed to be current. A node applies only committed entries, so the highest revision is the
+//! closest to the majority's state that any responding node has.
 
 use std::time::Duration;
 
@@ -10,18 +12,19 @@ use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
 use tokio::time::{Instant, timeout_at};
 
-/// How long the remaining nodes are awaited once a quorum is known. A frozen node must not cost every command its whole timeout.
+/// How long to wait for the remaining nodes once a quorum has been found. A frozen node must not
+/// delay every command by the full request timeout.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// The part of a node's status that concerns the catalog.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NodeState {
-    /// `None` for releases that do not report it.
+    /// The node's catalog revision, or `None` if the node's release does not report it.
     revision: Option<u64>,
-    /// The node that it believes to lead the control group.
+    /// The leader of the control group, according to this node.
     leader: Option<String>,
     is_leader_silent: bool,
-    /// The feature level of the cluster, by its catalog.
+    /// The cluster's feature level, according to this node's catalog.
     level: u32,
 }
 
@@ -38,7 +41,8 @@ impl NodeState {
     }
 }
 
-/// Every known node by name, those of the client's zone first, with its state if it responded.
+/// The name of every known node, with its state if it responded. Nodes in the client's zone come
+/// first.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Survey {
     nodes: Vec<(String, Option<NodeState>)>,
@@ -56,7 +60,8 @@ impl Survey {
             (index, node, node.status(wire::StatusRequest {}).await)
         });
         let mut pending: FuturesUnordered<_> = requests.collect();
-        // The zone that receives a request is the default home of a keyspace, so a slow response must not skip the client's zone.
+        // The zone that receives a request becomes a keyspace's default home zone. The client's
+        // zone must therefore not be skipped just because it responds slowly.
         let home = nodes.first().map(|node| &node.zone);
         let mut home_pending = nodes.iter().filter(|node| Some(&node.zone) == home).count();
         let mut deadline = None;
@@ -72,7 +77,8 @@ impl Survey {
                 let others = if status.is_ok() { 0 } else { home_pending };
                 home_pending = others.saturating_sub(1);
             }
-            // A node that fails is listed as unresponsive. If all fail, the caller's own request reports the reason.
+            // A node that fails is listed as unresponsive. If all fail, the caller's own request
+            // reports the reason.
             if let Some((_, state)) = survey.nodes.get_mut(index) {
                 *state = status.as_ref().ok().map(NodeState::of);
             }
@@ -86,7 +92,8 @@ impl Survey {
         nodes.filter_map(|(name, state)| Some((name.as_str(), state.as_ref()?)))
     }
 
-    /// Whether a node reaches the leader. A learner keeps believing in a leader that has stepped down, so that leader's own state counts.
+    /// Returns whether a node can reach the leader. A learner keeps reporting a leader that has
+    /// stepped down, so the leader's own state is checked too.
     fn is_connected(&self, state: &NodeState) -> bool {
         let Some(leader) = state.leader.as_deref() else {
             return false;
@@ -95,7 +102,7 @@ impl Survey {
         !state.is_leader_silent && own.is_none_or(|(_, own)| own.leader == state.leader)
     }
 
-    /// The nodes that reach the leader of the control group.
+    /// Returns the nodes that can reach the leader of the control group.
     pub(super) fn connected(&self) -> impl Iterator<Item = &str> {
         let connected = self
             .responses()
@@ -103,13 +110,16 @@ impl Survey {
         connected.map(|(name, _)| name)
     }
 
-    /// Whether the control group has a leader. A leader steps down within an election timeout of losing its quorum.
+    /// Returns whether the control group has a leader. This indicates a quorum, because a leader
+    /// steps down within an election timeout of losing its quorum.
     pub(super) fn has_quorum(&self) -> bool {
         self.connected().next().is_some()
     }
 
-    /// The node to send a change to. Without a quorum it is one that knows no leader, if possible: that one rejects the change, whereas
-    /// forwarding it to a lost leader would leave the outcome unknown.
+    /// Returns the node to send a change to first.
+    ///
+    /// Without a quorum, a node that has no leader is preferred. Such a node rejects the change,
+    /// whereas forwarding it to an unreachable leader would leave the outcome unknown.
     pub(super) fn first_choice(&self) -> Option<&str> {
         let leaderless = || {
             let best = self
@@ -120,7 +130,7 @@ impl Survey {
         self.connected().next().or_else(leaderless)
     }
 
-    /// The responding nodes, those with the newest catalog first.
+    /// Returns the responding nodes, those with the newest catalog first.
     pub(super) fn newest_first(&self) -> Vec<&str> {
         let mut nodes: Vec<_> = self.responses().collect();
         nodes.sort_by_key(|(_, state)| {
@@ -129,31 +139,32 @@ impl Survey {
         nodes.into_iter().map(|(name, _)| name).collect()
     }
 
-    /// The highest catalog revision of any node.
+    /// Returns the highest catalog revision of any node.
     pub(super) fn revision(&self) -> Option<u64> {
         let revisions = self.responses().filter_map(|(_, state)| state.revision);
         revisions.max()
     }
 
-    /// The highest feature level that any node reports for the cluster.
+    /// Returns the highest feature level that any node reports for the cluster.
     pub(super) fn level(&self) -> Option<u32> {
         self.responses().map(|(_, state)| state.level).max()
     }
 
-    /// The responding nodes whose catalog is older than `revision`.
+    /// Returns the responding nodes whose catalog is older than `revision`.
     pub(super) fn behind(&self, revision: u64) -> impl Iterator<Item = &str> {
         let is_behind = move |state: &NodeState| state.revision.is_some_and(|own| own < revision);
         let behind = self.responses().filter(move |(_, state)| is_behind(state));
         behind.map(|(name, _)| name)
     }
 
-    /// The nodes that did not respond.
+    /// Returns the nodes that did not respond.
     pub(super) fn unresponsive(&self) -> impl Iterator<Item = &str> {
         let silent = self.nodes.iter().filter(|(_, state)| state.is_none());
         silent.map(|(name, _)| name.as_str())
     }
 
-    /// The explanation for an operator, if nodes responded and none of them reaches a leader.
+    /// Returns an explanation for the operator if some nodes responded but none of them can reach a
+    /// leader.
     pub(super) fn missing_quorum(&self) -> Option<String> {
         let responded: Vec<&str> = self.responses().map(|(name, _)| name).collect();
         if responded.is_empty() || self.has_quorum() {
@@ -177,7 +188,8 @@ impl Survey {
 mod tests {
     use super::*;
 
-    /// The state of a node with this revision, which names this leader and has lost contact with these peers.
+    /// Builds the state of a node that has catalog `revision`, follows `leader` and has lost
+    /// contact with the peers in `unreachable`.
     fn state(revision: u64, leader: &str, silent: &[&str]) -> NodeState {
         let peer = |name: &&str| wire::PeerStatus {
             node: (*name).to_owned(),
@@ -195,7 +207,7 @@ mod tests {
         })
     }
 
-    /// Nodes `n1`, `n2` and so on.
+    /// Builds a survey whose nodes are named `n1`, `n2` and so on.
     fn survey<const N: usize>(states: [Option<NodeState>; N]) -> Survey {
         let names = (1..).map(|number| format!("n{number}"));
         Survey {

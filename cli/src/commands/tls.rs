@@ -1,4 +1,4 @@
-//! What `status` says of a node's certificate, and of plain text.
+//! The warnings of `kv status` about a node's TLS certificate and about plaintext connections.
 
 use std::time::{Duration, SystemTime};
 
@@ -6,10 +6,10 @@ use meridian_client::proto::admin::v1 as wire;
 
 use crate::human;
 
-/// A certificate that ends sooner is worth a line.
+/// A certificate that expires within this period gets a warning.
 const ENDS_SOON: Duration = Duration::from_hours(14 * 24);
 
-/// What an operator should know, a line each.
+/// Returns one line for each TLS problem of a node.
 pub(super) fn warnings(node: &str, status: &wire::StatusResponse, now: SystemTime) -> Vec<String> {
     let mut lines = Vec::new();
     if status.tls == "both" {

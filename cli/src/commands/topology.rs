@@ -1,4 +1,4 @@
-//! The topology of the cluster, from the node with the newest catalog.
+//! Fetches the cluster topology from the node with the newest catalog.
 
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, Error, NodeAdmin};

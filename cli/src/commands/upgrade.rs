@@ -1,4 +1,4 @@
-//! `upgrade finish`, and what `status` says of an upgrade under way.
+//! `kv upgrade finish`, and the line in `kv status` that reports an upgrade in progress.
 
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::json;
@@ -41,7 +41,8 @@ async fn finish(app: &mut App<'_>) -> Outcome {
     Ok(Done::AsAsked)
 }
 
-/// How far an upgrade is, if one is under way. `nodes`: the name of each and what it answered, if it did.
+/// Describes the progress of an upgrade, or returns `None` if no upgrade is in progress. `nodes`
+/// yields each node's name and, if the node responded, its status.
 pub(super) fn progress<'a>(
     nodes: impl Iterator<Item = (&'a str, Option<&'a wire::StatusResponse>)> + Clone,
 ) -> Option<String> {

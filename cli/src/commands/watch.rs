@@ -1,4 +1,4 @@
-//! `watch`: changes as they come.
+//! `kv watch`: prints changes to keys as they happen.
 
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ use crate::exit::{Done, Failure, Outcome};
 use crate::out::Out;
 use crate::{human, json as shapes};
 
-/// Between two tries of a zone that does not answer.
+/// Delay between attempts to reconnect to an unavailable zone.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Shows changes until as many as asked for have come, a signal says that it is enough, or nobody reads them any more. Whatever ends it,
-/// the revision to go on from is told.
+/// Prints changes until the `--limit` is reached, a termination signal arrives, or standard output
+/// is closed. In every case, finishes by printing the revision from which the watch can resume.
 pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> Outcome {
     let mut signals = Signals::listen()?;
     let query = query(&args)?;
@@ -48,7 +48,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: WatchArgs) -> Outcome {
     outcome
 }
 
-/// Says where to go on.
+/// Prints the revision from which the watch can resume.
 fn tell(out: &mut Out, revision: &Revision) {
     if out.json {
         out.note(&json!({"revision": revision.to_string()}).to_string());
@@ -63,12 +63,12 @@ fn tell(out: &mut Out, revision: &Revision) {
 
 struct Showing {
     watch: Watch,
-    /// So many changes may still be shown.
+    /// Number of changes that may still be printed.
     left: u64,
-    /// After all that was shown, and no further.
+    /// The revision to resume from. It covers exactly the changes that have been printed.
     revision: Revision,
     has_begun: bool,
-    /// The zone does not answer, and that was said.
+    /// Whether the zone is unavailable and a note about the interruption has been printed.
     is_waiting: bool,
 }
 
@@ -82,7 +82,7 @@ impl Showing {
             };
             match batch {
                 Ok(batch) => self.show(out, &batch)?,
-                // A restart, or a link that is down for a while.
+                // Keep retrying: a node may be restarting, or a link may be down temporarily.
                 Err(error) if error.kind() == ErrorKind::Unavailable => {
                     if !std::mem::replace(&mut self.is_waiting, true) {
                         out.hint(&format!(
@@ -121,7 +121,7 @@ impl Showing {
     }
 }
 
-/// The next changes; after a failure not at once.
+/// Waits for the next batch of changes. After a failure, first waits for `RETRY_DELAY`.
 async fn next(watch: &mut Watch, after_failure: bool) -> Result<WatchBatch, Error> {
     if after_failure {
         sleep(PAUSE).await;

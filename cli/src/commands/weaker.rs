@@ -1,8 +1,8 @@
-//! What an altered keyspace promises less than before, for whoever alters it.
+//! Warnings about the guarantees that `kv keyspace alter` weakens.
 
 use meridian_client::proto::admin::v1::Policy;
 
-/// A line for each promise that is weaker under the second policy.
+/// Returns one warning for each guarantee that is weaker under `after` than under `before`.
 pub(super) fn promises(before: &Policy, after: &Policy) -> Vec<String> {
     let was = |mode| before.mode == mode && after.mode != mode;
     let all = before.ack == "all" && after.ack == "majority";
@@ -35,10 +35,12 @@ pub(super) fn promises(before: &Policy, after: &Policy) -> Vec<String> {
     lines.into_iter().flatten().collect()
 }
 
-/// The feature level from which an alter hands over leases and transaction op ids.
+/// The lowest feature level at which an alter transfers leases and transaction op ids to the new
+/// groups.
 const HANDOVER_LEVEL: u32 = 11;
 
-/// The warning for an alter that moves a keyspace while the cluster is at feature level `level`, if that is too low for the handover.
+/// Returns the warning for an alter that moves a keyspace to new groups, if the cluster's feature
+/// level is below `HANDOVER_LEVEL`.
 pub(super) fn without_handover(level: Option<u32>) -> Option<String> {
     let level = level.filter(|level| *level < HANDOVER_LEVEL)?;
     Some(format!(
@@ -49,12 +51,13 @@ pub(super) fn without_handover(level: Option<u32>) -> Option<String> {
     ))
 }
 
-/// Whether several zones accept writes without coordination. An empty list means all zones.
+/// Returns whether several zones accept writes without coordination. An empty zone list means all
+/// zones.
 fn has_independent_writers(policy: &Policy) -> bool {
     policy.mode == "async" && policy.zones.len() != 1
 }
 
-/// Whether a bound is wider than it was; 0: there is none.
+/// Returns whether a limit was raised or removed. A value of 0 means no limit.
 const fn is_longer(before: u64, after: u64) -> bool {
     before > 0 && (after == 0 || after > before)
 }

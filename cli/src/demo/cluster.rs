@@ -1,4 +1,5 @@
-//! A demo cluster: its folder, its processes, and the file by which another `kv` finds them again.
+//! Manages a demo cluster: its directory, its node processes, and the state file through which
+//! another `kv` process can attach to it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ pub(super) const READY_TIME_MAX: Duration = Duration::from_mins(1);
 const STOP_TIME_MAX: Duration = Duration::from_secs(12);
 pub(super) const CALL_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// What another `kv` needs to know.
+/// The contents of the state file, which another `kv` process needs to attach to the cluster.
 #[derive(Debug, Serialize, Deserialize)]
 struct Record {
     plan: Plan,
@@ -26,7 +27,7 @@ struct Record {
     pids: BTreeMap<String, i32>,
 }
 
-/// A demo cluster. Ends with its owner, unless it is left running.
+/// A demo cluster. Dropping it kills its nodes and deletes its files, unless it has been detached.
 pub(crate) struct Cluster {
     pub(crate) plan: Plan,
     folder: PathBuf,
@@ -36,7 +37,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Writes the cluster file into `folder`; nothing is started yet.
+    /// Creates `dir` and writes the cluster file to it. Does not start any node.
     pub(super) fn create(folder: PathBuf, plan: Plan) -> Result<Self, Failure> {
         let cluster = Self {
             plan,
@@ -50,7 +51,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The cluster whose record this is. It stays running when this `kv` ends.
+    /// Attaches to the cluster that `state_file` describes. The cluster keeps running when this
+    /// process exits.
     pub(crate) fn found_by(record: &Path) -> Option<Self> {
         let text = std::fs::read(record).ok()?;
         let kept: Record = serde_json::from_slice(&text).ok()?;
@@ -77,7 +79,7 @@ impl Cluster {
         self.folder.join("cluster.toml")
     }
 
-    /// The file that [`Cluster::found_by`] reads.
+    /// Returns the path of the state file in `dir`, which [`Cluster::attach`] reads.
     pub(super) fn record(folder: &Path) -> PathBuf {
         folder.join("demo.json")
     }
@@ -109,7 +111,8 @@ impl Cluster {
         Ok(std::fs::write(Self::record(&self.folder), text)?)
     }
 
-    /// Starts every node, waits until every zone serves, and sets the delays between zones.
+    /// Starts every node, waits until every zone serves reads, and sets the simulated latency
+    /// between zones.
     pub(super) async fn start_all(&mut self) -> Result<(), Failure> {
         let nodes = self.plan.nodes();
         for node in &nodes {
@@ -138,7 +141,8 @@ impl Cluster {
         }
     }
 
-    /// A link to the console of some node, if one says so: the demo does without.
+    /// Returns a link to the web console of any node, or `None` if no node provides one. The demo
+    /// works without it.
     pub(super) async fn console(&self) -> Option<String> {
         let admin = self.admin().await.ok()?;
         let opened = admin
@@ -178,7 +182,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Nodes of this name, or all of the zone of this name.
+    /// Returns the node called `name`, or all nodes of the zone called `name`.
     fn named(&self, name: &str) -> Result<Vec<Node>, Failure> {
         let mut nodes = self.plan.nodes();
         nodes.retain(|node| node.name == name || node.zone == name);
@@ -190,7 +194,8 @@ impl Cluster {
         Ok(nodes)
     }
 
-    /// Ends nodes without warning, as a crash would. Names of those that ran.
+    /// Kills a node, or all nodes of a zone, to simulate a crash. Returns the names of the nodes
+    /// that were running.
     pub(crate) async fn kill(&mut self, name: &str) -> Result<Vec<String>, Failure> {
         let mut killed = Vec::new();
         for node in self.named(name)? {
@@ -205,7 +210,8 @@ impl Cluster {
         Ok(killed)
     }
 
-    /// Starts nodes that do not run, and tells them the link faults that the others know. Names of those started.
+    /// Starts a stopped node, or the stopped nodes of a zone, and copies the active link faults to
+    /// them from the other nodes. Returns the names of the started nodes.
     pub(crate) async fn start(&mut self, name: &str) -> Result<Vec<String>, Failure> {
         let mut started = Vec::new();
         for node in self.named(name)? {
@@ -245,12 +251,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// From now on it stays when this `kv` ends.
+    /// Detaches the cluster, so that it keeps running when this process exits.
     pub(super) fn leave_running(&mut self) {
         self.left_running = true;
     }
 
-    /// Ends all nodes and removes everything they kept.
+    /// Stops all nodes and deletes their files.
     pub(super) async fn stop(mut self) {
         for process in self.processes.values() {
             process.signal(Signal::TERM);
@@ -266,7 +272,7 @@ impl Cluster {
     }
 }
 
-/// Sets one direction of one link at one node.
+/// Applies the faults of one direction of one link on one node.
 async fn impose(node: &NodeAdmin, fault: wire::Fault) -> Result<(), Failure> {
     let wire::Fault {
         from,
@@ -310,7 +316,8 @@ async fn impose(node: &NodeAdmin, fault: wire::Fault) -> Result<(), Failure> {
 }
 
 impl Drop for Cluster {
-    /// The last resort, when there was no time to stop it in order.
+    /// Kills any nodes that were not stopped gracefully and deletes the directory, unless the
+    /// cluster is detached.
     fn drop(&mut self) {
         if self.left_running {
             return;
@@ -324,7 +331,8 @@ impl Drop for Cluster {
     }
 }
 
-/// `KV_NODE_BIN`, or `kv-node` beside this program.
+/// Returns the path of the server binary: `KV_NODE_BIN` if set, or else `kv-node` in the directory
+/// of this executable.
 fn node_program() -> Result<PathBuf, Failure> {
     if let Some(program) = std::env::var_os("KV_NODE_BIN") {
         return Ok(PathBuf::from(program));

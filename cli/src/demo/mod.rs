@@ -1,4 +1,5 @@
-//! `demo`: three zones on this machine, with the distances of three continents between them.
+//! `kv demo`: runs a cluster of three zones on this machine, with simulated intercontinental
+//! latency between the zones.
 
 pub(crate) mod cluster;
 mod plan;
@@ -25,7 +26,8 @@ pub(crate) async fn run(args: DemoArgs, mut settings: Settings, out: &mut Out) -
     if args.detach {
         return detach(args.nodes, out).await;
     }
-    // Read before anything is started: a missing script is no reason to wait for a cluster.
+    // Open the script before starting the nodes, so that a missing script is reported without
+    // delay.
     let source = shell::Source::open(args.script.as_deref())?;
     let folder = tempfile::Builder::new()
         .prefix("meridian-demo-")
@@ -52,7 +54,7 @@ pub(crate) async fn run(args: DemoArgs, mut settings: Settings, out: &mut Out) -
     outcome
 }
 
-/// Requests to end.
+/// Listeners for the signals that request a shutdown: SIGINT, SIGTERM and SIGHUP.
 struct Ends {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
@@ -76,7 +78,8 @@ impl Ends {
         }
     }
 
-    /// Not an interrupt: in a shell that ends only the line.
+    /// Waits for SIGTERM or SIGHUP. SIGINT is excluded, because in the shell it only cancels the
+    /// current line.
     async fn termination(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
@@ -127,7 +130,7 @@ fn describe(out: &mut Out, plan: Plan, console: Option<String>, environment: &Pa
     );
 }
 
-/// Where a demo that is left running keeps its files.
+/// Returns the directory in which a detached demo stores its files.
 fn detached_folder() -> Result<PathBuf, Failure> {
     let state = match std::env::var_os("XDG_STATE_HOME") {
         Some(folder) if !folder.is_empty() => PathBuf::from(folder),
@@ -176,7 +179,8 @@ fn write_environment(folder: &Path, plan: Plan) -> Result<PathBuf, Failure> {
     let record = Cluster::record(folder);
     let record = record.to_string_lossy();
     let quoted = shlex::try_quote(&record).map_err(|error| Failure::other(error.to_string()))?;
-    // One terminal, one zone: locks and reads of what was just written hold inside one.
+    // Pin the terminal to one zone, because locks and read-your-writes consistency hold within a
+    // zone.
     let (endpoints, [zone, ..]) = (plan.endpoints().join(","), ZONES);
     let text = format!(
         "export KV_ENDPOINTS={endpoints}\nexport KV_ZONE={zone}\nexport {RECORD_VARIABLE}={quoted}\n"

@@ -1,11 +1,12 @@
-//! What a demo cluster consists of: zones, nodes, addresses, and the cluster file. Pure.
+//! The topology of a demo cluster: its zones, nodes, addresses and cluster file. This module
+//! performs no I/O.
 
 use serde::{Deserialize, Serialize};
 
-/// Zones of a demo.
+/// The zones of a demo cluster.
 pub(super) const ZONES: [&str; 3] = ["us-east", "eu-west", "ap-south"];
 
-/// One-way delays between them, in milliseconds.
+/// The simulated one-way latency between each pair of zones, in milliseconds.
 pub(super) const DELAYS_MS: [(&str, &str, u64); 3] = [
     ("us-east", "eu-west", 30),
     ("eu-west", "ap-south", 50),
@@ -17,7 +18,7 @@ const PEER_PORT: u16 = 7401;
 const METRICS_PORT: u16 = 7402;
 const REDIS_PORT: u16 = 7403;
 
-/// One node.
+/// The name, zone and addresses of one demo node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Node {
     pub(crate) name: String,
@@ -31,19 +32,19 @@ impl Node {
         format!("{}:{CLIENT_PORT}", self.host)
     }
 
-    /// Where clients of Redis are served.
+    /// Returns the address at which the node serves Redis clients.
     pub(crate) fn redis_addr(&self) -> String {
         format!("{}:{REDIS_PORT}", self.host)
     }
 
-    /// All addresses it listens on.
+    /// Returns all addresses on which the node listens.
     pub(super) fn addrs(&self) -> [String; 4] {
         [CLIENT_PORT, PEER_PORT, METRICS_PORT, REDIS_PORT]
             .map(|port| format!("{}:{port}", self.host))
     }
 }
 
-/// A demo cluster on 127.77.`subnet`.0/24.
+/// The topology of a demo cluster whose nodes listen on 127.77.`subnet`.0/24.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Plan {
     pub(crate) subnet: u8,
@@ -51,7 +52,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Nodes n1, n2, …, zone after zone.
+    /// Returns the nodes n1, n2, …, numbered zone by zone.
     pub(crate) fn nodes(self) -> Vec<Node> {
         let mut nodes = Vec::new();
         for (zone_number, zone) in (1..).zip(ZONES) {
@@ -69,7 +70,7 @@ impl Plan {
         nodes
     }
 
-    /// The cluster file.
+    /// Returns the contents of the cluster file, as TOML.
     pub(super) fn cluster_file(self) -> String {
         let zones = ZONES
             .iter()
@@ -89,7 +90,8 @@ impl Plan {
             .join("\n")
     }
 
-    /// For `KV_ENDPOINTS`: one node of each zone first.
+    /// Returns the client addresses for `KV_ENDPOINTS`, ordered so that the list starts with one
+    /// node from each zone.
     pub(crate) fn endpoints(self) -> Vec<String> {
         let mut nodes = self.nodes();
         let per_zone = usize::from(self.nodes_per_zone).max(1);

@@ -1,4 +1,5 @@
-//! One `kv-node` process: started here, or found again by its process id.
+//! A handle to one `kv-node` process, which was either started by this process or found by its
+//! process id.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -13,10 +14,10 @@ use super::plan::Node;
 use crate::exit::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Of the log of a node that did not start.
+/// Number of log lines to print when a node fails to start.
 const LOG_LINES_SHOWN: usize = 8;
 
-/// Where a node keeps its files.
+/// The paths that a node uses: its binary, cluster file, data directory, standard output and log.
 #[derive(Clone, Debug)]
 pub(super) struct Places {
     pub(super) program: PathBuf,
@@ -26,15 +27,16 @@ pub(super) struct Places {
     pub(super) log: PathBuf,
 }
 
-/// A process.
+/// A handle to a `kv-node` process.
 pub(super) struct Process {
     pub(super) pid: i32,
-    /// `None` when it was started by another `kv`.
+    /// The child process, or `None` if another `kv` process started the node.
     child: Option<Child>,
 }
 
 impl Process {
-    /// Starts a node in a process group of its own, so that an interrupt from the terminal is not for it.
+    /// Starts a node in its own process group, so that it does not receive Ctrl-C from the
+    /// terminal.
     pub(super) fn start(node: &Node, places: &Places) -> Result<Self, Failure> {
         let failed = |error: io::Error| {
             Failure::other(format!(
@@ -48,7 +50,7 @@ impl Process {
             .append(true)
             .open(&places.log);
         let mut command = Command::new(&places.program);
-        // What is said there is of another node.
+        // Inherited `KV_NODE_*` variables were meant for another node, so remove them.
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("KV_NODE_") {
                 command.env_remove(name);
@@ -75,7 +77,7 @@ impl Process {
         })
     }
 
-    /// The process of this id, if it still is the node that works on `data`.
+    /// Returns the process `pid` if it is still the node with the data directory `data`.
     pub(super) fn find(pid: i32, data: &Path) -> Option<Self> {
         let command = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
         let mut arguments = command.split(|byte| *byte == 0);
@@ -92,18 +94,19 @@ impl Process {
         }
     }
 
-    /// Whether it could be told: it may have ended already.
+    /// Sends `signal` to the process and returns whether that succeeded. The process may have
+    /// exited already.
     pub(super) fn signal(&self, signal: Signal) -> bool {
         Pid::from_raw(self.pid).is_some_and(|pid| kill_process(pid, signal).is_ok())
     }
 
-    /// Ends it without warning.
+    /// Kills the process with SIGKILL and waits for it to exit.
     pub(super) async fn kill(&mut self) {
         self.signal(Signal::KILL);
         self.ended(Duration::from_secs(10)).await;
     }
 
-    /// Waits until it has ended; `false` when it has not in time.
+    /// Waits for the process to exit. Returns `false` if it is still running after `timeout`.
     pub(super) async fn ended(&mut self, within: Duration) -> bool {
         let until = Instant::now() + within;
         while self.is_running() {
@@ -115,7 +118,8 @@ impl Process {
         true
     }
 
-    /// Waits for the line `READY …`.
+    /// Waits until the node prints its `READY` line. Fails if the node exits first or `timeout`
+    /// elapses.
     pub(super) async fn ready(
         &mut self,
         node: &Node,
@@ -145,7 +149,7 @@ impl Process {
     }
 }
 
-/// Neither gone nor ended and waiting to be collected.
+/// Returns whether the process `pid` exists and is not a zombie.
 fn is_alive(pid: i32) -> bool {
     let Ok(status) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else {
         return false;

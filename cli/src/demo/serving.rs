@@ -1,4 +1,4 @@
-//! When a cluster that has just been started serves.
+//! Waits until a newly started demo cluster is ready to serve requests.
 
 use std::time::{Duration, Instant};
 
@@ -8,10 +8,11 @@ use super::cluster::{CALL_TIME_MAX, READY_TIME_MAX};
 use crate::exit::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Enough keys that each of 8 shards has one, but for once in a hundred thousand times.
+/// Number of keys that a probe reads. With 8 shards, the probability that some shard gets none of
+/// them is about 1 in 100,000.
 const PROBE_KEYS: u32 = 100;
 
-/// Waits until every shard of the zone answers a read that needs a leader.
+/// Waits until every shard in `zone` responds to a read that requires a leader.
 pub(super) async fn wait_for_zone(zone: &str, endpoints: Vec<String>) -> Result<(), Failure> {
     let until = Instant::now() + READY_TIME_MAX;
     while let Err(error) = probe(zone, endpoints.clone()).await {

@@ -1,11 +1,12 @@
-//! Finds a /24 of 127.77.0.0/16 on which every address of a demo is free, by binding all of them.
+//! Finds a /24 subnet of 127.77.0.0/16 in which all addresses of a demo cluster are free, by trying
+//! to bind them.
 
 use std::net::TcpListener;
 
 use super::plan::Plan;
 use crate::exit::Failure;
 
-/// A plan whose addresses nobody listens on.
+/// Returns a topology whose addresses are all free.
 pub(super) fn free_plan(nodes_per_zone: u8) -> Result<Plan, Failure> {
     let first: u8 = rand::random();
     let plans = (0..=u8::MAX).map(|step| Plan {
@@ -21,7 +22,8 @@ pub(super) fn free_plan(nodes_per_zone: u8) -> Result<Plan, Failure> {
     })
 }
 
-/// All addresses are held at once, so that none is counted twice.
+/// Returns whether all addresses of the topology can be bound. They are bound at the same time, so
+/// that no address is counted twice.
 fn is_free(plan: Plan) -> bool {
     let mut held = Vec::new();
     for addr in plan.nodes().iter().flat_map(super::plan::Node::addrs) {

@@ -1,8 +1,13 @@
-//! `shell`: commands line by line, and the verbs of the demo.
+//! `kv shell`: runs commands line by line, and adds built-in commands for the demo cluster.
 //!
-//! A script stops at the first line that fails; lines from standard input all run, unless told to stop there too, and a failed one is told
-//! by the exit code; at a terminal nothing is lost by a mistake. An absent key and a key in conflict are answers, not failures, and so is a
-//! reader of the output that has left.
+//! The effect of a failed line depends on the source of the lines:
+//!
+//! * A script stops at the first failure.
+//! * Lines from standard input all run, unless `--stop-on-error` is set. The exit code reports the
+//!   first failure.
+//! * At a terminal, the shell prints the error and continues.
+//!
+//! A missing key, a key in conflict and a broken output pipe do not count as failures.
 
 mod parse;
 mod source;
@@ -24,10 +29,11 @@ use crate::exit::{Done, Failure, Outcome};
 use crate::out::{Kept, Out};
 use crate::settings::{RECORD_VARIABLE, Settings};
 
-/// How long is asked whether there is a zone.
+/// Maximum time that `use ZONE` spends checking whether the zone exists.
 const ZONES_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What only a shell knows. It stands below the commands, where a terminal ends.
+/// Help for the shell's built-in commands. It is printed after the `kv` commands, so that it stays
+/// visible at the bottom of the terminal.
 const VERBS: &str = "\
 Shell commands:
   use ZONE                  send all later commands to ZONE
@@ -49,27 +55,29 @@ pub(crate) async fn run(args: ShellArgs, settings: &Settings, out: &mut Out) -> 
     shell.run(source, out).await
 }
 
-/// Whether there is a next line.
+/// The action that the shell takes after running a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum After {
     GoOn,
     Leave,
-    /// Somebody has given up the line, and with it what was pasted behind it.
+    /// The user cancelled the line with Ctrl-C, which also discards the lines that were pasted
+    /// after it.
     Interrupted,
-    /// A signal has ended the line, and ends the shell.
+    /// A signal terminated the line, and the shell must exit.
     EndedBy(Signal),
 }
 
-/// The state between lines.
+/// The state that the shell keeps from one line to the next.
 pub(crate) struct Shell {
     settings: Settings,
     clients: Clients,
     cluster: Option<Cluster>,
     last: Kept,
     signals: Option<Signals>,
-    /// Somebody types the lines: an interrupt gives up one of them, not the shell.
+    /// Whether a user types the lines at a terminal. If so, Ctrl-C cancels one line instead of
+    /// exiting the shell.
     is_typed: bool,
-    /// The lines come from standard input, which no command may read then.
+    /// Whether the lines come from standard input, in which case commands must not read it.
     input_is_taken: bool,
     stops_on_error: bool,
 }
@@ -168,18 +176,19 @@ impl Shell {
         }
     }
 
-    /// Goes on in a zone, unless the cluster says that it has no such one.
+    /// Switches to `zone` for later commands. Fails if the cluster reports that the zone does not
+    /// exist.
     async fn go_on_in(&mut self, zone: Option<String>) -> Result<After, Failure> {
         if let Some(zone) = &zone {
             let zones = tokio::time::timeout(ZONES_TIMEOUT, Box::pin(self.zones())).await;
-            // Where nobody answers, a zone may be gone on in all the same.
+            // If the cluster does not respond, the list is empty and any zone is accepted.
             refuse_unknown(zone, &zones.unwrap_or_default())?;
         }
         self.settings.zone = zone;
         Ok(After::GoOn)
     }
 
-    /// The zones of the cluster; none where they can't be found out.
+    /// Returns the names of the cluster's zones, or an empty list if they cannot be fetched.
     async fn zones(&mut self) -> Vec<String> {
         let anywhere = Settings {
             zone: None,
@@ -259,7 +268,8 @@ impl Shell {
         }
     }
 
-    /// Help is an answer; what cannot be understood is a failure.
+    /// Prints the help if `error` is a request for help. Any other clap error becomes a usage
+    /// failure.
     fn explain(&self, error: &clap::Error, json: bool) -> Result<After, Failure> {
         let text = error.render().to_string();
         if error.use_stderr() {
@@ -284,7 +294,8 @@ fn refuse_unknown(zone: &str, zones: &[String]) -> Result<(), Failure> {
     )))
 }
 
-/// Waits for a signal that ends what is under way; an interrupt may be for somebody else.
+/// Waits for a signal that should terminate the current operation. Skips SIGINT if
+/// `ignore_interrupts` is set, because other code handles it.
 async fn ended(signals: &mut Option<Signals>, but_interrupts: bool) -> Signal {
     let Some(signals) = signals else {
         return std::future::pending().await;
@@ -304,7 +315,7 @@ fn stopped(signal: Signal) -> Failure {
     Failure::signalled(signal)
 }
 
-/// Which line ended a script.
+/// Formats the message that identifies the line at which a script failed.
 fn failed(as_json: bool, number: u64, line: &str) -> String {
     if as_json {
         return serde_json::json!({"line": number, "failed": line}).to_string();

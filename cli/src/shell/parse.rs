@@ -1,25 +1,25 @@
-//! What a line of the shell says.
+//! Parses a line of `kv shell` input.
 
-/// One line.
+/// A parsed line of shell input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Line {
-    /// A comment, an empty line, or one put aside by `!`.
+    /// A comment, an empty line, or a line that is disabled by a leading `!`.
     Nothing,
-    /// Go on in this zone; in any without one.
+    /// `use [ZONE]`: sends later commands to this zone, or to any zone if `None`.
     Use(Option<String>),
-    /// The last output must contain this.
+    /// `expect TEXT`: fails unless the output of the previous command contains the text.
     Expect(String),
-    /// End a node without warning.
+    /// `kill NODE`: kills a demo node to simulate a crash.
     Kill(String),
-    /// Start a node again.
+    /// `start NODE`: restarts a demo node.
     Start(String),
     Help,
     Exit,
-    /// Arguments of `kv`.
+    /// The arguments of a regular `kv` command.
     Command(Vec<String>),
 }
 
-/// Verbs that stand for `kv fault VERB`.
+/// Built-in commands that are shorthand for `kv fault VERB`.
 const FAULT_VERBS: [&str; 4] = ["block", "heal", "delay", "loss"];
 
 pub(super) fn parse(line: &str) -> Result<Line, String> {
@@ -57,7 +57,8 @@ pub(super) fn parse(line: &str) -> Result<Line, String> {
     }
 }
 
-/// Lines are copied from documents together with the prompt before them: `kv> `, `us-east> ` or `> `.
+/// Removes a leading prompt (`kv> `, `us-east> ` or `> `), which is often copied from the
+/// documentation along with the command.
 fn without_prompt(line: &str) -> &str {
     let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
     match line.split_once('>') {
@@ -69,7 +70,7 @@ fn without_prompt(line: &str) -> &str {
     }
 }
 
-/// Quotation marks around the whole text are not part of it.
+/// Removes quotation marks that enclose the entire text.
 fn unquoted(text: &str) -> &str {
     let inner = |mark: char| {
         text.strip_prefix(mark)

@@ -1,4 +1,4 @@
-//! Where the lines of a shell come from: a terminal, standard input, or a script.
+//! Reads the input lines of `kv shell` from a terminal, standard input or a script file.
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -11,21 +11,21 @@ use tokio::sync::mpsc;
 
 use crate::exit::Failure;
 
-/// Longest script.
+/// Maximum size of a script file.
 const SCRIPT_BYTES_MAX: u64 = 16 << 20;
 
-/// Lines of a shell.
+/// The source of the shell's input lines.
 pub(crate) enum Source {
-    /// Somebody types.
+    /// A user types the lines at a terminal.
     Terminal(Terminal),
-    /// A pipe.
+    /// The lines are piped to standard input.
     Input(Lines<BufReader<Stdin>>),
-    /// A file, read whole.
+    /// The lines of a script file, which was read completely when it was opened.
     Script(std::vec::IntoIter<String>),
 }
 
 impl Source {
-    /// The script if there is one, else standard input.
+    /// Opens `script` if there is one, and otherwise the terminal or standard input.
     pub(crate) fn open(script: Option<&Path>) -> Result<Self, Failure> {
         let Some(path) = script else {
             let terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
@@ -60,7 +60,7 @@ impl Source {
         matches!(self, Self::Script(_))
     }
 
-    /// What was pasted and has not had its turn is not to have it.
+    /// Discards the pasted lines that have not run yet.
     pub(super) fn drop_pasted(&mut self) {
         match self {
             Self::Terminal(terminal) => terminal.pasted.clear(),
@@ -68,7 +68,7 @@ impl Source {
         }
     }
 
-    /// The next line; `None` at the end.
+    /// Returns the next line, or `None` at the end of the input.
     pub(crate) async fn next(&mut self, prompt: &str) -> Result<Option<String>, Failure> {
         match self {
             Self::Terminal(terminal) => Ok(terminal.next(prompt).await),
@@ -81,13 +81,14 @@ impl Source {
     }
 }
 
-/// An editor in a thread of its own, since reading from a terminal blocks.
+/// A line editor that runs on its own thread, because reading from a terminal blocks.
 ///
-/// It keeps what is typed ahead from one line to the next (its feature `buffer-redux`).
+/// The editor preserves type-ahead from one line to the next, through rustyline's `buffer-redux`
+/// feature.
 pub(crate) struct Terminal {
     prompts: std::sync::mpsc::Sender<String>,
     lines: mpsc::Receiver<Option<String>>,
-    /// Of what was pasted as one, the lines that have not had their turn.
+    /// The lines of a multi-line paste that have not run yet.
     pasted: VecDeque<String>,
 }
 
@@ -115,7 +116,8 @@ impl Terminal {
 
     async fn next(&mut self, prompt: &str) -> Option<String> {
         if let Some(line) = self.pasted.pop_front() {
-            // As if it had been typed now: what follows is the answer to it. Whoever does not see it has left.
+            // Echo the line as if it had just been typed, so that its output follows it. A write
+            // error only means that the terminal is closed.
             drop(writeln!(io::stdout(), "{prompt}{line}"));
             return Some(line);
         }
@@ -128,17 +130,19 @@ impl Terminal {
     }
 }
 
-/// The editor hands out as one what was pasted as one. Each line of it is a command.
+/// Splits the editor's input into lines. The editor returns a multi-line paste as one string, but
+/// each line is a separate command.
 fn lines_of(typed: &str) -> VecDeque<String> {
     typed.lines().map(str::to_owned).collect()
 }
 
-/// An interrupt gives up the line, not the shell.
+/// Reads one input from the editor, or returns `None` at the end of the input. Ctrl-C discards the
+/// line instead of exiting the shell.
 fn read(editor: &mut DefaultEditor, prompt: &str) -> Option<String> {
     match editor.readline(prompt) {
         Ok(line) => {
             for line in lines_of(&line) {
-                // A history that cannot grow is no reason to stop.
+                // A failure to extend the history is harmless.
                 drop(editor.add_history_entry(&line));
             }
             Some(line)

@@ -1,4 +1,7 @@
-//! A file that is refused: how it could be read, each with its first records and its command. Somebody at a terminal chooses by a key.
+//! Offers alternative ways to parse an import file that was rejected.
+//!
+//! Each proposal is printed with its first records and the command that selects it. A user at a
+//! terminal can choose a proposal with one key press.
 
 use std::borrow::Cow;
 
@@ -14,7 +17,10 @@ use crate::commands::ask::is_somebody_there;
 use crate::exit::Failure;
 use crate::json;
 
-/// The file as it is understood, or as it was chosen; and the arguments that say so.
+/// Opens the import file, and returns it together with the arguments that were used to parse it.
+///
+/// If the file is rejected, prints the proposals. In an interactive session the user can choose
+/// one, and the returned arguments then include its options.
 pub(super) async fn source(
     app: &mut App<'_>,
     args: ImportArgs,
@@ -40,7 +46,8 @@ pub(super) async fn source(
     chosen.ok_or_else(|| Failure::Said(failure.code()))
 }
 
-/// The line as it was typed, with these options more.
+/// Returns the original command line with `options` added at the end, or before `--` if it is
+/// present.
 fn words(line: &[String], options: &[String]) -> Vec<String> {
     let end = line.iter().position(|word| word == "--");
     let (before, behind) = line.split_at(end.unwrap_or(line.len()));

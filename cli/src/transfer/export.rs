@@ -1,7 +1,11 @@
-//! `export`: all records of a range, in order.
+//! The `kv export` command, which writes all records of a key range in key order.
 //!
-//! A key in conflict gives one record for each live sibling. JSON says which sibling it is, and an import puts them side by side again;
-//! the other forms cannot.
+//! A key in conflict produces one record for each live sibling. The JSON formats store each
+//! sibling's index, so that an import can restore the siblings. TSV and CSV cannot represent
+//! siblings.
+//!
+//! The `Debug` form of the export `Format` is stored in resume files, which must keep working
+//! across releases. Do not rename its variants.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -57,7 +61,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> Outcome {
         progress = kept;
     }
     let mut scan = client.scan(query);
-    // Nothing is touched before there is something to write.
+    // Fetch the first page before opening the output, so that a scan that fails immediately
+    // modifies no file.
     let first = scan.next_entries().await?;
     let mut export = Export {
         format,
@@ -92,7 +97,8 @@ pub(crate) async fn run(app: &mut App<'_>, args: ExportArgs) -> Outcome {
     export.finish(app)
 }
 
-/// The progress of an export to go on with.
+/// Loads the saved progress of an interrupted export, if the user requested a resume and the
+/// progress matches this export.
 fn earlier(
     resume: Option<&ResumeFile>,
     now: &ExportProgress,
@@ -103,7 +109,8 @@ fn earlier(
     fits(&kept, now, args).then_some(kept)
 }
 
-/// The same export, and what it has written is still there.
+/// Returns whether `saved` belongs to the same export as `current`, and the partial output that it
+/// describes still exists.
 fn fits(kept: &ExportProgress, now: &ExportProgress, args: &ExportArgs) -> bool {
     let path = args
         .file
@@ -114,7 +121,8 @@ fn fits(kept: &ExportProgress, now: &ExportProgress, args: &ExportArgs) -> bool 
     is_there && kept.place == now.place && kept.query == now.query && !kept.last_key.is_empty()
 }
 
-/// A name that promises what the content would not keep.
+/// Rejects a file name with the extension of a compressed format, because exports are not
+/// compressed.
 fn refuse_packed(file: &Path) -> Result<(), Failure> {
     let packed = ["gz", "zst", "xz", "bz2", "zip"];
     match super::extension(file) {
@@ -126,7 +134,7 @@ fn refuse_packed(file: &Path) -> Result<(), Failure> {
     }
 }
 
-/// The first possible key after the last one written.
+/// Returns the smallest key that sorts after `last_key`, which is the last exported key in base64.
 fn after(last_key: &str) -> Result<Bytes, Failure> {
     let mut key = BASE64.decode(last_key).map_err(|error| {
         Failure::other(format!(
@@ -140,7 +148,7 @@ fn after(last_key: &str) -> Result<Bytes, Failure> {
 
 struct Export {
     format: Format,
-    /// Whether a TSV file must say that it is an export.
+    /// Determines whether a TSV file needs the `END_OF_EXPORT` marker to be imported unambiguously.
     doubts: Doubts,
     target: Target,
     resume: Option<ResumeFile>,
@@ -205,7 +213,8 @@ impl Export {
         Ok(())
     }
 
-    /// The file is on disk before the progress says so. Whether it can be gone on with.
+    /// Syncs the partial output to disk and then saves the progress, so that the resume file never
+    /// refers to data that is not durable. Returns whether the export can be resumed.
     fn save(&mut self) -> Result<bool, Failure> {
         self.saved = Instant::now();
         let Some(resume) = &self.resume else {
@@ -272,7 +281,8 @@ impl Export {
     }
 }
 
-/// What the file does not carry of so many keys in conflict, records that expire, and maps.
+/// Returns hints about the information that `format` cannot preserve, given the numbers of keys in
+/// conflict, records with a TTL, and maps.
 fn lost(format: Format, conflicts: u64, expiring: u64, maps: u64) -> Vec<String> {
     let is_whole = matches!(format, Format::Jsonl | Format::Json);
     let mut hints = Vec::new();

@@ -1,6 +1,8 @@
-//! `import`: many records in flight, in the order of the file for each key.
+//! The `kv import` command. It keeps many records in flight, but writes the records of each key in
+//! file order.
 //!
-//! Invariant: whatever an earlier import has stored is not sent again, but for what it had in flight when it was killed.
+//! Invariant: a resumed import does not resend records that an earlier run stored, except those
+//! that were in flight when that run was killed.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -27,9 +29,9 @@ use crate::out::Out;
 use crate::{human, json as shapes};
 
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
-/// Failures told one by one; the others are counted.
+/// Maximum number of failures that are reported individually. Further failures are only counted.
 const FAILURES_SHOWN_MAX: u64 = 50;
-/// Failures after which it stops, unless told otherwise.
+/// Number of failures after which the import stops, unless `--max-failures` sets another limit.
 const FAILURES_MAX: u64 = 1000;
 
 pub(crate) async fn run(app: &mut App<'_>, args: ImportArgs) -> Outcome {
@@ -53,7 +55,7 @@ struct Limits {
 struct Import {
     client: Client,
     entries: Entries,
-    /// What a place in the file is called.
+    /// The word that messages use for a position in the file: "line" or "record".
     place: &'static str,
     limits: Limits,
     pace: Pace,
@@ -61,16 +63,20 @@ struct Import {
     input: Input,
     resume: Option<ResumeFile>,
     earlier: ImportProgress,
-    /// Records that are in flight, or failed in a way that another import may mend.
+    /// The numbers of the records that are in flight, or that failed with an error that a later run
+    /// may not get.
     unfinished: BTreeSet<u64>,
-    /// The last one taken.
+    /// The highest record number that has been taken from the input.
     last: u64,
-    /// Keys in flight. Two records of one key are never in flight at once, since they could change places.
+    /// The keys that have a write in flight. Two records with the same key are never in flight
+    /// concurrently, because they could be applied out of order.
     keys: HashSet<Bytes>,
-    /// Records of this run that failed, by key. A later one of the same key takes their place, and they must not come back over it.
+    /// The numbers of the records that failed in this run, by key. If a later record with the same
+    /// key is stored, it supersedes them, and a resumed import must not retry them and overwrite
+    /// it.
     failed_of: HashMap<Bytes, Vec<u64>>,
     siblings: Siblings,
-    /// A record that waits for its key.
+    /// A record, with its number, that is waiting for an in-flight write to the same key to finish.
     held: Option<(u64, Record)>,
     tally: Tally,
     bar: ProgressBar,
@@ -159,7 +165,8 @@ impl Import {
             if self.tally.failed >= self.limits.failures {
                 end = end.or(Some(End::TooManyFailures));
             }
-            // A record that still waits for its key keeps the import going, even at the end of the file.
+            // The import continues past the end of the file while a record is still waiting for its
+            // key.
             if end == Some(End::Complete) && in_flight.is_empty() && self.held.is_some() {
                 in_flight.extend(self.release());
             }
@@ -167,7 +174,11 @@ impl Import {
         Ok(end.unwrap_or(End::Complete))
     }
 
-    /// A record is sent, or is reported, or waits for its key. An error ends the import: what comes is not understood.
+    /// Handles one entry of the input: sends its record, queues the record behind an in-flight
+    /// write to the same key, skips it, or reports it as malformed.
+    ///
+    /// Returns an error, which stops the import, if the entry indicates that the file does not have
+    /// the detected format.
     fn take(&mut self, entry: Entry, out: &mut Out) -> Result<Option<Storing>, String> {
         let number = entry.number;
         if self.earlier.has_done(number) {
@@ -202,7 +213,7 @@ impl Import {
         }
     }
 
-    /// The held record, unless its key is in flight.
+    /// Sends the blocked record, unless a write to its key is still in flight.
     fn release(&mut self) -> Option<Storing> {
         let (_, record) = self.held.as_ref()?;
         if !self.keys.insert(record.key.clone()) {
@@ -219,7 +230,7 @@ impl Import {
         sending.go(self.client.clone(), ticket)
     }
 
-    /// What became of a record. Some are tried once more.
+    /// Handles the result of a write attempt. Returns the next attempt if the write is retried.
     fn settle(&mut self, sent: Sent, goes_on: bool, out: &mut Out) -> Option<Storing> {
         let Sent {
             sending,
@@ -262,7 +273,8 @@ impl Import {
         self.keys.remove(key);
         self.unfinished.remove(&sending.number);
         self.siblings.stored(key);
-        // It is all there is to be of its key: what came before it is no matter.
+        // A record without siblings is the key's entire state, so earlier failed records of the key
+        // no longer need a retry.
         if sending.record.sibling.1 <= 1 {
             for before in self.failed_of.remove(key).unwrap_or_default() {
                 self.unfinished.remove(&before);

@@ -1,4 +1,4 @@
-//! `import` and `export`: records between a keyspace and a file.
+//! The `kv import` and `kv export` commands, which copy records between a keyspace and a file.
 
 mod choosing;
 mod export;
@@ -26,7 +26,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use crate::args::{Form, Format};
 use crate::out::Out;
 
-/// The form that a file's name tells to an export.
+/// Returns the export format that the file's extension implies, if any.
 fn format_of(file: &Path) -> Option<Format> {
     match extension(file)?.as_str() {
         "jsonl" | "ndjson" => Some(Format::Jsonl),
@@ -36,7 +36,8 @@ fn format_of(file: &Path) -> Option<Format> {
     }
 }
 
-/// The form that a file's name tells to an import; it may be packed.
+/// Returns the import format that the file's extension implies, if any. A trailing `.gz` is
+/// ignored.
 fn form_of(file: &Path) -> Option<Form> {
     let is_packed = extension(file).is_some_and(|last| last == "gz");
     let file = if is_packed {
@@ -56,7 +57,8 @@ fn extension(file: &Path) -> Option<String> {
     Some(file.extension()?.to_str()?.to_ascii_lowercase())
 }
 
-/// A bar when the size is known, a counter otherwise; hidden where nobody looks.
+/// Creates a progress bar if the total size is known, and a spinner with a record count otherwise.
+/// Either is hidden if progress output is disabled.
 fn progress_bar(out: &Out, bytes: Option<u64>) -> ProgressBar {
     let (bar, template) = match bytes {
         Some(bytes) => (

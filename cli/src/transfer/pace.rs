@@ -1,22 +1,29 @@
-//! How much of an import is under way at once: as much as the store takes.
+//! Flow control for imports: a congestion window that adapts the amount of data in flight to the
+//! cluster's throughput.
 //!
-//! It is counted in bytes, since one large value costs a store what hundreds of small ones do. As with TCP, the window grows while answers
-//! come, and halves when they do not; as with its gentler kinds, it stops growing once answers take much longer than the quickest did,
-//! because the rest only waits in queues.
+//! The window is measured in bytes, because one large value costs the cluster as much as hundreds
+//! of small ones. As in TCP, the window grows while responses arrive, and halves on overload or
+//! timeout. As in delay-based TCP variants, it stops growing once the latency is far above the
+//! lowest latency observed, because additional records would only wait in queues.
 //!
-//! Invariant: records that were sent before the window was halved say nothing about the smaller one.
+//! Invariant: the results of records that were sent before the window was halved do not change the
+//! size of the halved window.
 
 use std::time::Duration;
 
-/// What a record costs beside its bytes.
+/// Fixed cost of a record, in bytes, that is added to the size of its key and value.
 const RECORD_COST: u64 = 512;
-/// Some 250 short lines.
+/// Initial size of the window in bytes, which is enough for about 250 short records.
 const WINDOW_AT_FIRST: u64 = 128 << 10;
 const WINDOW_MIN: u64 = 16 << 10;
 const WINDOW_MAX: u64 = 32 << 20;
-/// Until the first trouble the window doubles with each of its answers; after it, it grows by so small a part.
+/// Slows the growth of the window after congestion. Until the first congestion signal, the window
+/// doubles with each full window of responses (slow start). Afterwards each full window of
+/// responses grows it by its size divided by this number.
 const CAREFUL: u64 = 16;
-/// Answers may take four times as long as the quickest one, and this: a store writes many at once the better the more there are.
+/// The window grows only while the latency is at most four times the lowest latency observed, plus
+/// this slack. The limit is generous because the cluster batches writes more efficiently when more
+/// are in flight.
 const HICCUP: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
@@ -25,16 +32,16 @@ pub(super) struct Pace {
     records: usize,
     bytes: u64,
     window: u64,
-    /// The number of the last record.
+    /// Sequence number of the most recently sent record.
     sent: u64,
-    /// The last one that was sent before the window was halved.
+    /// Sequence number of the last record that was sent before the window was most recently halved.
     slowed_at: u64,
-    /// There was no trouble yet.
+    /// True until the first congestion signal.
     is_free: bool,
     quickest: Duration,
 }
 
-/// A record that is under way.
+/// Identifies a record in flight and the share of the window that it occupies.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ticket {
     number: u64,
@@ -55,7 +62,8 @@ impl Pace {
         }
     }
 
-    /// Whether one more may be sent. There is always room for one.
+    /// Returns whether another record may be sent. One record is always allowed when none is in
+    /// flight.
     pub(super) const fn has_room(&self) -> bool {
         self.records == 0 || (self.records < self.records_max && self.bytes < self.window)
     }
@@ -71,7 +79,8 @@ impl Pace {
         }
     }
 
-    /// The store has dealt with it, whatever the answer.
+    /// Records that the cluster processed a write, successfully or not, and grows the window if
+    /// appropriate.
     pub(super) fn answered(&mut self, ticket: Ticket, took: Duration) {
         let was_full = self.bytes * 2 >= self.window;
         self.end(ticket);
@@ -90,7 +99,8 @@ impl Pace {
         self.window = self.window.saturating_add(more).min(WINDOW_MAX);
     }
 
-    /// The store had too much to do, or did not answer in time.
+    /// Records that the cluster was overloaded or did not respond in time. Halves the window,
+    /// unless it was already halved after this record was sent.
     pub(super) fn troubled(&mut self, ticket: Ticket) {
         self.end(ticket);
         if ticket.number > self.slowed_at {
@@ -115,7 +125,7 @@ mod tests {
 
     const QUICK: Duration = Duration::from_millis(5);
 
-    /// Sends as many as there is room for.
+    /// Sends records of size `bytes` until the window is full.
     fn fill(pace: &mut Pace, bytes: usize) -> VecDeque<Ticket> {
         let mut sent = VecDeque::new();
         while pace.has_room() {
@@ -124,7 +134,8 @@ mod tests {
         sent
     }
 
-    /// How many fit after so many answers.
+    /// Returns how many records fit in the window after `responses` responses with the given
+    /// latency.
     fn grown(pace: &mut Pace, bytes: usize, answers: u32, took: Duration) -> usize {
         let mut sent = fill(pace, bytes);
         for _ in 0..answers {

@@ -1,4 +1,5 @@
-//! What an import would store: the first records, the form that was found, and the options that decide it.
+//! Prints a preview of an import: the first records, the detected format, and the options that
+//! select that format.
 
 use meridian_client::DEFAULT_KEYSPACE;
 use serde_json::{Map, Value, json};
@@ -10,11 +11,12 @@ use crate::exit::{Done, Outcome};
 use crate::human;
 use crate::json::{set_bytes, time};
 
-/// Before an import that begins anyway.
+/// Number of records in the short preview that is printed before an import starts, and with each
+/// proposal.
 const SHOWN_FIRST: usize = 3;
 const KEY_CHARS_MAX: usize = 40;
 
-/// `--preview`: all there is to say. Nothing is sent to anybody.
+/// Prints the full preview for `--preview`. Sends nothing to the cluster.
 pub(super) fn show(app: &mut App<'_>, source: &Source) -> Outcome {
     let findings = &source.findings;
     if app.out.json {
@@ -39,7 +41,7 @@ pub(super) fn show(app: &mut App<'_>, source: &Source) -> Outcome {
     Ok(Done::AsAsked)
 }
 
-/// All that was found, for programs.
+/// Returns the full preview as a JSON object, for `--json`.
 pub(super) fn summary(source: &Source) -> Map<String, Value> {
     let findings = &source.findings;
     let of_whole = |number: u64| json!(findings.is_whole.then_some(number));
@@ -59,7 +61,8 @@ pub(super) fn summary(source: &Source) -> Map<String, Value> {
         .collect()
 }
 
-/// Enough to tell one reading from another.
+/// Returns the lines of a short preview, with enough detail to distinguish one proposal from
+/// another.
 pub(super) fn glimpse(findings: &Findings) -> Vec<String> {
     let first = findings.first.get(..SHOWN_FIRST);
     let mut lines = table(first.unwrap_or(&findings.first));
@@ -67,7 +70,8 @@ pub(super) fn glimpse(findings: &Findings) -> Vec<String> {
     lines
 }
 
-/// A few lines for whoever sits at a terminal, and what everybody should know.
+/// Prints a short preview before an import starts, if progress output is enabled. The warning about
+/// duplicate keys does not depend on that setting.
 pub(super) fn announce(app: &mut App<'_>, source: &Source) {
     let findings = &source.findings;
     if app.out.progress {

@@ -1,4 +1,5 @@
-//! One record, and how exports write it. What is written can be read back, byte for byte.
+//! The `Record` type and its serialization in each export format. An import reads every exported
+//! key and value back byte for byte.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +15,16 @@ use crate::json::{set_bytes, set_fields, time};
 pub(super) struct Record {
     pub(super) key: Bytes,
     pub(super) value: Bytes,
-    /// Where it is a map; `value` is its text then.
+    /// The map's fields, if the record is a map. In that case `value` holds the map as text.
     pub(super) fields: Option<BTreeMap<Bytes, Bytes>>,
-    /// Which of the key's siblings it is, from 1, and how many there are.
+    /// The 1-based index of this record among the key's siblings, and the total number of siblings.
     pub(super) sibling: (u32, u32),
-    /// When it expires, in milliseconds since 1970.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub(super) expires_at_ms: Option<u64>,
 }
 
 impl Record {
-    /// The only version of a key. A key is never empty.
+    /// Creates a record without siblings or an expiry time. Fails if the key is empty.
     pub(super) fn new(key: Bytes, value: Bytes) -> Result<Self, String> {
         if key.is_empty() {
             return Err("the key is empty".to_owned());
@@ -38,7 +39,7 @@ impl Record {
     }
 }
 
-/// What stands in front of the first record of a file.
+/// Returns the bytes that precede the first record of a file.
 pub(super) const fn head(format: Format) -> &'static [u8] {
     match format {
         Format::Jsonl | Format::Tsv => b"",
@@ -47,7 +48,7 @@ pub(super) const fn head(format: Format) -> &'static [u8] {
     }
 }
 
-/// What stands behind the last one.
+/// Returns the bytes that follow the last record of a file.
 pub(super) const fn tail(format: Format) -> &'static [u8] {
     match format {
         Format::Jsonl | Format::Tsv | Format::Csv => b"",
@@ -55,7 +56,10 @@ pub(super) const fn tail(format: Format) -> &'static [u8] {
     }
 }
 
-/// Appends a record with its line break. `is_first`: of the file. An error says which form carries it.
+/// Appends a record and its line break to `into`. `is_first` must be true for the first record of
+/// the file.
+///
+/// Fails if `format` cannot represent the record. The error names a format that can.
 pub(super) fn write(
     format: Format,
     record: &Record,
@@ -98,7 +102,7 @@ fn object(record: &Record) -> Value {
     }
     if let Some(expires_at_ms) = record.expires_at_ms {
         match time(expires_at_ms) {
-            // Past the year 9999 there is no text for it.
+            // Times after the year 9999 have no RFC 3339 representation.
             text if text.is_empty() => {
                 object.insert("expires_at_ms".to_owned(), expires_at_ms.into())
             }
@@ -108,7 +112,8 @@ fn object(record: &Record) -> Value {
     Value::Object(object)
 }
 
-/// A program that reads CSV takes other bytes for letters.
+/// Checks that the key and the value are valid UTF-8, because programs that read CSV would
+/// misinterpret other bytes as characters.
 fn check_text(record: &Record) -> Result<(), String> {
     let is_text = |bytes: &[u8]| std::str::from_utf8(bytes).is_ok();
     if is_text(&record.key) && is_text(&record.value) {
@@ -120,10 +125,12 @@ fn check_text(record: &Record) -> Result<(), String> {
     ))
 }
 
-/// Fields that hold what else would end them stand in quotes, and quotes in them are doubled.
+/// Appends a CSV field. A field that contains a possible delimiter, whitespace or a quote is
+/// enclosed in quotes, and quotes inside it are doubled.
 fn quote(field: &[u8], into: &mut Vec<u8>) {
     let is_plain = |byte: &u8| !b",;\"\t\r\n\x0b\x0c ".contains(byte);
-    // A key `key` must not look like the first line, even where files were joined.
+    // Quote the text `key`, so that the record cannot be mistaken for a header line, even in
+    // concatenated files.
     let is_name = field == b"key" || field.starts_with("\u{feff}".as_bytes());
     let is_null = field == b"\\N";
     if !field.is_empty() && !is_name && !is_null && field.iter().all(is_plain) {

@@ -1,7 +1,9 @@
-//! Where an interrupted transfer goes on: a small file beside the input or output.
+//! Resume files, which store the progress of an import or export in a small file next to the input
+//! or output.
 //!
-//! It is written often and replaced in one step, so that even a killed process leaves a usable one. It says what was transferred
-//! where, so that another job never goes on from it.
+//! A resume file is saved frequently and replaced atomically, so even a killed process leaves a
+//! usable one. It identifies the source and the destination of the transfer, so that a different
+//! transfer never resumes from it.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -15,7 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::Failure;
 
-/// A keyspace, however often its name or its cluster's address is given to another.
+/// Identifies a keyspace by cluster id and keyspace id. Unlike a keyspace name or a cluster
+/// address, these ids are not reused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Place {
     cluster: String,
@@ -40,12 +43,13 @@ impl Place {
     }
 }
 
-/// Progress of an import.
+/// The progress of an import, as stored in its resume file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ImportProgress {
-    /// What is imported, and where to.
+    /// Identifies the input file and the destination keyspace.
     pub(super) input: Input,
-    /// Every record up to this one is stored or cannot be, but for those that are left.
+    /// Every record up to and including this number has been stored or can never be stored, except
+    /// for the records in `left`.
     pub(super) last: u64,
     pub(super) left: BTreeSet<u64>,
     /// Records stored before the interruption.
@@ -53,17 +57,19 @@ pub(super) struct ImportProgress {
 }
 
 impl ImportProgress {
-    /// Whether an earlier import has dealt with a record.
+    /// Returns whether an earlier run has finished with the record that has this number.
     pub(super) fn has_done(&self, number: u64) -> bool {
         number <= self.last && !self.left.contains(&number)
     }
 }
 
-/// Tells whether a file is still the one that was being imported, to the same place.
+/// Identifies an import. It is compared on resume to check that the file, its detected format and
+/// the destination keyspace are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Input {
     pub(super) place: Place,
-    /// How it is read.
+    /// The `Debug` form of the file's `DetectedFormat`. It must stay the same across releases, or
+    /// existing resume files no longer match.
     pub(super) shape: String,
     pub(super) bytes: u64,
     pub(super) modified_ms: u64,
@@ -82,26 +88,28 @@ impl Input {
     }
 }
 
-/// Progress of an export.
+/// The progress of an export, as stored in its resume file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ExportProgress {
     pub(super) place: Place,
-    /// What is exported, as text.
+    /// The `Debug` forms of the export `Format` and of the key range. They must stay the same
+    /// across releases, or existing resume files no longer match.
     pub(super) query: String,
     /// The last key written, in base64.
     pub(super) last_key: String,
-    /// Bytes of the file up to the end of its record.
+    /// The length of the output up to the end of the last record of `last_key`.
     pub(super) bytes: u64,
     pub(super) exported: u64,
 }
 
-/// The file that progress is kept in.
+/// The file that stores the progress of a transfer.
 pub(super) struct ResumeFile {
     path: PathBuf,
 }
 
 impl ResumeFile {
-    /// `wanted`, or a hidden file beside `file`; none for what is no file.
+    /// Returns the resume file at `explicit_path` if given, and otherwise a hidden file next to
+    /// `file`. Returns `None` if `file` is a stream and there is no explicit path.
     pub(super) fn at(wanted: Option<&Path>, file: &Path, suffix: &str) -> Option<Self> {
         let path = match wanted {
             Some(path) => path.to_owned(),
@@ -111,7 +119,7 @@ impl ResumeFile {
         Some(Self { path })
     }
 
-    /// What was kept. A file that cannot be understood counts as none.
+    /// Loads the saved progress. Returns `None` if the file is missing or cannot be parsed.
     pub(super) fn load<T: DeserializeOwned>(&self) -> Option<T> {
         let text = std::fs::read(&self.path).ok()?;
         serde_json::from_slice(&text).ok()
@@ -123,13 +131,13 @@ impl ResumeFile {
         next.push(".next");
         let saved = std::fs::write(&next, text).and_then(|()| std::fs::rename(&next, &self.path));
         saved.map_err(|error| {
-            // On a full disk half of it would stay.
+            // A full disk would otherwise leave a partially written temporary file.
             drop(std::fs::remove_file(&next));
             self.failure(&error)
         })
     }
 
-    /// Nothing is left to go on with.
+    /// Deletes the resume file. Called when there is nothing left to resume.
     pub(super) fn remove(&self) {
         drop(std::fs::remove_file(&self.path));
     }
@@ -142,13 +150,15 @@ impl ResumeFile {
     }
 }
 
-/// Standard input or output, a pipe, a device.
+/// Returns whether `path` is standard input or output, a pipe or a device, as opposed to a regular
+/// file.
 pub(super) fn is_stream(path: &Path) -> bool {
     let metadata = std::fs::metadata(path);
     path == Path::new("-") || metadata.is_ok_and(|metadata| !metadata.is_file())
 }
 
-/// A hidden file in the same folder.
+/// Returns the path of a hidden file in the same directory as `file`, named `.` + its name +
+/// `suffix`.
 pub(super) fn beside(file: &Path, suffix: &str) -> Option<PathBuf> {
     let mut name = OsString::from(".");
     name.push(file.file_name()?);

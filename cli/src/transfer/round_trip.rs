@@ -1,4 +1,5 @@
-//! What an export writes, an import reads as it was, with no option: whatever the records hold.
+//! Tests that an import without options reads back exactly the records that an export wrote,
+//! whatever they contain.
 
 use bytes::Bytes;
 use proptest::collection::{btree_map, vec};
@@ -8,7 +9,7 @@ use super::records::{Record, head, tail, write};
 use super::source::{Doubts, END_OF_EXPORT, Source, Wanted};
 use crate::args::{Form, Format};
 
-/// As `export` does it.
+/// Serializes `records` in the same way as `kv export`.
 fn exported(format: Format, records: &[Record]) -> Vec<u8> {
     let mut file = head(format).to_vec();
     let mut doubts = Doubts::new(false);
@@ -53,7 +54,8 @@ fn expect_same(format: Format, named: Form, records: &[Record]) {
     }
 }
 
-/// Texts that look like something else more often than chance would have it.
+/// Generates strings that are biased towards delimiters, escapes, column names and other text that
+/// could confuse format detection.
 fn text() -> impl Strategy<Value = String> {
     let strange = "[a-c0-9 ,;\"\\\\\t\n\r\u{c}\u{feff}\u{e4}={}\\[\\]<|]{0,6}";
     let words =
@@ -109,7 +111,7 @@ fn siblings_and_any_time_to_live_come_back_from_json() {
         expires_at_ms,
         ..Record::new(Bytes::from_static(b"k"), Bytes::from_static(b"v")).unwrap()
     };
-    // The year 11970 has no text.
+    // The year 11970 has no RFC 3339 representation.
     let later = 315_569_520_000_000;
     let records = [record(1, Some(1_800_000_000_123)), record(2, Some(later))];
     expect_same(Format::Jsonl, Form::Jsonl, &records);

@@ -1,5 +1,7 @@
-//! A record on its way to the store. Where the store had too much to do, or the outcome is unknown, the same operation is tried again: its
-//! op id keeps it from taking effect twice.
+//! Writes one imported record to the cluster, with retries.
+//!
+//! If the cluster is overloaded or the outcome is unknown, the write is retried with the same op
+//! id, so it cannot take effect twice.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -14,21 +16,27 @@ use super::records::Record;
 const TRIES_MAX: u32 = 6;
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// A node that restarts is back by then.
+/// How long an import keeps retrying during an outage. A restarting node is available again within
+/// this time.
 const OUTAGE_MAX: Duration = Duration::from_secs(45);
 
-/// Since when nobody is there for some records. It is one for all: each with a patience of its own would keep an import waiting for hours.
+/// Tracks when the current outage started, that is, since when some writes have been failing with
+/// transient errors.
+///
+/// All records share one timer. With a separate timeout for each record, an import could wait for
+/// hours.
 #[derive(Default)]
 pub(super) struct Outage(Option<Instant>);
 
 impl Outage {
-    /// Whether this is an outage, and still worth waiting for.
+    /// Returns whether `error` indicates an outage that has lasted less than `OUTAGE_MAX`. Starts
+    /// the timer on the first such error.
     pub(super) fn is_outlasted(&mut self, error: &Error, now: Instant) -> bool {
         let is_away = is_trouble(error) || error.is_retryable();
         is_away && now.duration_since(*self.0.get_or_insert(now)) < OUTAGE_MAX
     }
 
-    /// It is over once a record that had failed is stored.
+    /// Records a successful write. The outage ends when a record that had failed before is stored.
     pub(super) const fn stored(&mut self, sending: &Sending) {
         if sending.tries > 1 {
             self.0 = None;
@@ -36,7 +44,7 @@ impl Outage {
     }
 }
 
-/// A record, and all that another try needs.
+/// A record to be written, with the state that is needed to retry the write.
 pub(super) struct Sending {
     pub(super) number: u64,
     pub(super) record: Record,
@@ -46,7 +54,7 @@ pub(super) struct Sending {
     wait: Duration,
 }
 
-/// What became of one try.
+/// The result of one attempt to write a record.
 pub(super) struct Sent {
     pub(super) sending: Sending,
     pub(super) ticket: Ticket,
@@ -105,12 +113,13 @@ impl Sending {
         .boxed()
     }
 
-    /// Whether another try may help.
+    /// Returns whether the write has attempts left and a retry may succeed after `error`.
     pub(super) fn may_go_again(&self, error: &Error) -> bool {
         self.tries < TRIES_MAX && is_trouble(error)
     }
 
-    /// The same operation once more, after a while.
+    /// Prepares a retry with the same op id, delayed by exponential backoff or by the delay that
+    /// `error` specifies, whichever is longer.
     pub(super) fn again(mut self, error: &Error) -> Self {
         self.op_id = error.op_id().or(self.op_id);
         let doubled = 2_u32.saturating_pow(self.tries.saturating_sub(1));
@@ -120,7 +129,8 @@ impl Sending {
     }
 }
 
-/// A record takes the place of what is there, whatever its kind.
+/// Writes a map record. A blind write becomes an overwrite, because an imported record replaces the
+/// existing value whatever its type.
 async fn put_map(
     client: &Client,
     key: Bytes,
@@ -133,13 +143,15 @@ async fn put_map(
     client.change_fields(key, fields, &options).await.map(drop)
 }
 
-/// The store has more to do than it can, or the outcome is unknown.
+/// Returns whether `error` is a congestion signal: the cluster is overloaded, the deadline passed,
+/// or the outcome is unknown.
 pub(super) fn is_trouble(error: &Error) -> bool {
     let reasons = [reason::OVERLOADED, reason::DEADLINE_EXCEEDED];
     error.effect() == Effect::Unknown || reasons.contains(&error.reason())
 }
 
-/// What a record that expires has left, by the clock of this machine.
+/// Returns the time until the record expires, according to the local clock, or `None` if it has no
+/// expiry time.
 pub(super) fn time_left(record: &Record) -> Option<Duration> {
     let at = Duration::from_millis(record.expires_at_ms?);
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);

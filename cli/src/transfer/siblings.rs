@@ -1,4 +1,5 @@
-//! What a record of an import replaces: siblings stand side by side again, in the place of what was there.
+//! Chooses the write intent of each imported record, so that the siblings in a file replace the
+//! key's existing value and become siblings again.
 
 use std::collections::HashSet;
 
@@ -7,14 +8,16 @@ use meridian_client::{Context, Intent};
 
 use super::records::Record;
 
-/// Keys in conflict in the file.
+/// Tracks the keys that have several siblings in the import file.
 #[derive(Debug, Default)]
 pub(super) struct Siblings {
-    /// Only keys that are absent are stored.
+    /// Whether `--if-absent` was given, so that only keys that do not exist yet are written.
     if_absent: bool,
-    /// Keys that were there already.
+    /// With `--if-absent`, the keys that already existed, or whose first sibling has not been
+    /// stored yet. Their other siblings must not be added to the existing value.
     left_alone: HashSet<Bytes>,
-    /// Keys whose first siblings have expired: the next one takes the place of what is there.
+    /// The keys whose leading siblings were skipped because they had expired. The next sibling
+    /// replaces the existing value instead.
     headless: HashSet<Bytes>,
 }
 
@@ -26,7 +29,8 @@ impl Siblings {
         }
     }
 
-    /// `is_again`: an earlier import has begun with its key.
+    /// Returns the intent with which to write `record`. `is_resumed` means that an earlier run has
+    /// already started to import this key.
     pub(super) fn intent(&mut self, record: &Record, is_again: bool) -> Intent {
         let (place, siblings) = record.sibling;
         let is_first = place == 1 || self.headless.remove(&record.key);
@@ -36,7 +40,7 @@ impl Siblings {
             (_, 2..) if is_again => Intent::Context(Context::default()),
             (_, siblings) if self.if_absent => {
                 if siblings > 1 {
-                    // Until it is known to be new.
+                    // Assume that the key exists until this write succeeds.
                     self.left_alone.insert(record.key.clone());
                 }
                 Intent::IfAbsent

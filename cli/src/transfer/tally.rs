@@ -1,4 +1,4 @@
-//! What an import has done, in figures.
+//! The statistics of an import, and the summary that is printed when it ends.
 
 use std::time::Instant;
 
@@ -8,30 +8,32 @@ use crate::exit::Failure;
 use crate::human;
 use crate::out::Out;
 
-/// How the reading ended.
+/// The reason why an import stopped reading its input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum End {
     /// All records were read.
     Complete,
-    /// Somebody asked to stop.
+    /// The user interrupted the import.
     Interrupted,
     /// Too many records failed.
     TooManyFailures,
-    /// Of a stream: something came that is not understood.
+    /// A stream contained a record that does not match the detected format. Holds the error
+    /// message.
     NotUnderstood(String),
 }
 
 #[derive(Debug)]
 pub(super) struct Tally {
-    /// Before an interruption, too.
+    /// The number of records stored, including those stored by earlier runs.
     pub(super) imported: u64,
-    /// By earlier imports.
+    /// The number of records stored by earlier runs.
     pub(super) before: u64,
     pub(super) failed: u64,
-    /// They were there already.
+    /// The number of records skipped because their key already existed (`--if-absent`).
     pub(super) skipped: u64,
     pub(super) expired: u64,
-    /// Passed over, as asked.
+    /// The number of records that the options exclude: those with a null value or marked as
+    /// deleted.
     pub(super) passed: u64,
     begun: Instant,
 }

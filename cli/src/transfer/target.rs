@@ -1,4 +1,5 @@
-//! Where an export goes. A file has its old content until the new one is whole.
+//! The destination of an export. An existing file keeps its old content until the new content is
+//! complete.
 
 use std::fs::{File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Seek as _, SeekFrom, Write as _};
@@ -8,20 +9,23 @@ use std::path::{Path, PathBuf};
 use super::resume::{beside, is_stream};
 use crate::exit::Failure;
 
-/// Names of standard output, which must not be opened anew: that begins at its start again.
+/// The paths that refer to standard output. They must not be reopened, because writing would then
+/// restart at offset 0.
 const OUTPUT: [&str; 4] = ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"];
 
 pub(super) enum Target {
     Output,
     /// A pipe or a device.
     Stream(File),
-    /// Written beside the file, and renamed at the end.
+    /// A partial file next to the destination, which is renamed to the destination when the export
+    /// finishes.
     Beside {
         part: File,
         part_path: PathBuf,
         path: PathBuf,
     },
-    /// Written elsewhere, and copied at the end: nothing may be made in the file's folder.
+    /// A temporary file that is copied to the destination when the export finishes. Used if no file
+    /// can be created in the destination's directory.
     Elsewhere {
         part: File,
         path: PathBuf,
@@ -29,7 +33,8 @@ pub(super) enum Target {
 }
 
 impl Target {
-    /// Opens it, to go on behind so many bytes of what an earlier export has left.
+    /// Opens the destination. Keeps the first `keep_bytes` bytes of the partial file from an
+    /// earlier run, and appends after them.
     pub(super) fn open(path: &Path, keep_bytes: u64) -> Result<Self, Failure> {
         if OUTPUT.iter().any(|name| path == Path::new(name)) {
             return Ok(Self::Output);
@@ -43,7 +48,7 @@ impl Target {
         if is_stream(path) {
             return Ok(Self::Stream(OpenOptions::new().write(true).open(path)?));
         }
-        // A link stays one.
+        // Resolve symlinks, so that the export replaces the link's target and not the link.
         let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
         let part_path = part_of(&path).ok_or(io::ErrorKind::IsADirectory)?;
         let mut options = OpenOptions::new();
@@ -51,7 +56,8 @@ impl Target {
         let part = match options.open(&part_path) {
             Ok(part) => part,
             Err(_) if path.exists() => {
-                // Whether it may be written at all is better known before.
+                // Check now that the destination is writable, so that the export does not fail at
+                // the end.
                 OpenOptions::new().write(true).open(&path)?;
                 let part = tempfile::tempfile()?;
                 return Ok(Self::Elsewhere { part, path });
@@ -76,7 +82,7 @@ impl Target {
         })
     }
 
-    /// Appends bytes; nothing for standard output, which is not ours.
+    /// Appends `bytes`. Does nothing for standard output, which the caller writes to itself.
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
             Self::Output => Ok(()),
@@ -86,7 +92,8 @@ impl Target {
         }
     }
 
-    /// What was written is on the disk, where it can be gone on with.
+    /// Syncs the partial file to disk. Returns `false` if this kind of destination does not support
+    /// resuming.
     pub(super) fn keep(&self) -> io::Result<bool> {
         let Self::Beside { part, .. } = self else {
             return Ok(false);
@@ -95,7 +102,7 @@ impl Target {
         Ok(true)
     }
 
-    /// The new content takes the place of the old one.
+    /// Replaces the destination's old content with the exported data.
     pub(super) fn finish(self) -> io::Result<()> {
         match self {
             Self::Output | Self::Stream(_) => Ok(()),
@@ -105,7 +112,8 @@ impl Target {
                 path,
             } => {
                 if let Ok(replaced) = path.metadata() {
-                    // Another owner's file stays theirs where we may say so.
+                    // Preserve the owner and group of the replaced file, if this process is
+                    // permitted to.
                     drop(fchown(&part, Some(replaced.uid()), Some(replaced.gid())));
                     part.set_permissions(Permissions::from_mode(replaced.mode() & 0o7777))?;
                 }
@@ -121,7 +129,7 @@ impl Target {
         }
     }
 
-    /// Nothing is left of it.
+    /// Abandons the export and deletes its partial file.
     pub(super) fn give_up(self) {
         if let Self::Beside { part_path, .. } = self {
             drop(std::fs::remove_file(part_path));
@@ -129,7 +137,8 @@ impl Target {
     }
 }
 
-/// What an export that was interrupted has left.
+/// Returns the path of the partial file that an export to `path` writes, and leaves behind if it is
+/// interrupted.
 pub(super) fn part_of(path: &Path) -> Option<PathBuf> {
     beside(path, ".kv-part")
 }

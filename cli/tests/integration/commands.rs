@@ -1,4 +1,5 @@
-//! The program itself, run against a node in memory: output, exit codes, import and export.
+//! Tests of the `kv` binary against a mock node: output, exit codes, transactions, import and
+//! export.
 
 use std::process::Output;
 
@@ -24,7 +25,7 @@ impl Bench {
         self.node.kv(self.folder.path(), arguments).await
     }
 
-    /// Runs `kv` and expects this exit code; returns what it printed.
+    /// Runs `kv`, asserts that it exits with `code`, and returns its standard output.
     async fn expect(&self, code: i32, arguments: &[&str]) -> String {
         let output = self.kv(arguments).await;
         let messages = String::from_utf8_lossy(&output.stderr);
@@ -50,7 +51,7 @@ impl Bench {
         Some(String::from_utf8(last.value.to_vec()).unwrap())
     }
 
-    /// A key with two siblings.
+    /// Writes two siblings to `key`.
     async fn conflict(&self, key: &str) {
         self.expect(0, &["put", key, "1"]).await;
         self.expect(0, &["put", key, "2", "--context", ""]).await;
@@ -154,7 +155,7 @@ async fn what_is_exported_can_be_imported_again_in_both_forms() {
 }
 
 impl Bench {
-    /// What the only version of a key has left.
+    /// Returns the remaining TTL of the only version of `key`.
     fn left_ms(&self, key: &str) -> u64 {
         let kept = self.node.kept.lock().unwrap();
         let siblings = kept.keys.get(key.as_bytes()).unwrap();
@@ -368,7 +369,7 @@ async fn the_last_of_many_records_of_one_key_wins() {
     assert_eq!(bench.value("k").unwrap(), "200");
 }
 
-/// What was printed, line by line, as JSON.
+/// Parses each line of standard output as JSON.
 fn objects(output: &Output) -> Vec<Value> {
     let text = String::from_utf8(output.stdout.clone()).unwrap();
     let lines = text.lines();
@@ -378,7 +379,7 @@ fn objects(output: &Output) -> Vec<Value> {
 }
 
 impl Bench {
-    /// Runs `kv txn` with this text on standard input and expects this exit code.
+    /// Runs `kv txn` with `text` on standard input, and asserts that it exits with `code`.
     async fn txn(&self, code: i32, flags: &[&str], text: &str) -> Output {
         let arguments = [&["txn"], flags].concat();
         let folder = self.folder.path();

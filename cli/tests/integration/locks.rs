@@ -1,4 +1,4 @@
-//! `kv lock` and `kv lease`, run against a node in memory.
+//! Tests of `kv lock` and `kv lease` against a mock node.
 
 use std::process::Output;
 

@@ -1,4 +1,5 @@
-//! A broken key in any file that `kv` reads: no byte of it is printed.
+//! Tests that `kv` prints no part of a malformed private key, whichever of its input files contains
+//! the key.
 
 use std::path::Path;
 use std::process::Output;
@@ -10,7 +11,8 @@ use meridian_tls::{Identity, Role};
 use crate::broken::{expect_unsaid, kinds};
 use crate::support::Node;
 
-/// A file of `folder` that is replaced by the broken key, and the command that reads it.
+/// Pairs of a file in the test directory, which is replaced by the malformed key, and a command
+/// that reads that file.
 const READERS: [(&str, &[&str]); 9] = [
     ("alice.key", &["--cert", "alice.crt", "status"]),
     ("alice.crt", &["--cert", "alice.crt", "status", "--json"]),
@@ -23,7 +25,7 @@ const READERS: [(&str, &[&str]); 9] = [
     ("session", &["--session", "session", "get", "k"]),
 ];
 
-/// A CA, the certificate of alice, and her key.
+/// Creates a CA, and a certificate and key for the user `alice`, in `dir`. Returns the user's key.
 fn prepare(folder: &Path) -> String {
     let ends = SystemTime::now() + Duration::from_hours(1);
     let authority = Authority::create(folder, "demo", ends).unwrap();
@@ -47,7 +49,8 @@ async fn no_command_prints_what_stands_in_a_key() {
     let node = Node::start().await;
     let good = tempfile::tempdir().unwrap();
     for broken in kinds(&prepare(good.path())) {
-        // An empty file is a good profile and a good session, and bytes that are no text are refused as a whole.
+        // An empty file is a valid profile file and a valid session file, so those cases are
+        // skipped. Non-UTF-8 files are rejected entirely.
         let is_nothing = broken.told == "empty";
         for (file, arguments) in READERS {
             if is_nothing && ["meridian/kv.toml", "session"].contains(&file) {

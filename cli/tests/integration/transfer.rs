@@ -1,4 +1,5 @@
-//! `kv import` and `kv export`, run against a node in memory: a file is stored as it was meant, or not at all.
+//! Tests of `kv import` and `kv export` against a mock node. A file must be imported as intended,
+//! or not at all.
 
 use std::io::Write as _;
 use std::process::Output;
@@ -31,14 +32,15 @@ impl Bench {
         std::fs::read(self.folder.path().join(name)).unwrap()
     }
 
-    /// Runs `kv`, and expects this exit code.
+    /// Runs `kv` with the space-separated arguments in `line`, and asserts that it exits with
+    /// `code`.
     async fn kv(&self, code: i32, line: &str) -> Output {
         let words: Vec<_> = line.split(' ').collect();
         let output = self.node.kv(self.folder.path(), &words).await;
         Self::expect(code, line, output)
     }
 
-    /// The same, with this standard input.
+    /// Runs `kv` with `input` on standard input, and asserts that it exits with `code`.
     async fn kv_reading(&self, code: i32, line: &str, input: &str) -> Output {
         let words: Vec<_> = line.split(' ').collect();
         let folder = self.folder.path();
@@ -52,7 +54,7 @@ impl Bench {
         output
     }
 
-    /// All that is stored, as `key=value`.
+    /// Returns all stored keys and values, formatted as `key=value`.
     fn stored(&self) -> Vec<String> {
         let kept = self.node.kept.lock().unwrap();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -195,7 +197,8 @@ async fn the_command_of_a_proposal_stores_what_it_has_shown() {
     for proposal in proposals {
         let command = proposal["command"].as_str().unwrap();
         assert!(command.contains("--if-absent"), "{command}");
-        // The bench names its node itself.
+        // Use only the arguments after `import`, because the fixture adds the node's endpoint
+        // itself.
         let (_, line) = command.split_once(" import ").unwrap();
         bench.kv(0, &format!("import {line}")).await;
         let text = |record: &Value, name: &str| record[name].as_str().unwrap().to_owned();

@@ -14,10 +14,12 @@ use crate::options::millis;
 use crate::retry::{attempt_time, backoff};
 use crate::unary::{self, Attempt, Whom};
 
-/// A poll waits for at most `max_age / WAIT_DIVISOR`, which leaves the rest of `max_age` for the round trip.
+/// A poll waits for at most `max_age / WAIT_DIVISOR`, which leaves the rest of `max_age` for the
+/// round trip.
 const WAIT_DIVISOR: u32 = 3;
 const WAIT_MIN: Duration = Duration::from_millis(5);
-/// Maximum wait of one poll. An unresponsive node is abandoned after the wait plus the timeout of one attempt.
+/// Maximum wait of one poll. An unresponsive node is abandoned after the wait plus the timeout of
+/// one attempt.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The result of the last poll, or `None` until the first poll has finished.

@@ -1,12 +1,15 @@
 //! A client-side read cache that is invalidated by the nodes of the client's zone.
 //!
-//! Invariant: a cache hit reflects every write that the zone acknowledged at least `max_age` before the lookup, and every write
-//! that was acknowledged to this client. This depends on the local monotonic clock, not on any wall clock.
+//! Invariant: a cache hit reflects every write that the zone acknowledged at least `max_age` before
+//! the lookup, and every write that was acknowledged to this client. This depends on the local
+//! monotonic clock, not on any wall clock.
 //!
-//! Hits for different keys do not form a consistent snapshot, and are never fresher than a linearizable read in the zone.
+//! Hits for different keys do not form a consistent snapshot, and are never fresher than a
+//! linearizable read in the zone.
 //!
-//! `held` stores the entries, `follow` polls for invalidations, and `own` evicts the keys that this client writes. The protocol
-//! is described in `docs/internals/parallel-reads-and-caches.md`.
+//! `store` holds the entries, `invalidation` polls for changed keys, and `registry` evicts the keys
+//! that this client writes. The protocol is described in
+//! `docs/internals/parallel-reads-and-caches.md`.
 
 mod follow;
 mod held;
@@ -37,9 +40,11 @@ pub use held::CacheStats;
 /// The capacity, staleness bound and key prefix of a [`Cache`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CacheOptions {
-    /// The memory limit for keys and values, in bytes. The least recently used entries are evicted first.
+    /// The memory limit for keys and values, in bytes. The least recently used entries are evicted
+    /// first.
     pub bytes: usize,
-    /// The staleness bound: a write that the client's zone has acknowledged is visible after at most this time.
+    /// The staleness bound: a write that the client's zone has acknowledged is visible after at
+    /// most this time.
     ///
     /// A write is usually visible within milliseconds.
     pub max_age: Duration,
@@ -49,8 +54,8 @@ pub struct CacheOptions {
 
 /// A client-side read cache with bounded staleness, created by [`Keyspace::cached`].
 ///
-/// A background task evicts keys when they change in the client's zone. Clones share the cache, and the task stops when the last
-/// clone is dropped.
+/// A background task evicts keys when they change in the client's zone. Clones share the cache, and
+/// the task stops when the last clone is dropped.
 ///
 /// ```no_run
 /// # async fn example(shop: meridian_client::Keyspace) -> Result<(), meridian_client::Error> {
@@ -68,10 +73,11 @@ pub struct Cache {
 }
 
 impl Keyspace {
-    /// Creates a read cache of `bytes` bytes whose results are at most `max_age` behind the client's zone.
+    /// Creates a read cache of `bytes` bytes whose results are at most `max_age` behind the
+    /// client's zone.
     ///
-    /// Fails if caching cannot work: for example, if this handle uses a session or the read level `Session`, `Bounded` or
-    /// `Zones`, or if the user lacks read permission.
+    /// Fails if caching cannot work: for example, if this handle uses a session or the read level
+    /// `Session`, `Bounded` or `Zones`, or if the user lacks read permission.
     pub async fn cached(&self, bytes: usize, max_age: Duration) -> Result<Cache, Error> {
         let prefix = Bytes::new();
         let cache = Cache::begin(
@@ -109,7 +115,8 @@ impl Cache {
         })
     }
 
-    /// Waits until the first invalidation request has finished, and returns its error if that is permanent.
+    /// Waits until the first invalidation request has finished, and returns its error if that is
+    /// permanent.
     ///
     /// A temporary outage is not an error. While it lasts, reads bypass the cache.
     pub async fn begun(&self) -> Result<(), Error> {
@@ -119,7 +126,8 @@ impl Cache {
             .map_or(Ok(()), Err)
     }
 
-    /// Returns the error of the last invalidation request, or `None` if that request succeeded or none has finished yet.
+    /// Returns the error of the last invalidation request, or `None` if that request succeeded or
+    /// none has finished yet.
     pub fn failure(&self) -> Option<Error> {
         self.told.borrow().clone()?.err()
     }
@@ -147,7 +155,8 @@ impl Cache {
 
     /// Reads a key from the cluster and caches it.
     ///
-    /// The read is linearizable, because a stale read could miss a write whose invalidation has already been processed.
+    /// The read is linearizable, because a stale read could miss a write whose invalidation has
+    /// already been processed.
     async fn read(&self, key: Bytes) -> Result<Entry, Error> {
         let is_kept = key.starts_with(&self.memory.prefix);
         let ticket = self
@@ -163,7 +172,8 @@ impl Cache {
             return Err(wrong_kind());
         };
         get.served_by.get_or_insert_with(|| via.as_ref().clone());
-        // Another zone may lack what this one has told already.
+        // Cache only responses from the client's zone. Another zone may be missing a write whose
+        // invalidation this zone has already sent.
         if let Some(ticket) = ticket.filter(|_| via.zone == self.client.zone()) {
             let (entry, bytes) = held::apart(key.clone(), &get)?;
             self.memory.held().keep(ticket, entry, bytes);

@@ -12,8 +12,8 @@ use crate::ids::OpId;
 pub struct LeaseOptions {
     /// The time after which the lease expires unless it is renewed. The default is 10 seconds.
     pub ttl: Duration,
-    /// The maximum time to wait while another client holds the lease. With zero, the default, the call fails with `LEASE_HELD`
-    /// immediately.
+    /// The maximum time to wait while another client holds the lease. With zero, the default, the
+    /// call fails with `LEASE_HELD` immediately.
     pub wait: Duration,
     /// The op id of an earlier acquisition to retry. If `None`, the client generates one.
     pub op_id: Option<OpId>,
@@ -29,7 +29,8 @@ impl Default for LeaseOptions {
     }
 }
 
-/// Identifies one acquisition of a lease. Keys written with it are deleted when that acquisition ends.
+/// Identifies one acquisition of a lease. Keys written with it are deleted when that acquisition
+/// ends.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseRef {
     /// The name of the lease.
@@ -47,7 +48,8 @@ impl LeaseRef {
     }
 }
 
-/// The current state of a held lease, returned by [`Client::lease_show`](crate::Client::lease_show).
+/// The current state of a held lease, returned by
+/// [`Client::lease_show`](crate::Client::lease_show).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseShown {
     /// The name of the lease and the fencing token of its holder.
@@ -70,8 +72,8 @@ pub struct LeaseHeld {
 }
 
 impl LeaseHeld {
-    /// Returns the time from which the holder must treat the lease as lost unless it has renewed it: 90% of the TTL after
-    /// `asked_at`.
+    /// Returns the time from which the holder must treat the lease as lost unless it has renewed
+    /// it: 90% of the TTL after `asked_at`.
     pub fn good_until(&self) -> Instant {
         self.asked_at + self.ttl.mul_f64(0.9)
     }

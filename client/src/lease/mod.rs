@@ -1,14 +1,15 @@
 //! Leases: named locks with a TTL and an increasing fencing token.
 //!
-//! [`Client::lease`](crate::Client::lease) acquires a lease, waiting if requested. The returned [`Lease`] renews itself in the
-//! background until it is ended, dropped or lost.
+//! [`Client::lease`](crate::Client::lease) acquires a lease, waiting if requested. The returned
+//! [`Lease`] renews itself in the background until it is ended, dropped or lost.
 //!
-//! A lease alone does not protect a resource: a holder can be paused for longer than the TTL and then continue. The resource must
-//! check the fencing token and reject older tokens.
+//! A lease alone does not protect a resource: a holder can be paused for longer than the TTL and
+//! then continue. The resource must check the fencing token and reject older tokens.
 //!
 //! Invariants:
-//! * The client treats a lease as lost 90% of the TTL after it *sent* the last successful renewal, by its own monotonic clock.
-//!   This is before the cluster grants the lease to another client, provided that clock rates differ by at most 10%.
+//! * The client treats a lease as lost 90% of the TTL after it *sent* the last successful renewal,
+//!   by its own monotonic clock. This is before the cluster grants the lease to another client,
+//!   provided that clock rates differ by at most 10%.
 //! * A lost lease never becomes valid again.
 
 mod held;
@@ -33,19 +34,22 @@ use crate::routes::{Reach, RouteNode};
 
 pub use held::{LeaseHeld, LeaseOptions, LeaseRef, LeaseShown};
 
-/// Timeout of one attempt to acquire a lease. A waiting request is then sent again, in case its node has lost it.
+/// Timeout of one attempt to acquire a lease. A request that is still waiting for the lease is then
+/// sent again, in case its node has lost the request.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
 type Node = KvClient<crate::login::Channel>;
 
 /// A distributed lock with a TTL and a fencing token, renewed in the background.
 ///
-/// [`Lease::end`] releases the lease immediately. Dropping it only stops the renewal, so it expires after its TTL.
+/// [`Lease::end`] releases the lease immediately. Dropping it only stops the renewal, so it expires
+/// after its TTL.
 ///
-/// A process that was paused may have lost its lease without noticing. The protected resource must therefore reject a
-/// [token](Lease::token) that is lower than the highest it has seen.
+/// A process that was paused may have lost its lease without noticing. The protected resource must
+/// therefore reject a [token](Lease::token) that is lower than the highest it has seen.
 ///
-/// In an `async` keyspace, a lease excludes only clients of the same zone. Use a `sync` keyspace for a lock across zones.
+/// In an `async` keyspace, a lease excludes only clients of the same zone. Use a `sync` keyspace
+/// for a lock across zones.
 pub struct Lease {
     client: Client,
     named: LeaseRef,
@@ -72,7 +76,8 @@ impl Lease {
         self.named.token
     }
 
-    /// Returns the lease's name and token, for attaching keys through [`WriteOptions::lease`](crate::WriteOptions::lease).
+    /// Returns the lease's name and token, for attaching keys through
+    /// [`WriteOptions::lease`](crate::WriteOptions::lease).
     pub fn named(&self) -> LeaseRef {
         self.named.clone()
     }
@@ -102,7 +107,8 @@ impl Lease {
         }
     }
 
-    /// Releases the lease, which deletes the keys attached to it. Releasing a lease that is already lost is not an error.
+    /// Releases the lease, which deletes the keys attached to it. Releasing a lease that is already
+    /// lost is not an error.
     pub async fn end(self) -> Result<(), Error> {
         self.renewing.abort();
         match self.client.lease_end(&self.named).await {
@@ -137,7 +143,8 @@ async fn keep(client: Client, mut held: LeaseHeld, good: watch::Sender<Option<In
             .lease_renew_once(&held.lease, attempt, failures)
             .await
         {
-            // An answer that came too late does not bring a lease back.
+            // A renewal whose response arrives after the lease's validity has ended does not make
+            // the lease valid again.
             Ok(renewed) if Instant::now() < until => {
                 failures = 0;
                 held = renewed;
@@ -154,7 +161,8 @@ async fn keep(client: Client, mut held: LeaseHeld, good: watch::Sender<Option<In
 impl Client {
     /// Acquires a lease and renews it in the background until it is ended, dropped or lost.
     ///
-    /// If another client holds the lease, the call waits for up to `options.wait` and then fails with `LEASE_HELD`.
+    /// If another client holds the lease, the call waits for up to `options.wait` and then fails
+    /// with `LEASE_HELD`.
     pub fn lease<N: Into<Bytes>>(
         &self,
         name: N,
@@ -164,16 +172,18 @@ impl Client {
         async move { Ok(Lease::begin(self.clone(), acquired.await?)) }
     }
 
-    /// Acquires a lease without renewing it. The caller must call [`Client::lease_renew`] before it expires.
+    /// Acquires a lease without renewing it. The caller must call [`Client::lease_renew`] before it
+    /// expires.
     ///
-    /// If another client holds the lease, the call waits for up to `options.wait` and then fails with `LEASE_HELD`.
+    /// If another client holds the lease, the call waits for up to `options.wait` and then fails
+    /// with `LEASE_HELD`.
     pub fn lease_acquire<N: Into<Bytes>>(
         &self,
         name: N,
         options: &LeaseOptions,
     ) -> impl Future<Output = Result<LeaseHeld, Error>> + Send + use<'_, N> {
         let (name, options) = (name.into(), options.clone());
-        // Its many attempts would make every future large that takes a lease.
+        // Box the large retry loop, so that it does not enlarge every future that acquires a lease.
         async move { Box::pin(self.acquire(name, &options)).await }
     }
 
@@ -203,7 +213,8 @@ impl Client {
             attempts += 1;
             let held = error.reason() == reason::LEASE_HELD;
             if held {
-                // Another client holds the lease, so no earlier attempt of this one does.
+                // Another client holds the lease, so no earlier attempt of this call can be holding
+                // it.
                 failures = Failures::default();
             }
             failures.record(&error);
@@ -232,12 +243,15 @@ impl Client {
         let name = asked.name.clone();
         let call = |mut node: Node, request| async move { node.lease_acquire(request).await };
         let (held, answered_at) = self.call(&name, asked, patience, attempts, call).await?;
-        // Whoever waited does not know when the lease was granted, only that it was after it was asked for: renewed at
-        // once, its time is counted from now.
+        // A client that waited for the lease does not know when it was granted, only that this was
+        // after the request was sent. After a long wait, renew immediately so that the TTL is
+        // measured from now.
         let held = from_wire(held, asked_at)?;
         if waits && answered_at.saturating_duration_since(asked_at) > held.ttl / 10 {
             let renewed = self.lease_renew_once(&held.lease, patience, attempts).await;
-            // Asked again, the same acquisition is answered at once, and anew if its time was over meanwhile.
+            // Report a failed renewal as retryable. A retry with the same op id returns this
+            // acquisition immediately, or acquires the lease again if it has expired in the
+            // meantime.
             return renewed.map_err(|error| Error::unanswered(error.message()));
         }
         Ok(held)
@@ -296,7 +310,8 @@ impl Client {
                 .await
             {
                 Ok(_ended) => return Ok(()),
-                // An earlier attempt has ended it, or somebody else did: it stands no longer.
+                // The lease is no longer held, either because an earlier attempt released it or
+                // because something else ended it.
                 Err(error) if failures.is_unknown() && error.reason() == reason::LEASE_LOST => {
                     return Ok(());
                 }
@@ -311,7 +326,8 @@ impl Client {
         Ok(())
     }
 
-    /// Returns the fencing token, TTL and acquisition time of a lease, or `None` if no client holds it.
+    /// Returns the fencing token, TTL and acquisition time of a lease, or `None` if no client holds
+    /// it.
     pub async fn lease_show(&self, name: impl Into<Bytes>) -> Result<Option<LeaseShown>, Error> {
         let name = name.into();
         let deadline = Instant::now() + self.inner().timeout;
@@ -335,9 +351,11 @@ impl Client {
         Ok(None)
     }
 
-    /// Sends one request to a node of the client's zone, and returns the response and its arrival time.
+    /// Sends one request to a node of the client's zone, and returns the response and its arrival
+    /// time.
     ///
-    /// The first attempt goes to the presumed leader, and later attempts go to the other nodes round-robin.
+    /// The first attempt goes to the presumed leader, and later attempts go to the other nodes
+    /// round-robin.
     async fn call<Q, A, F>(
         &self,
         name: &Bytes,

@@ -1,11 +1,14 @@
 //! The link to one node, which multiplexes operations over a gRPC stream.
 //!
-//! A [`Link`] opens the `Operate` stream on first use, sends operations on it, and matches responses to callers. If the stream
-//! breaks, the operations in flight fail and the next call opens a new stream. Retries and failover are in `execute`.
+//! A [`Link`] opens the `Operate` stream on first use, sends operations on it, and matches
+//! responses to callers. If the stream breaks, the operations in flight fail and the next call
+//! opens a new stream. Retries and failover are in `retry_loop`.
 //!
 //! Invariants:
-//! * At most `session::SLOTS_MAX` operations are queued or in flight. Large values count as several operations.
-//! * The link reports an error without effect only for an operation that was never written to the stream.
+//! * At most `stream::SLOTS_MAX` operations are queued or in flight. Large values count as several
+//!   operations.
+//! * The link reports an error without effect only for an operation that was never written to the
+//!   stream.
 
 mod session;
 
@@ -29,9 +32,10 @@ use session::Session;
 pub(crate) use session::size_of;
 
 const OPEN_TIME_MAX: Duration = Duration::from_secs(3);
-/// How long other nodes are preferred after this node has failed.
+/// How long a node is suspect after a failure. Other nodes are preferred during this time.
 const SHUN_TIME: Duration = Duration::from_millis(500);
-/// How long the error of a failed attempt to open the stream is returned to other callers without a new attempt.
+/// How long a failure to open the stream is cached. During this time, other callers receive the
+/// same error without a new attempt.
 const FAILURE_SHARED: Duration = Duration::from_millis(100);
 
 /// Creates a request whose metadata declares the largest response that the client accepts.
@@ -64,7 +68,8 @@ pub(crate) struct Link {
     session: RwLock<Option<Arc<Session>>>,
     opening: tokio::sync::Mutex<Option<LastFailure>>,
     born: Instant,
-    /// The time until which other nodes are preferred, in milliseconds since `born`.
+    /// The time until which the node is suspect and other nodes are preferred, in milliseconds
+    /// since `created_at`.
     shunned_until_ms: AtomicU64,
 }
 
@@ -73,7 +78,8 @@ impl Link {
         Ok(Self::over(wire.dialer(place)?, place, wire))
     }
 
-    /// Returns a link to `place` that shares this link's connection. Both must have the same address.
+    /// Returns a link to `address` that shares this link's connection. Both links must have the
+    /// same host and port.
     pub(crate) fn renamed(&self, place: &Place) -> Self {
         Self::over(Arc::clone(&self.dialer), place, &self.wire)
     }
@@ -195,7 +201,8 @@ impl Link {
     }
 }
 
-/// Converts the status of a failed unary call to `addr`. A failure to connect becomes `UNREACHABLE`, unlike a broken connection.
+/// Converts the status of a failed unary call to `addr` into an `Error`. A failure to connect
+/// becomes `UNREACHABLE`; a connection that broke later does not.
 pub(crate) fn explain(addr: &str, status: &tonic::Status) -> Error {
     let cause = describe(status);
     let was_never_made = causes(status).any(<dyn std::error::Error>::is::<tonic::ConnectError>);
@@ -217,7 +224,8 @@ fn causes(status: &tonic::Status) -> impl Iterator<Item = &(dyn std::error::Erro
     std::iter::successors(first, |cause| cause.source())
 }
 
-/// Returns the message of the innermost cause, which is the most specific: "connection refused" instead of "transport error".
+/// Returns the message of the innermost cause, which is the most specific: "connection refused"
+/// instead of "transport error".
 pub(crate) fn describe(status: &tonic::Status) -> String {
     let mut cause: &dyn std::error::Error = status;
     let mut depth = 0;

@@ -1,7 +1,8 @@
-//! One open `Operate` stream: its send queue, its operations in flight, and the task that reads responses.
+//! One open `Operate` stream: its send queue, its operations in flight, and the task that reads
+//! responses.
 //!
-//! Operations that are queued when the transport polls for the next message are sent as one batch, which amortizes the cost per
-//! message under load.
+//! Operations that are queued when the transport polls for the next message are sent as one batch,
+//! which amortizes the cost per message under load.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -25,14 +26,17 @@ use crate::MESSAGE_SIZE_BYTES_MAX;
 use crate::error::Error;
 use crate::login::Channel;
 
-/// Maximum number of queued or in-flight operations on one stream. Each 16 KiB of payload counts as one more operation.
+/// Maximum number of queued or in-flight operations on one stream. Each 16 KiB of payload counts as
+/// one more operation.
 const SLOTS_MAX: u32 = 8_192;
 const SLOT_BYTES: usize = 16 << 10;
 /// Maximum number of operations in one message.
 const BATCH_OPERATIONS_MAX: usize = 128;
-/// No more operations are added to a message that has reached this size. The first operation is always included.
+/// No more operations are added to a message that has reached this size. The first operation is
+/// always included.
 const BATCH_BYTES: usize = 256 << 10;
-/// If fewer operations than this are queued, the sender yields once so that more can join the batch.
+/// If fewer operations than this are queued, the sender yields once so that more can join the
+/// batch.
 const BATCH_WORTH_SENDING: usize = 16;
 
 type Answer = Result<wire::outcome::Outcome, Error>;
@@ -59,7 +63,7 @@ struct Shared {
     closed: AtomicBool,
     in_flight: Mutex<InFlight>,
     born: Instant,
-    /// The offset to add to the milliseconds since `born` to get the zone's time.
+    /// The offset to add to the milliseconds since `created_at` to get the zone's time.
     stamp_offset_ms: AtomicU64,
 }
 
@@ -193,7 +197,8 @@ impl Session {
                 "the gRPC stream to the node is closed; the request was not sent",
             )),
             Err(_elapsed) => {
-                // Whatever fills the stream is not answered: leave it for another one.
+                // The node is not responding to the operations that occupy the slots. Close the
+                // stream, so that later calls open a new one.
                 self.shared
                     .close("the client closed the gRPC stream because the node stopped responding");
                 Err(Error::unreachable(
@@ -274,7 +279,7 @@ pub(crate) fn size_of(operation: &Operation) -> usize {
 /// The stream of request messages that the transport polls.
 struct Outbound {
     greeted: bool,
-    /// True if the sender has already yielded once for the current batch.
+    /// Whether the sender has already yielded once for the current batch.
     lingered: bool,
     queued: mpsc::UnboundedReceiver<Queued>,
     /// An operation that was already dequeued and starts the next message.
@@ -330,7 +335,8 @@ impl Outbound {
         }
         let operations = self.register(batch);
         if self.shared.closed.load(Ordering::Acquire) {
-            // The reader stopped before these were in flight, so it could not tell their callers.
+            // The reader task stopped before these operations were registered as in flight, so it
+            // could not fail them. Fail them here.
             self.shared
                 .close("the gRPC stream to the node closed before the response arrived");
         }
@@ -340,7 +346,8 @@ impl Outbound {
         }
     }
 
-    /// Assigns ids to the operations and records them as in flight. Operations whose callers have stopped waiting are dropped.
+    /// Assigns ids to the operations and records them as in flight. Operations whose callers have
+    /// stopped waiting are dropped.
     fn register(&self, batch: Vec<Queued>) -> Vec<wire::Operation> {
         let mut in_flight = self.shared.in_flight();
         let mut operations = Vec::with_capacity(batch.len());
@@ -359,7 +366,8 @@ impl Outbound {
 }
 
 impl Drop for Outbound {
-    /// Fails the queued operations without effect. The transport has dropped the stream, so they will never be sent.
+    /// Fails the queued operations without effect. The transport has dropped the stream, so they
+    /// will never be sent.
     fn drop(&mut self) {
         self.shared.closed.store(true, Ordering::Release);
         self.queued.close();

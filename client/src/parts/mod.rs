@@ -1,12 +1,13 @@
-//! Parallel reads: a keyspace is divided into parts that different threads, processes or machines read concurrently.
+//! Parallel reads: a keyspace is divided into parts that different threads, processes or machines
+//! read concurrently.
 //!
-//! Invariants: every key of the range is in exactly one part. A page either belongs to the snapshot taken when the parts were
-//! created, or is marked as not belonging to it.
+//! Invariants: every key of the range is in exactly one part. A page either belongs to the snapshot
+//! taken when the parts were created, or is marked as not belonging to it.
 //!
 //! Unlike a scan, a parallel read has no order across parts and returns no causal contexts.
 //!
-//! `part` defines the serializable descriptor, `rows` reads one part, and `split` divides shards. The protocol is described in
-//! `docs/internals/parallel-reads-and-caches.md`.
+//! `part` defines the serializable descriptor, `rows` reads one part, and `split` divides shards.
+//! The protocol is described in `docs/internals/parallel-reads-and-caches.md`.
 
 mod part;
 mod rows;
@@ -35,7 +36,8 @@ pub struct PartsQuery {
     pub range: KeyRange,
     /// The maximum number of parts per shard, up to 1024. 0 is treated as 1.
     ///
-    /// With more than one part per shard, the client first reads the keys of one shard to choose the split points.
+    /// With more than one part per shard, the client first reads the keys of one shard to choose
+    /// the split points.
     pub per_shard: u32,
     /// Whether all parts must be read from the same snapshot.
     pub moment: Moment,
@@ -43,7 +45,8 @@ pub struct PartsQuery {
 
 /// The parts of a parallel read, returned by [`Keyspace::parts`].
 ///
-/// Their snapshot is kept while this value exists or any part is being read, and for 20 seconds afterwards.
+/// Their snapshot is kept while this value exists or any part is being read, and for 20 seconds
+/// afterwards.
 pub struct Parts {
     client: Client,
     moment: wire::Moment,
@@ -54,7 +57,8 @@ pub struct Parts {
 impl Keyspace {
     /// Divides the keyspace into parts that can be read in parallel with [`Client::read_part`].
     ///
-    /// By default, all parts belong to one consistent snapshot. Each part is read from a node of the client's zone.
+    /// By default, all parts belong to one consistent snapshot. Each part is read from a node of
+    /// the client's zone.
     pub async fn parts(&self, query: &PartsQuery) -> Result<Parts, Error> {
         if query.per_shard > PER_SHARD_MAX {
             let message = format!(
@@ -104,12 +108,14 @@ impl Parts {
         &self.all
     }
 
-    /// Returns the time of the snapshot in milliseconds since the Unix epoch, or `None` if the parts have no snapshot.
+    /// Returns the time of the snapshot in milliseconds since the Unix epoch, or `None` if the
+    /// parts have no snapshot.
     pub fn time_ms(&self) -> Option<u64> {
         Some(self.moment.time_ms).filter(|time_ms| *time_ms > 0)
     }
 
-    /// Releases the snapshot, so that nodes can discard the data that has been overwritten since it was taken.
+    /// Releases the snapshot, so that nodes can discard the data that has been overwritten since it
+    /// was taken.
     pub async fn close(self) -> Result<(), Error> {
         let view = self.moment.view;
         if view.is_empty() {

@@ -14,15 +14,18 @@ pub enum Moment {
     Required,
     /// Reads from one snapshot while it is available, then continues as with `Any`.
     ///
-    /// [`RowPage::is_of_moment`](crate::RowPage::is_of_moment) is false for the pages that were read without the snapshot.
+    /// [`RowPage::is_of_moment`](crate::RowPage::is_of_moment) is false for the pages that were
+    /// read without the snapshot.
     Preferred,
-    /// Reads each page from the current data of the nearest complete replica. This works without a leader.
+    /// Reads each page from the current data of the nearest complete replica. This works without a
+    /// leader.
     Any,
 }
 
 /// A key range within one shard, which is the unit of work of a parallel read.
 ///
-/// A part contains no connection or credentials. Any client in the zone where it was created can read it.
+/// A part contains no connection or credentials. Any client in the zone where it was created can
+/// read it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Part(pub(super) Described);
 
@@ -61,7 +64,8 @@ impl Part {
         self.0.request.shard
     }
 
-    /// Returns the name of the node that should serve this part, or an empty string if any node can.
+    /// Returns the name of the node that should serve this part, or an empty string if any node
+    /// can.
     pub fn node(&self) -> &str {
         &self.0.node
     }

@@ -17,7 +17,8 @@ use crate::unary::{self, Attempt};
 /// Maximum number of prefetched pages. A page is at most 3 MiB.
 const PAGES_AHEAD: usize = 8;
 
-/// Interval between snapshot renewals. Nodes keep a view for 30 seconds, so two consecutive renewals may fail.
+/// Interval between snapshot renewals. Nodes keep a view for 30 seconds, so two consecutive
+/// renewals may fail.
 const KEEP_EVERY: Duration = Duration::from_secs(8);
 
 /// How long to retry a page while the node responds with `RATE_LIMITED`.
@@ -43,7 +44,8 @@ pub struct PartRows {
 impl Client {
     /// Starts reading a part in the background.
     ///
-    /// The part may belong to any keyspace, but the client must be in the zone where the part was created.
+    /// The part may belong to any keyspace, but the client must be in the zone where the part was
+    /// created.
     pub fn read_part(&self, part: &Part) -> PartRows {
         let (sender, pages) = mpsc::channel(PAGES_AHEAD);
         let keeping = keep(self.clone(), part.0.request.clone());
@@ -72,7 +74,8 @@ impl Client {
 }
 
 impl PartRows {
-    /// Returns the next page, or `None` after the last page. An error ends the read, and later calls return the same error.
+    /// Returns the next page, or `None` after the last page. An error ends the read, and later
+    /// calls return the same error.
     pub async fn next_page(&mut self) -> Result<Option<RowPage>, Error> {
         if let Some(ended) = &self.ended {
             return ended.clone().map(|()| None);
@@ -92,7 +95,7 @@ impl PartRows {
 
 struct Reading {
     client: Client,
-    /// The rest of the part, or `None` after the last page.
+    /// The unread remainder of the part, or `None` after the last page.
     left: Option<Described>,
 }
 
@@ -109,7 +112,8 @@ impl Reading {
         }?;
         let is_of_moment = part.request.moment.as_ref().is_some_and(is_fixed);
         if !is_of_moment {
-            // Any replica will do, and the one that was named may stand still.
+            // Without a snapshot, any replica can serve the part. Continue with the node that
+            // responded, because the preferred node may be unresponsive.
             part.node = node;
         }
         if !page.next.is_empty() {
@@ -126,7 +130,8 @@ impl Reading {
     }
 }
 
-/// Returns whether an error may mean that the snapshot is lost. If the node that held it is down, no node reports `VIEW_LOST`.
+/// Returns whether an error may mean that the snapshot is lost. If the node that held it is down,
+/// no node reports `VIEW_LOST`.
 fn is_lost(error: &Error) -> bool {
     error.reason() == reason::VIEW_LOST
         || (error.may_pass() && error.reason() != reason::RATE_LIMITED)
@@ -161,7 +166,7 @@ async fn page(
     let began = Instant::now();
     loop {
         match unary::until_answered(client.inner(), &part.node, call).await {
-            // The node has let it wait already.
+            // Retry without a delay, because the node has already made the request wait.
             Err(error)
                 if error.reason() == reason::RATE_LIMITED && began.elapsed() < TURN_WAIT_MAX => {}
             answer => return answer,
@@ -169,7 +174,8 @@ async fn page(
     }
 }
 
-/// Renews the snapshot periodically and never returns. If renewal fails, readers get an error on a later read.
+/// Renews the snapshot periodically and never returns. If renewal fails, readers get an error on a
+/// later read.
 pub(super) async fn keep(client: Client, of: wire::PartReadRequest) {
     let moment = of.moment.filter(|moment| !moment.view.is_empty());
     if moment.is_none() {

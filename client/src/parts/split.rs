@@ -1,6 +1,7 @@
 //! Divides each shard into several parts.
 //!
-//! Keys are assigned to shards by hash, so split points that divide one shard evenly also divide the others evenly.
+//! Keys are assigned to shards by hash, so split points that divide one shard evenly also divide
+//! the others evenly.
 
 use bytes::Bytes;
 
@@ -11,7 +12,8 @@ use crate::error::Error;
 /// Number of sampled keys per requested part. Part sizes then differ by at most one sixteenth.
 const SAMPLES_PER_PART: usize = 32;
 
-/// Splits every shard. Consecutive parts belong to different shards, so that reading a few at a time spreads the load over nodes.
+/// Splits every shard. Consecutive parts belong to different shards, so that reading a few at a
+/// time spreads the load over nodes.
 pub(super) async fn each(
     client: &Client,
     shards: Vec<Part>,

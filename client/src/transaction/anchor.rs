@@ -1,6 +1,8 @@
-//! Routes a transaction to the leader of its anchor shard, which decides the commit. This minimizes forwarding.
+//! Routes a transaction to the leader of its anchor shard, which decides the commit. This minimizes
+//! forwarding.
 //!
-//! The node determines the anchor shard itself, so a wrong guess by the client costs only one extra hop.
+//! The node determines the anchor shard itself, so a wrong guess by the client costs only one extra
+//! hop.
 
 use meridian_proto::kv::v1 as wire;
 
@@ -11,7 +13,8 @@ pub(crate) enum Place<'a> {
     Shard(u32),
 }
 
-/// Returns the shard of the first written key, or else of the first comparison, or else of the first key that is read.
+/// Returns the anchor shard: that of the first written key, or else of the first comparison, or
+/// else of the first key that is read.
 pub(crate) fn place_of_transact(transact: &wire::Transact) -> Option<Place<'_>> {
     let actions = || transact.then.iter().chain(&transact.otherwise);
     let written = actions().find_map(|action| place_of_action(action, Reads::Skipped));

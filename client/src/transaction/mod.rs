@@ -1,18 +1,23 @@
 //! Interactive transactions, one-shot transactions and read-only views.
 //!
-//! A [`Txn`] records its reads and buffers its writes. Each read also validates the earlier reads, so the transaction always sees
-//! a consistent state. The commit sends the reads as comparisons and the writes as actions in one request.
-//! [`Client::txn`](crate::Client::txn) restarts the transaction after a conflict.
+//! A [`Txn`] records its reads and buffers its writes. Each read also validates the earlier reads,
+//! so the transaction always sees a consistent state. The commit sends the reads as comparisons and
+//! the writes as actions in one request. [`Client::txn`](crate::Client::txn) restarts the
+//! transaction after a conflict.
 //!
-//! Nothing is locked before the commit. The nodes, not the client, coordinate a commit across shards.
+//! Nothing is locked before the commit. The nodes, not the client, coordinate a commit across
+//! shards.
 //!
 //! Invariants:
-//! * A transaction is restarted only after a `CONFLICT` error without effect, never after an unknown outcome.
-//! * The number of comparisons and writes, their size, the number of attempts and the duration are all limited.
-//! * All operations of a transaction stay in the client's zone, because version stamps are not valid in other zones.
+//! * A transaction is restarted only after a `CONFLICT` error without effect, never after an
+//!   unknown outcome.
+//! * The number of comparisons and writes, their size, the number of attempts and the duration are
+//!   all limited.
+//! * All operations of a transaction stay in the client's zone, because version stamps are not
+//!   valid in other zones.
 //!
-//! `txn` implements reads and the commit, `run` the retry loop, `reads` and `writes` the read and write sets, `once` one-shot
-//! transactions, and `view` read-only snapshots.
+//! `txn` implements reads and the commit, `run` the retry loop, `reads` and `writes` the read and
+//! write sets, `one_shot` one-shot transactions, and `view` read-only snapshots.
 
 mod anchor;
 mod once;

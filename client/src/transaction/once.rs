@@ -1,4 +1,5 @@
-//! One-shot transactions, which consist of comparisons, actions for success, and actions for failure.
+//! One-shot transactions, which consist of comparisons, actions for success, and actions for
+//! failure.
 
 use std::time::Instant;
 
@@ -31,7 +32,8 @@ pub enum Compare {
         /// The expected value.
         value: Bytes,
     },
-    /// Requires that a causal context covers every sibling of the key, which means that the key has no newer version.
+    /// Requires that a causal context covers every sibling of the key, which means that the key has
+    /// no newer version.
     Context {
         /// The key to check.
         key: Bytes,
@@ -103,14 +105,16 @@ pub enum Action {
         key: Bytes,
         /// The value to store.
         value: Bytes,
-        /// The versions to replace. If the intent has a condition that is not met, the whole transaction is rejected.
+        /// The versions to replace. If the intent has a condition that is not met, the whole
+        /// transaction is rejected.
         intent: Intent,
     },
     /// Deletes a key.
     Delete {
         /// The key to delete.
         key: Bytes,
-        /// The versions to delete. If the intent has a condition that is not met, the whole transaction is rejected.
+        /// The versions to delete. If the intent has a condition that is not met, the whole
+        /// transaction is rejected.
         intent: Intent,
     },
 }
@@ -183,8 +187,8 @@ impl Action {
 
 /// A one-shot transaction, similar to etcd's `Txn`. Execute it with [`Client::transact`].
 ///
-/// If all comparisons are true, the `then` actions are executed atomically. If any is false, the `otherwise` actions are
-/// executed.
+/// If all comparisons are true, the `then` actions are executed atomically. If any is false, the
+/// `otherwise` actions are executed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transaction {
     compare: Vec<Compare>,
@@ -216,14 +220,16 @@ impl Transaction {
         self
     }
 
-    /// Adds `by` to a counter if all comparisons are true. Adds are executed after the other `then` actions.
+    /// Adds `by` to a counter if all comparisons are true. Adds are executed after the other `then`
+    /// actions.
     #[must_use]
     pub fn then_add(mut self, key: impl AsRef<[u8]>, by: i64) -> Self {
         self.adds.push((bytes_of(key), by));
         self
     }
 
-    /// Adds an action to execute if a comparison is false. Without such actions, a false comparison fails with `CONFLICT`.
+    /// Adds an action to execute if a comparison is false. Without such actions, a false comparison
+    /// fails with `CONFLICT`.
     #[must_use]
     pub fn otherwise(mut self, action: Action) -> Self {
         self.otherwise.push(action);
@@ -271,11 +277,13 @@ impl Transaction {
 }
 
 impl Client {
-    /// Executes a one-shot transaction atomically. If an attempt gets no response, it is retried with the same op id.
+    /// Executes a one-shot transaction atomically. If an attempt gets no response, it is retried
+    /// with the same op id.
     ///
-    /// A transaction without comparisons is also retried after `CONFLICT`, within the default limits of [`TxnOptions`], because
-    /// the only possible cause is a concurrent transaction. With comparisons, `CONFLICT` is returned to the caller, because it
-    /// can mean that a comparison was false.
+    /// A transaction without comparisons is also retried after `CONFLICT`, within the default
+    /// limits of [`TxnOptions`], because the only possible cause is a concurrent transaction. With
+    /// comparisons, `CONFLICT` is returned to the caller, because it can mean that a comparison was
+    /// false.
     pub async fn transact(&self, transaction: Transaction) -> Result<TransactionOutcome, Error> {
         transaction.check()?;
         let wire = transaction.to_wire();

@@ -7,7 +7,8 @@ use crate::reason;
 
 /// Maximum number of comparisons and actions that a node accepts in one transaction.
 const OPERATIONS_MAX: usize = 4096;
-/// Default limit on comparisons and actions. A larger transaction is usually a mistake, and is more likely to conflict.
+/// Default limit on comparisons and actions. A larger transaction is usually a mistake, and is more
+/// likely to conflict.
 const OPERATIONS_DEFAULT: usize = 128;
 /// Maximum total size of the keys, values and contexts that a node accepts in one transaction.
 const BYTES_MAX: usize = 2 << 20;
@@ -17,14 +18,16 @@ const ATTEMPTS_DEFAULT: u32 = 16;
 /// The size, time and retry limits of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TxnOptions {
-    /// The maximum number of keys read, ranges read and keys written. The default is 128, and values above 4096 are treated as
-    /// 4096.
+    /// The maximum number of keys read, ranges read and keys written. The default is 128, and
+    /// values above 4096 are treated as 4096.
     ///
     /// A scan counts as one range per shard and page.
     pub operations_max: usize,
-    /// The maximum total size of keys and values, in bytes. The default is 2 MiB, and larger values are treated as 2 MiB.
+    /// The maximum total size of keys and values, in bytes. The default is 2 MiB, and larger values
+    /// are treated as 2 MiB.
     pub bytes_max: usize,
-    /// The maximum time from the start to the commit, including retries after conflicts. The default is 10 seconds.
+    /// The maximum time from the start to the commit, including retries after conflicts. The
+    /// default is 10 seconds.
     pub duration_max: Duration,
     /// The maximum number of attempts when conflicts occur, including the first. The default is 16.
     pub attempts_max: u32,

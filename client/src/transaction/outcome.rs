@@ -10,21 +10,25 @@ use crate::results::{Receipt, ServedBy, Versions};
 /// The result of an executed transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionOutcome {
-    /// True if all comparisons were true and the `then` actions were executed, false if the `otherwise` actions were executed.
+    /// True if all comparisons were true and the `then` actions were executed, false if the
+    /// `otherwise` actions were executed.
     pub succeeded: bool,
     /// One result per executed action. The list is empty if `repeated` is true.
     pub results: Vec<ActionOutcome>,
     /// The number of shards that took part in the transaction.
     pub parts: u32,
-    /// The replication mode of the keyspace at the time of the commit: `async`, `sync` or `snapshot`.
+    /// The replication mode of the keyspace at the time of the commit: `async`, `sync` or
+    /// `snapshot`.
     pub mode: String,
     /// The zones in which the transaction is durable.
     pub zones: Vec<String>,
-    /// Whether a keyspace with `--ack all` committed the transaction with only a majority, because zones were unavailable.
+    /// Whether a keyspace with `--ack all` committed the transaction with only a majority, because
+    /// zones were unavailable.
     pub degraded: bool,
     /// The op id of the transaction.
     pub op_id: Option<OpId>,
-    /// Whether an earlier attempt had already been committed. If so, the results of its reads are no longer available.
+    /// Whether an earlier attempt had already been committed. If so, the results of its reads are
+    /// no longer available.
     pub repeated: bool,
     /// The node that served the transaction.
     pub served_by: ServedBy,
@@ -39,8 +43,8 @@ pub enum ActionOutcome {
     Written {
         /// The key that was written.
         key: Bytes,
-        /// The acknowledgement of the write. Its `dot` is empty if the key is in another shard that assigns the dot after the
-        /// commit.
+        /// The acknowledgement of the write. Its `dot` is empty if the key is in another shard that
+        /// assigns the dot after the commit.
         receipt: Receipt,
     },
 }

@@ -14,11 +14,13 @@ use crate::error::Error;
 pub(super) struct ReadSet {
     stamps: BTreeMap<Bytes, Bytes>,
     ranges: Vec<wire::RangeStamp>,
-    /// The entries returned by gets and scans. An entry is added after the earlier reads have been validated.
+    /// The entries returned by gets and scans. An entry is added after the earlier reads have been
+    /// validated.
     seen: BTreeMap<Bytes, Entry>,
     /// The number of reads that have not been validated against the earlier reads yet.
     unchecked: usize,
-    /// Tracks whether the responses alone prove that the reads are consistent.
+    /// The log interval in which all reads are valid. It tracks whether the responses alone prove
+    /// that the reads are consistent.
     together: Together,
 }
 
@@ -49,12 +51,14 @@ impl ReadSet {
         keys + self.ranges.iter().map(bytes_of_range).sum::<usize>()
     }
 
-    /// Returns whether the responses alone prove that all reads are consistent with one point in time.
+    /// Returns whether the responses alone prove that all reads are consistent with one point in
+    /// time.
     pub(super) fn stood_together(&self) -> bool {
         self.together.is_shown()
     }
 
-    /// Adds a key. Fails with `CONFLICT` if a concurrent read of the same key returned a different stamp.
+    /// Adds a key. Fails with `CONFLICT` if a concurrent read of the same key returned a different
+    /// stamp.
     pub(super) fn add_key(
         &mut self,
         key: Bytes,

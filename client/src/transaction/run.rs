@@ -13,7 +13,8 @@ const BACKOFF_FIRST: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 impl Client {
-    /// Starts a transaction that the caller must commit. Unlike [`Client::txn`], it is not retried after a conflict.
+    /// Starts a transaction that the caller must commit. Unlike [`Client::txn`], it is not retried
+    /// after a conflict.
     pub fn begin(&self, options: &TxnOptions) -> Txn {
         let until = Instant::now() + options.duration_max;
         Txn::new(self.clone(), *options, until)
@@ -21,12 +22,13 @@ impl Client {
 
     /// Runs `body` in an optimistic transaction and commits it.
     ///
-    /// If data that the body read has changed, the body runs again, so it should have no side effects. The body is an
-    /// `async |txn| { … }` closure, which may borrow local variables, or a closure that returns a future. Each run gets its own
-    /// clone of the captured variables.
+    /// If data that the body read has changed, the body runs again, so it should have no side
+    /// effects. The body is an `async |txn| { … }` closure, which may borrow local variables, or a
+    /// closure that returns a future. Each run gets its own clone of the captured variables.
     ///
-    /// If the body returns an error, the transaction ends without effect. Return [`Error::abort`] to abort on purpose. An error
-    /// with an unknown outcome is returned without running the body again, because that could apply the writes twice.
+    /// If the body returns an error, the transaction ends without effect. Return [`Error::abort`]
+    /// to abort on purpose. An error with an unknown outcome is returned without running the body
+    /// again, because that could apply the writes twice.
     pub fn txn<F, Fut, T>(
         &self,
         options: &TxnOptions,
@@ -41,7 +43,8 @@ impl Client {
     }
 }
 
-/// Runs attempts until one commits, one fails with an error other than a conflict, or the limits are reached.
+/// Runs attempts until one commits, one fails with an error other than a conflict, or the limits
+/// are reached.
 async fn run<F, Fut, T>(
     client: &Client,
     options: TxnOptions,
@@ -69,7 +72,8 @@ where
     }
 }
 
-/// Waits before the next attempt and returns its number. Returns the conflict error if the limits allow no further attempt.
+/// Waits before the next attempt and returns its number. Returns the conflict error if the limits
+/// allow no further attempt.
 pub(super) async fn begin_anew(
     conflict: Error,
     attempts: u32,
@@ -99,12 +103,14 @@ where
     })
 }
 
-/// Returns whether the error is a `CONFLICT` without effect, after which the transaction can be restarted safely.
+/// Returns whether the error is a `CONFLICT` without effect, after which the transaction can be
+/// restarted safely.
 pub(super) fn is_conflict(error: &Error) -> bool {
     error.reason() == reason::CONFLICT && error.effect() == Effect::None
 }
 
-/// Returns an exponential backoff with full jitter, so that conflicting transactions are unlikely to collide again.
+/// Returns an exponential backoff with full jitter, so that conflicting transactions are unlikely
+/// to collide again.
 fn wait_after(attempts: u32, chance: f64) -> Duration {
     let doublings = attempts.saturating_sub(1).min(16);
     let full = BACKOFF_FIRST

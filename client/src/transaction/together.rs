@@ -1,8 +1,10 @@
-//! Determines from the responses alone whether a transaction's reads are consistent, which saves a validation request.
+//! Determines from the responses alone whether a transaction's reads are consistent, which saves a
+//! validation request.
 //!
-//! With each key, a node returns the interval of Raft log indexes during which the key was unchanged. If the intervals of keys in
-//! one shard overlap, the keys had those values at the same index. In all other cases (several shards, a range, a key without a
-//! record, or a change between the reads), the earlier reads must be validated.
+//! With each key, a node returns the interval of Raft log indexes during which the key was
+//! unchanged. If the intervals of keys in one shard overlap, the keys had those values at the same
+//! index. In all other cases (several shards, a range, a key without a record, or a change between
+//! the reads), the earlier reads must be validated.
 
 use meridian_proto::kv::v1 as wire;
 
@@ -87,7 +89,7 @@ mod tests {
             Some((3, 10, 12)),
             Some((3, 1, 40))
         ]));
-        // Each two of them share an index; the three do not.
+        // The first two intervals overlap, and so do the last two, but no index is in all three.
         assert!(!shown(&[Some((3, 1, 5)), Some((3, 4, 9)), Some((3, 6, 9))]));
     }
 

@@ -1,11 +1,13 @@
 //! One attempt of an interactive transaction, with consistent reads and buffered writes.
 //!
-//! After each read, one request validates the earlier reads, unless the responses already prove consistency (see `together`). One
-//! validation is sufficient because an existing key never returns to an earlier version stamp. If all earlier reads are still
-//! valid after the newest read has returned, they were all valid when it was served.
+//! After each read, one request validates the earlier reads, unless the responses already prove
+//! consistency (see `read_interval`). One validation is sufficient because an existing key never
+//! returns to an earlier version stamp. If all earlier reads are still valid after the newest read
+//! has returned, they were all valid when it was served.
 //!
-//! The exception is an absent key that is written, deleted and garbage-collected: it then has its original stamp again. This is
-//! harmless for a transaction that writes. A read-only transaction should use a view instead.
+//! The exception is an absent key that is written, deleted and garbage-collected: it then has its
+//! original stamp again. This is harmless for a transaction that writes. A read-only transaction
+//! should use a view instead.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -27,13 +29,14 @@ use crate::keys::bytes_of;
 use crate::reason;
 use crate::results::{Versions, entries_of};
 
-/// Page size of a transactional scan. It is the maximum that a node allows, because each page needs its own comparisons.
+/// Page size of a transactional scan. It is the maximum that a node allows, because each page needs
+/// its own comparisons.
 const PAGE_KEYS: u32 = 1000;
 
 /// An interactive, optimistic transaction, which buffers its writes until the commit.
 ///
-/// Get one from [`Client::txn`] or [`Client::begin`]. Clones refer to the same transaction. Dropping it without a commit has no
-/// effect on the data.
+/// Get one from [`Client::txn`] or [`Client::begin`]. Clones refer to the same transaction.
+/// Dropping it without a commit has no effect on the data.
 #[derive(Clone)]
 pub struct Txn {
     client: Client,
@@ -93,7 +96,8 @@ impl Txn {
         Ok(state)
     }
 
-    /// Reads a key, taking the transaction's own writes into account. An absent key is not an error.
+    /// Reads a key, taking the transaction's own writes into account. An absent key is not an
+    /// error.
     ///
     /// Fails with `CONFLICT` if data that the transaction read earlier has changed.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Versions, Error> {
@@ -167,8 +171,8 @@ impl Txn {
 
     /// Reads all keys of a range in order, taking the transaction's own writes into account.
     ///
-    /// The commit fails if a key in the range has been created, deleted or changed since the scan. The scan itself fails with
-    /// `CONFLICT` if data that the transaction read earlier has changed.
+    /// The commit fails if a key in the range has been created, deleted or changed since the scan.
+    /// The scan itself fails with `CONFLICT` if data that the transaction read earlier has changed.
     pub async fn scan(&self, range: &KeyRange) -> Result<Vec<Versions>, Error> {
         let entries = self.entries(range).await?;
         Ok(entries.into_iter().map(Versions::from).collect())
@@ -186,7 +190,8 @@ impl Txn {
             let mut earlier = state.reads.compare();
             state.reads.add_ranges(ranges);
             if several {
-                // Shards and pages were read one after the other: they have to hold together too.
+                // The shards and pages of this scan were read at different times, so its own ranges
+                // must be validated too.
                 earlier = state.reads.compare();
             }
             earlier
@@ -223,7 +228,8 @@ impl Txn {
                     "invalid response from the node: the scan returned the same page token twice",
                 ));
             }
-            // A scan too large for the transaction ends here, not after its last page.
+            // Fail as soon as the scan exceeds the transaction's limits, instead of after its last
+            // page.
             self.open()?
                 .check_read(&self.shared.options, ranges.len(), 0)?;
             scan.page_token = next;
@@ -266,7 +272,8 @@ impl Txn {
         Ok(())
     }
 
-    /// Validates earlier reads, and ends the transaction with `CONFLICT` if any of them has changed.
+    /// Validates earlier reads, and ends the transaction with `CONFLICT` if any of them has
+    /// changed.
     async fn check(&self, earlier: Vec<wire::Compare>) -> Result<(), Error> {
         if earlier.is_empty() {
             return Ok(());
@@ -282,11 +289,14 @@ impl Txn {
         Err(changed())
     }
 
-    /// Applies all buffered writes atomically. Fails with `CONFLICT`, without effect, if any data that was read has changed.
+    /// Applies all buffered writes atomically. Fails with `CONFLICT`, without effect, if any data
+    /// that was read has changed.
     ///
-    /// A transaction without writes needs no commit request, because its reads were consistent when the last one was served.
+    /// A transaction without writes needs no commit request, because its reads were consistent when
+    /// the last one was served.
     ///
-    /// If the error's effect is unknown, the transaction may have been committed. [`Error::op_id`] then identifies the commit.
+    /// If the error's effect is unknown, the transaction may have been committed. [`Error::op_id`]
+    /// then identifies the commit.
     pub async fn commit(self) -> Result<Committed<()>, Error> {
         let unchecked = self.open()?.reads.is_unchecked();
         let transact = self.finish()?;
@@ -297,7 +307,8 @@ impl Txn {
             return Ok(committed(None));
         }
         let outcome = self.client.transact_wire(transact).await?;
-        // One that had taken effect before did the only list there is.
+        // `repeated` means that an earlier attempt was committed. The request has no `otherwise`
+        // actions, so that attempt must have executed the `then` actions.
         if outcome.succeeded || outcome.repeated {
             Ok(committed(Some(outcome)))
         } else {
@@ -324,7 +335,8 @@ impl Txn {
 }
 
 impl State {
-    /// Ends the transaction with an error. If it has already ended, the earlier error is kept and returned.
+    /// Ends the transaction with an error. If it has already ended, the earlier error is kept and
+    /// returned.
     fn end(&mut self, why: Error) -> Error {
         self.over.get_or_insert(why).clone()
     }

@@ -1,7 +1,7 @@
 //! Views: read-only snapshots of a whole keyspace, held open by the nodes of the client's zone.
 //!
-//! A view does not block writers, and writers do not abort it. It is lost when it expires or when a node that holds part of it
-//! stops. Data that was read before the loss remains valid.
+//! A view does not block writers, and writers do not abort it. It is lost when it expires or when a
+//! node that holds part of it stops. Data that was read before the loss remains valid.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,9 +21,11 @@ use crate::results::Versions;
 use crate::scan::Scan;
 use crate::unary::{self, Attempt, Whom};
 
-/// A consistent, read-only snapshot of a keyspace. It does not block writers, and is closed when dropped.
+/// A consistent, read-only snapshot of a keyspace. It does not block writers, and is closed when
+/// dropped.
 ///
-/// Reads fail with `VIEW_LOST` after the view has expired or a node that holds part of it has stopped.
+/// Reads fail with `VIEW_LOST` after the view has expired or a node that holds part of it has
+/// stopped.
 pub struct View {
     client: Client,
     token: Bytes,
@@ -32,7 +34,8 @@ pub struct View {
 }
 
 impl Client {
-    /// Opens a snapshot of the keyspace in the client's zone. It includes every write that the zone acknowledged before the call.
+    /// Opens a snapshot of the keyspace in the client's zone. It includes every write that the zone
+    /// acknowledged before the call.
     pub async fn view(&self) -> Result<View, Error> {
         let opened = open(self.inner(), self.keyspace_name()).await?;
         Ok(View {
@@ -50,7 +53,8 @@ impl View {
         self.open_max
     }
 
-    /// Returns the token that identifies the view in protobuf requests. Any node of the client's zone accepts it.
+    /// Returns the token that identifies the view in protobuf requests. Any node of the client's
+    /// zone accepts it.
     pub const fn token(&self) -> &Bytes {
         &self.token
     }
@@ -82,7 +86,8 @@ impl View {
 
     /// Scans keys in order, as they were when the view was opened.
     ///
-    /// The read level of the query is ignored. The view must stay open until the last page has been fetched.
+    /// The read level of the query is ignored. The view must stay open until the last page has been
+    /// fetched.
     pub fn scan(&self, query: ScanQuery) -> Scan {
         Scan::of_view(self.client.clone(), query, self.token.clone())
     }
@@ -101,7 +106,8 @@ impl Drop for View {
         }
         let inner = Arc::clone(self.client.inner());
         let token = std::mem::take(&mut self.token);
-        // Outside of a runtime nobody can be told; the nodes close it after its time.
+        // No request can be sent outside a Tokio runtime. In that case, the nodes release the view
+        // when it expires.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             drop(runtime.spawn(async move {
                 if let Err(error) = close(&inner, token).await {

@@ -1,4 +1,5 @@
-//! The write set of a transaction: at most one buffered write per key, visible only to the transaction until the commit.
+//! The write set of a transaction: at most one buffered write per key, visible only to the
+//! transaction until the commit.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -75,7 +76,8 @@ impl WriteSet {
         self.0.iter().map(bytes).sum()
     }
 
-    /// Returns the entry that the buffered write produces, or `None` if there is no write or it is an add.
+    /// Returns the entry that the buffered write produces, or `None` if there is no write or it is
+    /// an add.
     pub(super) fn own(&self, key: &[u8]) -> Option<Entry> {
         let (key, own) = self.0.get_key_value(key)?;
         match own {
@@ -124,8 +126,8 @@ impl WriteSet {
 
     /// Converts the buffered writes into the actions of a commit request.
     ///
-    /// A write to a key that was read replaces all siblings, because the commit validates that read. Any other write replaces the
-    /// same versions as a plain put.
+    /// A write to a key that was read replaces all siblings, because the commit validates that
+    /// read. Any other write replaces the same versions as a plain put.
     pub(super) fn actions(&self, reads: &ReadSet) -> Vec<wire::Action> {
         let action = |(key, own): (&Bytes, &Own)| {
             let intent = if reads.covers(key) {

@@ -22,7 +22,8 @@ pub struct WatchEvent {
     pub zone: String,
     /// The time of the write by the clock of its zone, in milliseconds since the Unix epoch.
     pub written_at_ms: u64,
-    /// The id of the transaction that made the change, and the number of shards that it wrote to. `None` for a single write.
+    /// The id of the transaction that made the change, and the number of shards that it wrote to.
+    /// `None` for a single write.
     pub transaction: Option<(u128, u32)>,
     /// The revision from which to resume the watch after this event.
     pub revision: Revision,
@@ -38,8 +39,8 @@ pub enum Followed {
     Ready,
     /// A put, a delete or an expiry.
     Change(WatchEvent),
-    /// Signals that changes were missed because the zone no longer retains them. Discard all earlier items: every entry is
-    /// delivered again.
+    /// Signals that changes were missed because the zone no longer retains them. Discard all
+    /// earlier items: every entry is delivered again.
     Reset,
 }
 

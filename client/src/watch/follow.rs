@@ -1,11 +1,11 @@
 //! Delivers the current entries under a prefix and then their changes, without a gap.
 //!
-//! A watch is started first, to obtain a revision. All entries are then read linearizably in the same zone, so they include every
-//! change up to that revision. Finally the watch resumes from the revision. Every change is thus part of an entry or is delivered
-//! after it.
+//! A watch is started first, to obtain a revision. All entries are then read linearizably in the
+//! same zone, so they include every change up to that revision. Finally the watch resumes from the
+//! revision. Every change is thus part of an entry or is delivered after it.
 //!
-//! If the zone no longer retains all changes since the revision, the consumer receives `Followed::Reset` and all entries are read
-//! again.
+//! If the zone no longer retains all changes since the revision, the consumer receives
+//! `Followed::Reset` and all entries are read again.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -92,7 +92,8 @@ impl Following {
             .client
             .watch(WatchQuery::prefix(self.query.prefix.clone()));
         watch.next_batch().await?;
-        // A node gives up who takes nothing for long.
+        // Close the stream during the scan, because a node drops a watch whose events are not
+        // consumed for a long time.
         watch.rest();
         self.watch = Some(watch);
         let home = self.client.zone();
@@ -143,7 +144,7 @@ impl Following {
                 let news = events.filter(|event| !self.shown.holds(event));
                 self.next.extend(news.map(Followed::Change));
             }
-            // It goes on from its revision.
+            // The next call resumes the watch from its revision.
             Err(error) if error.reason() == reason::WATCH_TOO_SLOW => {}
             Err(error) if error.reason() == reason::COMPACTED && self.resets < RESETS_MAX => {
                 self.reset();

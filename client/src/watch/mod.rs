@@ -1,15 +1,17 @@
 //! Watches: streams of the changes to a key or prefix in one zone.
 //!
-//! A watch resumes automatically from its last revision. It moves to another node of the zone after a node or connection fails,
-//! and waits out a zone outage of any length. It never moves to another zone, because a revision is valid only in its own zone.
+//! A watch resumes automatically from its last revision. It moves to another node of the zone after
+//! a node or connection fails, and waits out a zone outage of any length. It never moves to another
+//! zone, because a revision is valid only in its own zone.
 //!
-//! Permanent errors such as `COMPACTED` are returned to the caller. So is `WATCH_TOO_SLOW`, because a slow consumer should know
-//! about it. After either error, the revision still marks the end of the delivered changes.
+//! Permanent errors such as `COMPACTED` are returned to the caller. So is `WATCH_TOO_SLOW`, because
+//! a slow consumer should know about it. After either error, the revision still marks the end of
+//! the delivered changes.
 //!
 //! Invariant: no change is skipped or repeated between two batches, even if nodes fail.
 //!
-//! `outage` implements the retry policy, and `follow` combines a scan with a watch. The protocol is described in
-//! `docs/internals/watch.md`.
+//! `reconnect` implements the retry policy, and `follow` combines a scan with a watch. The protocol
+//! is described in `docs/internals/watch.md`.
 
 mod event;
 mod follow;
@@ -44,13 +46,15 @@ pub use query::{WatchKeys, WatchQuery};
 /// Timeout for opening a watch stream on a node.
 const OPEN_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// The watch moves to another node after this long without a message. A healthy node reports its revision every 5 seconds.
+/// The watch moves to another node after this long without a message. A healthy node reports its
+/// revision every 5 seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(12);
 
-/// A subscription to the changes of a key or prefix, returned by [`Client::watch`](crate::Client::watch).
+/// A subscription to the changes of a key or prefix, returned by
+/// [`Client::watch`](crate::Client::watch).
 ///
-/// It resumes automatically after node failures, broken connections and outages of the client's zone. Most programs only need
-/// [`Watch::events`].
+/// It resumes automatically after node failures, broken connections and outages of the client's
+/// zone. Most programs only need [`Watch::events`].
 pub struct Watch {
     inner: Arc<Inner>,
     keyspace: Arc<str>,
@@ -59,18 +63,18 @@ pub struct Watch {
     open: Option<Streaming<wire::WatchResponse>>,
     /// Whether the open stream has delivered a message.
     heard: bool,
-    /// Rotates the choice of node.
+    /// The round-robin offset that selects the node. It is incremented after each failure.
     turn: usize,
     outage: Outage,
     patience: Duration,
 }
 
 impl Client {
-    /// Creates a watch on a key or prefix. It delivers writes from all zones in the order in which the client's zone receives
-    /// them.
+    /// Creates a watch on a key or prefix. It delivers writes from all zones in the order in which
+    /// the client's zone receives them.
     ///
-    /// The watch starts when it is first polled. Use [`Keyspace::follow`](crate::Keyspace::follow) to receive the existing
-    /// entries too.
+    /// The watch starts when it is first polled. Use [`Keyspace::follow`](crate::Keyspace::follow)
+    /// to receive the existing entries too.
     pub fn watch(&self, query: WatchQuery) -> Watch {
         Watch::new(Arc::clone(self.inner()), self.keyspace_name().into(), query)
     }
@@ -92,9 +96,11 @@ impl Watch {
         }
     }
 
-    /// Makes [`Watch::next_batch`] return an error once the zone has been unavailable for `patience`.
+    /// Makes [`Watch::next_batch`] return an error once the zone has been unavailable for
+    /// `patience`.
     ///
-    /// The caller can report the outage and then call `next_batch` again. By default, a watch waits until the outage ends.
+    /// The caller can report the outage and then call `next_batch` again. By default, a watch waits
+    /// until the outage ends.
     #[must_use]
     pub fn patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
@@ -109,8 +115,9 @@ impl Watch {
 
     /// Waits for the next batch of changes, also across outages.
     ///
-    /// If the watch was created without a revision, the first batch may be empty and only confirms that the watch has started.
-    /// This method is cancel safe, and can be called again after an error.
+    /// If the watch was created without a revision, the first batch may be empty and only confirms
+    /// that the watch has started. This method is cancel safe, and can be called again after an
+    /// error.
     pub async fn next_batch(&mut self) -> Result<WatchBatch, Error> {
         loop {
             match self.message().await {
@@ -124,7 +131,8 @@ impl Watch {
         }
     }
 
-    /// Converts the watch into a stream of single changes. A slow consumer misses no change that the zone still retains.
+    /// Converts the watch into a stream of single changes. A slow consumer misses no change that
+    /// the zone still retains.
     pub fn events(self) -> Changes {
         let nothing = Vec::new().into_iter();
         Changes::new(stream::unfold(Some((self, nothing)), |state| async move {
@@ -135,7 +143,7 @@ impl Watch {
                 }
                 match watch.next_batch().await {
                     Ok(batch) => events = batch.events.into_iter(),
-                    // It goes on from its revision.
+                    // The next call resumes the watch from its revision.
                     Err(error) if error.reason() == reason::WATCH_TOO_SLOW => {}
                     Err(error) => return Some((Err(error), None)),
                 }
@@ -149,10 +157,13 @@ impl Watch {
         self.heard = false;
     }
 
-    /// Records the revision of a batch, and returns the batch unless it has neither events nor a new revision.
+    /// Records the revision of a batch, and returns the batch unless it has neither events nor a
+    /// new revision.
     fn take(&mut self, batch: WatchBatch) -> Option<WatchBatch> {
         let has_moved = batch.revision != self.revision;
-        // Where nodes end each time after their first message, the watch does not get on.
+        // The first message of a stream counts as progress only if it changes the revision. Without
+        // this, a watch whose streams always end after one message would keep resetting its
+        // reconnect budget.
         let goes_on = std::mem::replace(&mut self.heard, true);
         if has_moved || goes_on {
             self.outage = Outage::default();
@@ -187,7 +198,8 @@ impl Watch {
             return Err(Error::no_node_in(&routes.home));
         };
         let opened = self.open(node).await;
-        // Who refuses a watch serves everything else.
+        // Mark the node as suspect only if it did not respond. A node that rejects a watch can
+        // still serve other requests.
         opened.inspect_err(|error| {
             if error.is_unanswered() {
                 node.link.shun();
@@ -195,8 +207,8 @@ impl Watch {
         })
     }
 
-    /// Opens a watch stream on a separate connection, so that a slow consumer cannot fill the HTTP/2 window that other operations
-    /// use.
+    /// Opens a watch stream on a separate connection, so that a slow consumer cannot fill the
+    /// HTTP/2 window that other operations use.
     async fn open(&self, node: &RouteNode) -> Result<Streaming<wire::WatchResponse>, Error> {
         let mut client = KvClient::new(node.link.another_channel()?)
             .max_decoding_message_size(MESSAGE_SIZE_BYTES_MAX);
@@ -215,7 +227,8 @@ impl Watch {
         }
     }
 
-    /// Closes the stream and waits before the next node is tried, or returns the error if it must not be retried.
+    /// Closes the stream and waits before the next node is tried, or returns the error if it must
+    /// not be retried.
     async fn give_way(&mut self, error: Error) -> Result<(), Error> {
         self.rest();
         self.turn = self.turn.wrapping_add(1);

@@ -6,11 +6,11 @@ use crate::error::{Error, ErrorKind};
 use crate::reason;
 use crate::retry::ATTEMPTS_MAX;
 
-/// The failures since a watch last made progress.
+/// Counts the failures since a watch last made progress, and decides whether the watch reconnects.
 #[derive(Debug, Default)]
 pub(super) struct Outage {
     failures: u32,
-    /// The number of those failures that may be permanent.
+    /// The number of those failures whose error may be permanent.
     doubtful: u32,
     began: Option<Instant>,
 }
@@ -18,9 +18,9 @@ pub(super) struct Outage {
 /// Classifies an error by whether retrying can fix it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Prospect {
-    /// A temporary error, such as a restart, a broken connection or a leader change.
+    /// A transient error, caused for example by a restart, a broken connection or a leader change.
     Passes,
-    /// An error that may be permanent, but that another node may not have.
+    /// An error that may be permanent, but may not occur at another node.
     Doubtful,
     /// A permanent error, or one that the caller must receive.
     Stays,
@@ -31,7 +31,8 @@ impl Outage {
         self.failures
     }
 
-    /// Records a failure and returns whether to retry. Temporary errors are retried until `patience` has elapsed.
+    /// Records a failure and returns whether to retry. Transient errors are retried until `timeout`
+    /// has elapsed. Possibly permanent errors are also limited to `ATTEMPTS_MAX` attempts.
     pub(super) fn outlasts(&mut self, error: &Error, now: Instant, patience: Duration) -> bool {
         self.failures = self.failures.saturating_add(1);
         let began = *self.began.get_or_insert(now);
@@ -50,7 +51,8 @@ impl Outage {
 fn prospect(error: &Error) -> Prospect {
     match error.reason() {
         reason::WATCH_TOO_SLOW => Prospect::Stays,
-        // No node may have all shards; a broken link has many names.
+        // `NO_REPLICA` is permanent if no node has all shards. A broken connection can be reported
+        // under several different reasons.
         reason::NO_REPLICA | reason::TRANSPORT | reason::UNIMPLEMENTED => Prospect::Doubtful,
         // Another node may have an intact copy of the value.
         reason::CORRUPTION => Prospect::Doubtful,

@@ -49,7 +49,8 @@ impl WatchQuery {
         }
     }
 
-    /// Resumes after `revision`, which must come from an earlier watch of the same keys in the same zone.
+    /// Resumes after `revision`, which must come from an earlier watch of the same keys in the same
+    /// zone.
     #[must_use]
     pub fn after(self, revision: Revision) -> Self {
         Self {

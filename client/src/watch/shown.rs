@@ -1,9 +1,10 @@
 //! Filters out watch events that the initial scan of `follow` has already delivered.
 //!
-//! A change made during the scan can appear both in its entry and in the watch. The dots of one incarnation reach a zone in
-//! order, so an entry with such a dot includes all earlier ones, and their events are skipped. If this cannot be determined, the
-//! event and all later events for the key are delivered. The last item for a key is therefore always the last write that reached
-//! the zone.
+//! A change made during the scan can appear both in its entry and in the watch. The dots of one
+//! incarnation reach a zone in order, so an entry with such a dot includes all earlier ones, and
+//! their events are skipped. If this cannot be determined, the event and all later events for the
+//! key are delivered. The last item for a key is therefore always the last write that reached the
+//! zone.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -13,15 +14,18 @@ use bytes::Bytes;
 use super::event::WatchEvent;
 use crate::entry::Entry;
 
-/// How long before the start of the watch a write may have been made and still be delivered, because the node was lagging.
+/// Maximum lag assumed for a node. A write made up to this long before the watch started may still
+/// be delivered as an event.
 const BEHIND_MAX: Duration = Duration::from_secs(10);
 
-/// The dots of recently written entries, by key. A key is removed when a later change to it is delivered.
+/// The dots of recently written entries, by key. A key is removed when a later change to it is
+/// delivered.
 #[derive(Debug, Default)]
 pub(super) struct Shown(HashMap<Bytes, Vec<String>>);
 
 impl Shown {
-    /// Records the dots of an entry that the watch may deliver again. `watched` is the time since the watch started.
+    /// Records the dots of an entry that the watch may deliver again. `watch_age` is the time since
+    /// the watch started.
     pub(super) fn note(&mut self, entry: &Entry, watched: Duration) {
         let since = watched.saturating_add(BEHIND_MAX);
         let siblings = entry.siblings.iter();
@@ -38,7 +42,8 @@ impl Shown {
         let Some(dots) = self.0.get(&event.key) else {
             return false;
         };
-        // A version comes to its end under its own dot.
+        // An expiry event carries the dot of the version that expired, so it must not be treated as
+        // a duplicate of that version.
         let holds = !event.expired && dots.iter().any(|dot| is_no_later(&event.dot, dot));
         if !holds {
             self.0.remove(&event.key);
@@ -47,7 +52,8 @@ impl Shown {
     }
 }
 
-/// Returns whether `dot`, of the form `INCARNATION:NUMBER`, equals `other` or precedes it in the same incarnation.
+/// Returns whether `dot`, of the form `INCARNATION:NUMBER`, equals `other` or precedes it in the
+/// same incarnation.
 fn is_no_later(dot: &str, other: &str) -> bool {
     let parts = |dot: &str| {
         let (incarnation, number) = dot.rsplit_once(':')?;

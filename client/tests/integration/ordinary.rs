@@ -1,4 +1,7 @@
-//! Calls as people write them at their first try. That they compile is the test; keys of every kind are also sent.
+//! Checks that the client API accepts calls in the form that a new user would naturally write.
+//!
+//! Most functions here only have to compile. The one test that runs sends a key of every supported
+//! type.
 #![expect(dead_code, reason = "most are only type-checked")]
 
 use std::borrow::Cow;
@@ -18,7 +21,7 @@ use crate::support;
 
 type Done = Result<(), Error>;
 
-/// Every kind of text and bytes that is a key, and a value.
+/// Sends a put with each string and byte type that is accepted as a key and as a value.
 async fn keys(client: &Client, text: String) -> Done {
     let keyspace = client.open("default");
     let (lent, options) = (text.as_str(), WriteOptions::default());
@@ -256,7 +259,7 @@ fn is_spawned(task: impl Future<Output = Done> + Send + 'static) {
     drop(tokio::spawn(task));
 }
 
-/// What a server does with each request: nothing is borrowed from outside of the task.
+/// Spawns tasks as a server does for each request: a task borrows nothing from outside itself.
 fn tasks(client: Client, id: String, name: String) {
     let (users, session) = (client.open("users"), Session::new());
     is_spawned({

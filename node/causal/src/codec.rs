@@ -1,32 +1,32 @@
-//! Bytes and numbers: the canonical pieces that stored and sent values are made of.
+//! Primitives of the canonical encoding in which this crate's types are stored and sent.
 //!
-//! Integers are LEB128 in their shortest form, incarnations a zone and six bytes, texts and values a length and their
-//! bytes. A reader refuses every other spelling, so that equal values are equal bytes, and never allocates more than
-//! a constant times what it was given.
+//! An integer is LEB128 in its shortest form. An incarnation is a zone followed by six bytes.
+//! Strings and values are length-prefixed. The reader rejects every other encoding, so that equal
+//! values have equal bytes, and it never allocates more than a constant multiple of the input size.
 
 use bytes::Bytes;
 use thiserror::Error;
 
 use crate::{Incarnation, ZoneId};
 
-/// Why bytes are not a value of this crate.
+/// The reason why bytes cannot be decoded as one of this crate's types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// The bytes end inside the value.
+    /// The input ends in the middle of the value.
     #[error("truncated data: expected {needed} more bytes, found {left}")]
     Truncated {
-        /// At least so many more were needed.
+        /// The minimum number of bytes that were needed.
         needed: usize,
-        /// So many were there.
+        /// The number of bytes that remained.
         left: usize,
     },
-    /// Bytes follow the value.
+    /// The input continues after the end of the value.
     #[error("{bytes} unexpected trailing bytes")]
     Trailing {
-        /// How many.
+        /// The number of extra bytes.
         bytes: usize,
     },
-    /// The bytes are complete and break a rule of the format, or an invariant of the value.
+    /// The input is complete, but violates a rule of the format or an invariant of the value.
     #[error("malformed data: {0}")]
     Malformed(&'static str),
 }
@@ -42,19 +42,20 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(low);
 }
 
-/// Appends a length.
+/// Appends a length as LEB128.
 pub(crate) fn put_len(out: &mut Vec<u8>, len: usize) {
     put_varint(out, len as u64);
 }
 
-/// Appends an incarnation: seven bytes for zones below 128.
+/// Appends an incarnation. It takes seven bytes if the zone id is below 128.
 pub(crate) fn put_incarnation(out: &mut Vec<u8>, incarnation: Incarnation) {
     put_varint(out, u64::from(incarnation.zone().0));
     let [_, _, nonce @ ..] = incarnation.nonce().to_be_bytes();
     out.extend_from_slice(&nonce);
 }
 
-/// Reads what the functions above wrote. `source` is the buffer `rest` lies in, where values may share it.
+/// Decodes the output of the `put_*` functions. If `source` is set, it is the buffer that contains
+/// `rest`, and decoded values share that buffer.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     source: Option<&'a Bytes>,
@@ -68,7 +69,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A reader whose values are slices of `source` rather than copies.
+    /// Creates a reader whose values are slices of `source` rather than copies.
     pub(crate) fn sharing(source: &'a Bytes) -> Self {
         Self {
             rest: source,
@@ -124,7 +125,8 @@ impl<'a> Reader<'a> {
         Err(DecodeError::Malformed("integer exceeds 64 bits"))
     }
 
-    /// How many items follow, of which each takes at least `item_bytes_min`: no more than can be there.
+    /// Reads the number of items that follow. Fails if the remaining input is too short for that
+    /// many items of at least `item_bytes_min` bytes each.
     pub(crate) fn count(&mut self, item_bytes_min: usize) -> Result<usize, DecodeError> {
         let declared = self.varint()?;
         let left = self.rest.len();
@@ -164,10 +166,12 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// What vectors and contexts of a few zones take: they are written where they stand, without growing, several times for each write.
+/// Initial buffer capacity for encoding, enough for a vector or context of a few zones. These are
+/// encoded several times per write, so the buffer should not have to grow.
 pub(crate) const ENCODED_BYTES: usize = 64;
 
-/// Gives a type serde through its canonical bytes, so that what serde reads is validated like what storage reads.
+/// Implements serde for a type through its canonical encoding, so that deserialized values are
+/// validated in the same way as values read from storage.
 macro_rules! serde_by_bytes {
     ($type:ty) => {
         impl serde::Serialize for $type {

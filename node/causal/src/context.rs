@@ -1,20 +1,21 @@
-//! Causal contexts: which writes of one key somebody has seen.
+//! Causal contexts: the writes of one key that a client or replica has seen.
 //!
-//! A context is a version vector plus single dots beyond it, and it is bound to one key: an entry (J, n) speaks of the
-//! writes of J up to n *on that key*. So a context may be widened wherever the widening takes in no write of the key
-//! ([`CausalContext::fold`]), and may not be used on another key, whose writes up to n may still be in flight.
+//! A context is a version vector plus single dots beyond it, and is bound to one key: an entry (J,
+//! n) covers the writes of J up to n *on that key*. A context may therefore be widened as long as
+//! it covers no additional write of the key ([`CausalContext::fold`]). It must not be used for
+//! another key, whose writes up to n may still be in flight.
 //!
-//! The single dots are what lets a writer cover (A, 6) without (A, 5), which it has not read.
+//! The single dots let a writer cover (A, 6) without covering (A, 5), which it has not read.
 
 use crate::codec::{DecodeError, Reader, put_incarnation, put_len, put_varint, serde_by_bytes};
 use crate::{Dot, Incarnation, VersionVector};
 
-/// A set of dots of one key.
+/// The set of dots that have been seen for one key.
 ///
 /// Invariants:
-/// * `dots` are sorted, and each lies at least two beyond `vector`'s entry (the next one would extend the entry), so
-///   that equal coverage is equal bytes;
-/// * no dot has counter 0.
+/// * `dots` is sorted, and each dot is at least two beyond its entry in `vector` (an adjacent dot
+///   would extend the entry), so that contexts with equal coverage have equal bytes.
+/// * No dot has sequence number 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct CausalContext {
     vector: VersionVector,
@@ -22,19 +23,19 @@ pub struct CausalContext {
 }
 
 impl CausalContext {
-    /// The context of somebody who has seen nothing.
+    /// Creates a context that covers no writes.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The context of somebody who has seen one write.
+    /// Creates a context that covers only `dot`.
     pub fn from_dot(dot: Dot) -> Self {
         let mut context = Self::new();
         context.insert(dot);
         context
     }
 
-    /// The context of somebody who has seen everything `vector` covers.
+    /// Creates a context that covers the same writes as `vector`.
     pub fn from_vector(vector: VersionVector) -> Self {
         Self {
             vector,
@@ -42,27 +43,27 @@ impl CausalContext {
         }
     }
 
-    /// The part without gaps.
+    /// Returns the contiguous part of the context.
     pub fn vector(&self) -> &VersionVector {
         &self.vector
     }
 
-    /// The single dots beyond [`CausalContext::vector`], sorted.
+    /// Returns the single dots beyond [`CausalContext::vector`], sorted.
     pub fn dots(&self) -> &[Dot] {
         &self.dots
     }
 
-    /// Whether nothing was seen.
+    /// Returns whether the context covers no writes.
     pub fn is_empty(&self) -> bool {
         self.vector.is_empty() && self.dots.is_empty()
     }
 
-    /// Whether the write was seen.
+    /// Returns whether the context covers the write `dot`.
     pub fn covers(&self, dot: Dot) -> bool {
         self.vector.covers(dot) || self.dots.binary_search(&dot).is_ok()
     }
 
-    /// Sees one more write, and no other.
+    /// Adds `dot` to the context, without covering any other write.
     pub fn insert(&mut self, dot: Dot) {
         let end = self.vector.get(dot.incarnation);
         if dot.counter <= end {
@@ -76,7 +77,7 @@ impl CausalContext {
         }
     }
 
-    /// Sees what `other` has seen, and nothing else.
+    /// Replaces this context with the exact union of itself and `other`.
     pub fn join(&mut self, other: &Self) {
         self.vector.join(&other.vector);
         if !other.dots.is_empty() {
@@ -87,29 +88,31 @@ impl CausalContext {
         self.absorb(|_| false);
     }
 
-    /// Turns each dot that `received` covers into an entry of the vector, which then covers the earlier writes of that
-    /// incarnation too.
+    /// Turns each dot that `received` covers into a vector entry, which then also covers the
+    /// earlier writes of that incarnation.
     ///
-    /// Only for the context that is stored with a key, at a replica that has received all of `received` and applied
-    /// it to the key: the earlier writes are then known here, as siblings or superseded. A context that a client holds
-    /// must not be folded: it would cover siblings the client has not read.
+    /// Use this only on the context stored with a key, at a replica that has received all of
+    /// `received` and applied it to the key. The replica then knows each earlier write, either as a
+    /// sibling or as superseded. Never fold a client's context: it would cover siblings that the
+    /// client has not read.
     pub fn fold(&mut self, received: &VersionVector) {
         self.absorb(|dot| received.covers(dot));
     }
 
-    /// Whether everything that `other` has seen was seen here.
+    /// Returns whether this context covers every write that `other` covers.
     pub fn includes(&self, other: &Self) -> bool {
-        // An entry of `other` may be matched by an entry and adjoining dots here, but adjoining dots are in the entry.
+        // Comparing the vectors suffices for the entries of `other`, because dots adjacent to an
+        // entry are always absorbed into it.
         self.vector.includes(&other.vector) && other.dots.iter().all(|dot| self.covers(*dot))
     }
 
-    /// Whether `vector` covers everything seen here.
+    /// Returns whether `vector` covers every write that this context covers.
     pub fn within(&self, vector: &VersionVector) -> bool {
         vector.includes(&self.vector) && self.dots.iter().all(|dot| vector.covers(*dot))
     }
 
-    /// Moves dots into the vector: those it covers, those next to it, and those that `folds` names. One pass is enough
-    /// because the dots are sorted.
+    /// Moves a dot into the vector if the vector covers it, if it is adjacent to its entry, or if
+    /// `should_fold` returns `true` for it. One pass suffices because the dots are sorted.
     fn absorb(&mut self, folds: impl Fn(Dot) -> bool) {
         let vector = &mut self.vector;
         self.dots.retain(|dot| {
@@ -122,7 +125,7 @@ impl CausalContext {
         });
     }
 
-    /// The incarnations that have an entry or a dot, each once, sorted.
+    /// Returns the distinct incarnations that have an entry or a dot, sorted.
     pub(crate) fn incarnations(&self) -> impl Iterator<Item = Incarnation> + '_ {
         let mut entries = self
             .vector
@@ -153,7 +156,8 @@ impl CausalContext {
         self.dots.get(start..end).unwrap_or_default()
     }
 
-    /// Appends the canonical bytes: per incarnation the entry of the vector and the distances between the dots.
+    /// Appends the canonical encoding: for each incarnation, its vector entry and the gaps between
+    /// its dots.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_len(out, self.incarnations().count());
         for incarnation in self.incarnations() {
@@ -171,7 +175,7 @@ impl CausalContext {
         }
     }
 
-    /// Reads what [`CausalContext::encode`] wrote, and nothing else.
+    /// Decodes the output of [`CausalContext::encode`], and rejects any other input.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let context = Self::read(&mut reader)?;
@@ -220,11 +224,11 @@ impl CausalContext {
     }
 }
 
-/// Zone, nonce, entry and number of dots.
+/// Minimum encoded size of an entry: zone, nonce, sequence number and number of dots.
 const ENTRY_BYTES_MIN: usize = 9;
-/// The first dot lies at least so far beyond the entry.
+/// Minimum distance between a vector entry and the first dot after it.
 const NEXT_AFTER_ENTRY: u64 = 2;
-/// A dot lies at least so far beyond the dot before it.
+/// Minimum distance between consecutive dots.
 const NEXT_AFTER_DOT: u64 = 1;
 
 serde_by_bytes!(CausalContext);
@@ -248,7 +252,7 @@ mod tests {
         context
     }
 
-    /// What a context means, spelled out.
+    /// Returns the explicit set of dots that `context` covers.
     fn spelled(context: &CausalContext) -> BTreeSet<Dot> {
         (0..4)
             .flat_map(|zone| (1..20).map(move |counter| dot(zone, counter)))

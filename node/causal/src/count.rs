@@ -1,16 +1,21 @@
-//! Counts: numbers that every zone adds to, and that add up.
+//! The counter CRDT: an integer that every zone can increment, with observed-reset semantics.
 //!
-//! Each group keeps a *line* per key: what it has added since the line began, and its last counter. A line only grows, so of two
-//! states of one the later is right, and adds of different groups never meet. Setting or deleting a count *ends* what it has seen of
-//! each line, and no more: an add that the reset had not seen still counts. So values and tombstones that replace counts remember how
-//! far they have seen them.
+//! For each key, each actor (a group's incarnation) maintains an *actor total*: the sum of its
+//! increments since the total started, and the sequence number of the latest one. That sequence
+//! number only grows, so of two states of an actor total the later one wins, and increments by
+//! different actors never conflict.
 //!
-//! What it is not: a reset that ends concurrent adds, too. That would take half the state, and lose adds that were acknowledged.
+//! Setting or deleting a counter *resets* only the part of each actor total that the write has
+//! seen, so a concurrent increment still counts. A value or tombstone that replaces a counter
+//! therefore carries a *reset record*, with a *reset point* for each actor. A reset that also
+//! cancelled concurrent increments would need half as much state, but would lose acknowledged
+//! increments.
 //!
-//! Lines of groups that write no more stay, as their entries in the key's context do; both go with the key's tombstone.
+//! The totals of actors that no longer write are kept, like their entries in the key's context.
+//! Both are removed with the key's tombstone.
 //!
-//! Read: Baquero, Almeida, Lerche, "The Problem with Embedded CRDT Counters and a Solution" (2016), for what goes wrong where a reset
-//! does not remember what it has seen.
+//! See Baquero, Almeida and Lerche, "The Problem with Embedded CRDT Counters and a Solution"
+//! (2016), for the anomalies that occur if a reset does not record the increments that it has seen.
 
 use std::collections::BTreeMap;
 
@@ -21,55 +26,60 @@ use crate::ends;
 use crate::life::Life;
 use crate::{Content, Dot, Hlc, Incarnation, Sibling};
 
-/// What one group has added to a key.
+/// The running total of one actor's increments to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Line {
-    /// Counter of the write that began it.
+    /// Sequence number of the increment that started this total.
     pub(crate) since: u64,
-    /// Counter of the last add.
+    /// Sequence number of the latest increment.
     pub(crate) upto: u64,
-    /// Everything added.
+    /// The sum of the increments.
     pub(crate) total: i64,
-    /// The last add: where an old copy of a store goes on, a line is parted where the copy ended ([`crate::Renaming`]).
+    /// The amount of the latest increment. When a group continues from an old copy of its store,
+    /// this is used to split the total at the point where the copy ended ([`crate::Renaming`]).
     pub(crate) last: i64,
 }
 
-/// How much of a line was ended.
+/// The prefix of an actor total that a reset has cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct End {
-    /// As the line's.
+    /// The `first_seq` of the actor total that was reset.
     pub(crate) since: u64,
-    /// Up to this counter.
+    /// Sequence number of the last cancelled increment.
     pub(crate) upto: u64,
-    /// Of this total.
+    /// The sum of the cancelled increments.
     pub(crate) total: i64,
 }
 
-/// The number that adds go on from: what was last set.
+/// The value that a counter was last set to. Increments are added to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Base {
-    /// When.
+    /// The timestamp of the write that set the value.
     pub(crate) at: Hlc,
-    /// By which write.
+    /// The write that set the value.
     pub(crate) dot: Dot,
-    /// `None`: it has expired.
+    /// The value, or `None` if it has expired, was deleted or is not an integer.
     pub number: Option<i64>,
 }
 
-/// A count, or what a write has seen of counts.
+/// The state of a counter, or the reset record of a write that replaced counters.
 ///
-/// Invariants: `since` ≤ `upto` of every line; no line stands that is ended whole, and no end that came before its line began.
+/// Invariants:
+/// * `first_seq` ≤ `last_seq` in every actor total.
+/// * No actor total is completely reset.
+/// * No reset point precedes the start of its actor's total.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tally {
     pub(crate) base: Option<Base>,
     pub(crate) lines: BTreeMap<Incarnation, Line>,
     pub(crate) ended: BTreeMap<Incarnation, End>,
-    /// How long it lives; in what only remembers counts, the ends that they had.
+    /// The counter's start time and expiry times. A reset record has only the expiry times of the
+    /// counters that it replaced.
     pub(crate) life: Life,
 }
 
 impl Line {
-    /// What it is worth beside what was ended of it.
+    /// Returns this total minus the part that `reset` has cancelled.
     fn worth(&self, ended: Option<&End>) -> i128 {
         let total = i128::from(self.total);
         match ended {
@@ -80,14 +90,15 @@ impl Line {
     }
 }
 
-/// The number that a text is, if it is spelled as numbers are written: `10` and `-3`, not `+1`, `007` or ` 4`.
+/// Parses `text` as an integer in canonical decimal form. Accepts `10` and `-3`, but not `+1`,
+/// `007` or ` 4`.
 pub fn number_of(text: &[u8]) -> Option<i64> {
     let number: i64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     (number.to_string().as_bytes() == text).then_some(number)
 }
 
 impl Tally {
-    /// What siblings of a key say together.
+    /// Merges the siblings of a key into one counter state.
     pub fn of<'a>(siblings: impl IntoIterator<Item = &'a Sibling> + Clone) -> Self {
         let live = siblings.clone().into_iter().filter(|one| one.is_live());
         let lasts = live.filter_map(|one| one.expires_at_ms).max();
@@ -138,7 +149,8 @@ impl Tally {
                 self.end(&seen.ended);
             }
             Content::Count(count) => self.join(count),
-            // What lasts longer elsewhere was prolonged, and keeps what it held.
+            // Another sibling expires later, so the counter's TTL was extended elsewhere and its
+            // increments are not reset.
             Content::CountEnded(count) if is_outlasted => self.end(&count.ended),
             Content::CountEnded(count) => self.end_whole(count),
             Content::Add(_)
@@ -186,7 +198,8 @@ impl Tally {
         }
     }
 
-    /// Every line, and what was ended before, as ended.
+    /// Returns the reset points that cancel every actor total, joined with the existing reset
+    /// points.
     fn all_ended(&self) -> BTreeMap<Incarnation, End> {
         let mut all = Self {
             ended: self.ended.clone(),
@@ -220,7 +233,7 @@ impl Tally {
         self
     }
 
-    /// The number; one that 64 bits do not hold is the last that they do.
+    /// Returns the counter's value, saturated to the range of `i64`.
     pub fn number(&self) -> i64 {
         let base = self.base.and_then(|base| base.number).unwrap_or(0);
         let lines = self.lines.iter();
@@ -229,7 +242,7 @@ impl Tally {
         i64::try_from(sum).unwrap_or(if sum > 0 { i64::MAX } else { i64::MIN })
     }
 
-    /// The count after one more add, by the write `dot`; none when 64 bits do not hold the number.
+    /// Returns the state after the write `dot` adds `by`, or `None` if the result overflows `i64`.
     #[must_use]
     pub fn plus(mut self, by: i64, dot: Dot) -> Option<Self> {
         self.number().checked_add(by)?;
@@ -255,7 +268,8 @@ impl Tally {
         Some(self.settled())
     }
 
-    /// What a write that replaces this is to remember; none when there is nothing to.
+    /// Returns the reset record for a write that replaces this state, or `None` if there are no
+    /// increments or resets to record.
     pub fn seen(&self) -> Option<Box<Self>> {
         let ended = self.all_ended();
         (!ended.is_empty()).then(|| {
@@ -266,12 +280,13 @@ impl Tally {
         })
     }
 
-    /// The number as it is read.
+    /// Returns the counter's value as decimal text, as a read returns it.
     pub fn text(&self) -> Bytes {
         Bytes::from(self.number().to_string())
     }
 
-    /// Whether it says only what was ended, and something of that.
+    /// Returns whether this state is a reset record: it has at least one reset point, and no base,
+    /// actor totals or start time.
     pub(crate) fn is_memory(&self) -> bool {
         let counts = self.base.is_some() || !self.lines.is_empty() || self.life.began_ms > 0;
         !counts && !self.ended.is_empty()
@@ -287,12 +302,12 @@ impl Tally {
             && *self == self.clone().settled()
     }
 
-    /// About how many bytes it takes.
+    /// Returns the approximate size in bytes.
     pub fn size_bytes(&self) -> usize {
         32 + 32 * (self.lines.len() + self.ended.len() + self.life.ends.given.len())
     }
 
-    /// Appends the canonical bytes.
+    /// Appends the canonical encoding.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let life = if self.life.is_known() { LIFE } else { 0 };
         match self.base {
@@ -328,7 +343,7 @@ impl Tally {
         }
     }
 
-    /// Reads what [`Tally::encode`] wrote, and nothing else.
+    /// Decodes the output of [`CounterState::encode`], and rejects any other input.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let tally = Self::read(&mut reader)?;
@@ -377,13 +392,14 @@ impl Tally {
 const NO_BASE: u8 = 0;
 const BASE_OVER: u8 = 1;
 const BASE: u8 = 2;
-/// Beside one of these: how long it lives follows the ends of lines.
+/// Flag that is combined with the base's kind. If it is set, the lifetime is encoded after the
+/// reset points.
 const LIFE: u8 = 1 << 2;
 
-/// Zone, nonce, two counters, two numbers.
+/// Minimum encoded size of an actor total: zone, nonce, two sequence numbers and two amounts.
 const LINE_BYTES_MIN: usize = 11;
 
-/// Zone, nonce, two counters, number.
+/// Minimum encoded size of a reset point: zone, nonce, two sequence numbers and one amount.
 const END_BYTES_MIN: usize = 10;
 
 pub(crate) fn next_of(
@@ -397,7 +413,7 @@ pub(crate) fn next_of(
     Ok(next)
 }
 
-/// The first and the last counter.
+/// Reads the first and the last sequence number of a range.
 fn read_stretch(reader: &mut Reader<'_>) -> Result<(u64, u64), DecodeError> {
     let since = reader.varint()?;
     let upto = since.checked_add(reader.varint()?);
@@ -426,7 +442,8 @@ fn read_base(kind: u8, reader: &mut Reader<'_>) -> Result<Option<Base>, DecodeEr
     }))
 }
 
-/// Small numbers of either sign are short: 0, -1, 1, -2, …
+/// Appends `number` in zigzag encoding (0, -1, 1, -2, …), which keeps small numbers of either sign
+/// short.
 fn put_signed(out: &mut Vec<u8>, number: i64) {
     put_varint(out, ((number << 1) ^ (number >> 63)).cast_unsigned());
 }

@@ -1,19 +1,19 @@
-//! Digests: what two zones compare to know that they hold the same.
+//! Digests that two zones compare to check that they store the same data.
 //!
-//! A digest covers the key, and the dots and contents of its siblings. Contexts are left out, because they differ
-//! between zones for as long as replication is incomplete; and a key without a live sibling has no digest, because
-//! zones drop its tombstones at different times.
+//! A digest covers the key and the dots and contents of its siblings. It excludes the context,
+//! because contexts differ between zones while replication is incomplete. A key without a live
+//! sibling has no digest, because zones drop its tombstones at different times.
 
 use crate::{Content, SiblingSet, Tally};
 
-/// The same for hashes of contents alone.
+/// The BLAKE3 key that separates content digests from all other hashes.
 const CONTENT_KEY: &[u8; 32] = b"meridian digest of what is shown";
 
-/// Tells these hashes from all others that blake3 is used for.
+/// The BLAKE3 key that separates sibling set digests from all other hashes.
 const DIGEST_KEY: &[u8; 32] = b"meridian digest of a sibling set";
 
 impl SiblingSet {
-    /// The digest of `key` with these siblings; none when no sibling is live.
+    /// Returns the digest of `key` and this set's siblings, or `None` if no sibling is live.
     pub fn digest(&self, key: &[u8]) -> Option<[u8; 16]> {
         if !self.has_live() {
             return None;
@@ -36,7 +36,7 @@ impl SiblingSet {
                 Content::Count(count) => update_tally(hasher.update(&[4]), count),
                 Content::CountEnded(count) => update_tally(hasher.update(&[5]), count),
                 Content::Map(map) => update_sized(hasher.update(&[6]), map.text()),
-                // They stand in no set.
+                // These variants never occur in a set.
                 Content::Add(_)
                 | Content::AddAndExpire(_)
                 | Content::Same
@@ -50,8 +50,11 @@ impl SiblingSet {
     }
 }
 
-/// A digest of what readers find under a key, whoever wrote it and whatever its dots: of each version the value (none: deleted) and
-/// when it expires, in milliseconds since 1970 (0: never). The order does not matter. Digests of several keys add up, modulo 2^128.
+/// Returns a digest of the data that readers see under `key`, independent of writers and dots.
+///
+/// Each version is a value (`None` for a delete) and its expiry time in Unix milliseconds (0 for
+/// never). The order of the versions does not matter. Digests of several keys are combined by
+/// addition modulo 2^128.
 pub fn content_digest(key: &[u8], mut versions: Vec<(Option<&[u8]>, u64)>) -> u128 {
     versions.sort_unstable();
     let mut hasher = blake3::Hasher::new_keyed(CONTENT_KEY);
@@ -72,7 +75,7 @@ fn update_tally(hasher: &mut blake3::Hasher, tally: &Tally) {
     update_sized(hasher, &bytes);
 }
 
-/// The length goes first, so that no two inputs run together.
+/// Hashes `bytes` with a length prefix, so that the boundaries between inputs are unambiguous.
 fn update_sized(hasher: &mut blake3::Hasher, bytes: &[u8]) {
     hasher.update(&(bytes.len() as u64).to_be_bytes());
     hasher.update(bytes);

@@ -1,13 +1,19 @@
-//! Which end holds for a count: one that a zone has given holds for what others add to the same count, until somebody who knew it gives
-//! another. Of several that were given at once, the last one holds. A number that was put without a time stays, unless an end is given
-//! after that: one that another zone's first add has brought with it does not take the number along.
+//! Determines the effective expiry time of a counter that several zones write.
 //!
-//! What is live of a key is one count. What is over was the same count, too, if what is live began before that, or goes on from lines
-//! that it had: a zone that was cut off adds to a count that has ended elsewhere. What began later is another one, and old ends do not
-//! touch it.
+//! An expiry set in one zone also applies to other zones' increments of the same counter, until a
+//! write that has seen this expiry replaces it. Among concurrently set expiry times, the latest
+//! wins. An integer that was put without a TTL is persistent unless an expiry is set afterwards. In
+//! particular, a TTL that came with another zone's first increment does not apply to it.
 //!
-//! Of counts that a release before has written the beginning is not known, nor who gave an end: there the last end holds
-//! (`over`, [`SiblingSet::outlived`]).
+//! All live siblings of a key form one counter. An expired or deleted sibling belongs to the same
+//! counter if the live counter started before that sibling ended, or continues one of its actor
+//! totals. This happens when a partitioned zone increments a counter that has already expired
+//! elsewhere. A counter that started later is a new counter, and the old expiry times do not affect
+//! it.
+//!
+//! Counters written by an earlier release record neither their start time nor which actor set an
+//! expiry. For them, the latest expiry time wins (see `resolve_write` and
+//! [`SiblingSet::overdue_counters`]).
 
 use crate::count::number_of;
 use crate::life::{Ends, Life};
@@ -15,33 +21,35 @@ use crate::over::is_text;
 use crate::version::NEVER_MS;
 use crate::{CausalContext, Content, Dot, Hlc, Sibling, SiblingSet, Tally};
 
-/// A write that counts are to remember.
+/// The properties of a write that are recorded in a counter's lifetime.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
-    /// Which write.
+    /// The write's dot.
     pub dot: Dot,
-    /// When it is made, in milliseconds since 1970.
+    /// The time of the write, in Unix milliseconds.
     pub at_ms: u64,
-    /// The same by the clock that orders writes: whoever has seen a write is not before it.
+    /// The time of the write according to the clock that orders writes. It is never earlier than
+    /// that of a write which this write has seen.
     pub written_ms: u64,
-    /// The end that it gives.
+    /// The expiry time that the write sets, if any.
     pub ends_ms: Option<u64>,
 }
 
-/// Counts that have outlived their end, as one that has it.
+/// A write that replaces counter siblings which have outlived their effective expiry with one
+/// sibling that carries this expiry.
 #[derive(Clone, Debug)]
 pub struct Overdue {
-    /// What they say.
+    /// The merged state of the overdue siblings.
     pub content: Content,
-    /// They, and nothing else.
+    /// A context that covers exactly the overdue siblings.
     pub replaced: CausalContext,
-    /// When the last of them was written.
+    /// The timestamp of the newest overdue sibling.
     pub written_at: Hlc,
-    /// Their end.
+    /// The effective expiry time of the overdue siblings.
     pub expires_at_ms: u64,
 }
 
-/// Whether siblings tell how long their counts live.
+/// Returns whether any of `siblings` records a counter lifetime.
 pub(crate) fn are_known<'a>(siblings: impl IntoIterator<Item = &'a Sibling>) -> bool {
     let mut tallies = siblings.into_iter().filter_map(|one| one.content.tally());
     tallies.any(|tally| tally.life.is_known())
@@ -53,14 +61,16 @@ fn began_ms(live: &Sibling) -> u64 {
     known.unwrap_or_else(|| live.written_at.wall_ms())
 }
 
-/// Whether it is a number that somebody has put without a time. A 0 has nothing that could be lost: who sets a count back so leaves it
-/// the end that it had.
+/// Returns whether `sibling` is a non-zero integer that was put without a TTL.
+///
+/// Zero is excluded because it has no value to lose. Resetting a counter to 0 therefore keeps the
+/// counter's expiry.
 fn is_to_stay(sibling: &Sibling) -> bool {
     let number = sibling.content.value().and_then(|value| number_of(value));
     sibling.expires_at_ms.is_none() && number.is_some_and(|number| number != 0)
 }
 
-/// The ends that a sibling was given itself.
+/// Returns the expiry times recorded in `sibling` itself, ignoring the key's other siblings.
 fn own(sibling: &Sibling) -> Ends {
     let written_ms = sibling.written_at.wall_ms();
     if is_to_stay(sibling) {
@@ -85,7 +95,8 @@ fn own(sibling: &Sibling) -> Ends {
     }
 }
 
-/// What a write remembers of the ends of counts that it has replaced.
+/// Returns the reset record of `sibling`, which includes the expiry times of the counters that it
+/// replaced.
 fn remembered(sibling: &Sibling) -> Option<&Tally> {
     match &sibling.content {
         Content::ValueOver(_, seen) | Content::TombstoneOver(seen) => Some(seen),
@@ -102,7 +113,8 @@ fn remembered(sibling: &Sibling) -> Option<&Tally> {
     }
 }
 
-/// Whether `count` has lines that `other` has, too, or has ended; or older ones of the same groups.
+/// Returns whether `counter` has an actor total that `other` also has or has reset, or that
+/// predates the same actor's total or reset point in `other`.
 fn goes_on_from(count: &Sibling, other: &Sibling) -> bool {
     let (Some(count), Some(other)) = (count.content.tally(), other.content.tally()) else {
         return false;
@@ -115,12 +127,13 @@ fn goes_on_from(count: &Sibling, other: &Sibling) -> bool {
     })
 }
 
-/// Whether `count` was there before something that was over at `over_ms`, or goes on from it.
+/// Returns whether `counter` and `other`, which ended at `ended_ms`, are the same counter. They are
+/// if `counter` started before that time or continues `other`.
 fn is_same(count: &Sibling, other: &Sibling, over_ms: Option<u64>) -> bool {
     over_ms > Some(began_ms(count)) || goes_on_from(count, other)
 }
 
-/// The ends of the key that hold for a live count of it.
+/// Joins the expiry times among `siblings` that apply to the live sibling `counter`.
 fn ends_of<'a>(count: &Sibling, siblings: impl IntoIterator<Item = &'a Sibling>) -> Ends {
     let mut ends = Ends::default();
     for other in siblings.into_iter().filter(|other| !is_text(other)) {
@@ -137,7 +150,7 @@ fn ends_of<'a>(count: &Sibling, siblings: impl IntoIterator<Item = &'a Sibling>)
     ends
 }
 
-/// The ends of all that is live.
+/// Joins the expiry times that apply to the live counters and integers among `siblings`.
 pub(crate) fn ends_of_live<'a>(siblings: impl IntoIterator<Item = &'a Sibling> + Clone) -> Ends {
     let mut ends = Ends::default();
     let live = siblings.clone().into_iter().filter(|one| one.is_live());
@@ -160,7 +173,8 @@ pub(crate) fn ends_of_live<'a>(siblings: impl IntoIterator<Item = &'a Sibling> +
     ends
 }
 
-/// Whether a count whose own time is over has been given a longer one elsewhere: then it still counts.
+/// Returns whether the expired counter sibling `expired` was given a later expiry in another zone.
+/// If so, its increments still count.
 pub(crate) fn lives_on<'a>(
     ended: &Sibling,
     siblings: impl IntoIterator<Item = &'a Sibling> + Clone,
@@ -175,7 +189,8 @@ pub(crate) fn lives_on<'a>(
 }
 
 impl SiblingSet {
-    /// What [`SiblingSet::left_by`] says a write leaves, with how long it lives, and when it expires.
+    /// Adds lifetime information to `resolved`, which is the result of
+    /// [`SiblingSet::resolve_write`]. Returns the final content and its expiry time.
     pub fn living(
         &self,
         asked: &Content,
@@ -193,7 +208,8 @@ impl SiblingSet {
                 (Content::Count(count), expires_at_ms)
             }
             Content::ValueOver(value, mut seen) => {
-                // A number that stays was given another end.
+                // `SetExpiry` keeps the integer and replaces its expiry, so the expiry times of
+                // live siblings are not recorded.
                 let stays = *asked == Content::Same;
                 seen.life.ends = ends_ended(covered.filter(|one| !stays || !one.is_live()));
                 (Content::ValueOver(value, seen), write.ends_ms)
@@ -214,7 +230,8 @@ impl SiblingSet {
         }
     }
 
-    /// Live counts that others have given an end before their own, if they have any, each with that end.
+    /// Returns the effective expiry time and the dot of each live counter sibling that other
+    /// siblings cause to expire before its own expiry time.
     pub(crate) fn overdue(&self) -> Vec<(u64, Dot)> {
         let live = self.siblings().iter();
         let counts = live.filter(|one| matches!(one.content, Content::Count(_)));
@@ -226,7 +243,8 @@ impl SiblingSet {
         ends.collect()
     }
 
-    /// These counts, with the end that holds for them; none where that is not known.
+    /// Merges the counter siblings `dots` into one write that carries their effective expiry time.
+    /// Returns `None` if that time is unknown.
     pub fn with_their_end(&self, dots: &[Dot]) -> Option<Overdue> {
         let counts = self.siblings().iter();
         let counts = counts.filter(|one| dots.contains(&one.dot));
@@ -249,7 +267,8 @@ impl SiblingSet {
     }
 }
 
-/// Of a count: who adds keeps the ends that are there, all others replace them.
+/// Computes a counter's lifetime after a write. A plain increment keeps the existing expiry times,
+/// and any other write replaces them.
 fn life_left_by<'a>(
     asked: &Content,
     covered: impl Iterator<Item = &'a Sibling> + Clone,
@@ -283,7 +302,8 @@ fn life_left_by<'a>(
     }
 }
 
-/// Of counts that a write ends: what others add to them has the same end. A count that was told to stay leaves none.
+/// Returns the expiry times of the counters that a write resets, so that concurrent increments
+/// inherit them. The result is empty if the counter was persistent.
 fn ends_ended<'a>(covered: impl Iterator<Item = &'a Sibling>) -> Ends {
     let mut ends = Ends::default();
     for one in covered.filter(|one| !is_text(one)) {

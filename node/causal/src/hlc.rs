@@ -1,13 +1,15 @@
-//! A hybrid logical clock: wall time that never runs backwards, with a counter for events of one millisecond.
+//! A hybrid logical clock: wall time that never runs backwards, plus a logical counter that orders
+//! events within a millisecond.
 //!
-//! It serves display and the choice of a newest version only; nothing is acknowledged, expired or collected by it
-//! alone. Source: Kulkarni et al., "Logical Physical Clocks" (2014), with a bound on what a foreign clock can do.
+//! The clock is used only for display and to choose the newest version. Nothing is acknowledged,
+//! expired or garbage-collected based on this clock alone. It follows Kulkarni et al., "Logical
+//! Physical Clocks" (2014), with a bound on how far a remote clock can advance it.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A reading: 48 bits of wall milliseconds, 16 bits of order within one.
+/// A hybrid logical timestamp: 48 bits of wall-clock milliseconds and a 16-bit logical counter.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -17,30 +19,33 @@ impl Hlc {
     const LOGICAL_BITS: u32 = 16;
     const WALL_MS_MAX: u64 = (1 << (u64::BITS - Self::LOGICAL_BITS)) - 1;
 
-    /// The reading `logical` within millisecond `ms`; a later `ms` than 48 bits hold counts as the last of them.
+    /// Creates a timestamp from its parts. `ms` is clamped to 48 bits.
     pub fn new(ms: u64, logical: u16) -> Self {
         Self((ms.min(Self::WALL_MS_MAX) << Self::LOGICAL_BITS) | u64::from(logical))
     }
 
-    /// Milliseconds since the Unix epoch.
+    /// Returns the wall-clock part, in Unix milliseconds.
     pub const fn wall_ms(self) -> u64 {
         self.0 >> Self::LOGICAL_BITS
     }
 
-    /// The order within the millisecond.
+    /// Returns the logical counter, which orders events within the millisecond.
     pub fn logical(self) -> u16 {
         let [.., high, low] = self.0.to_be_bytes();
         u16::from_be_bytes([high, low])
     }
 
-    /// The next reading: later than `self`, and not before `now_ms`. More events in a millisecond than 16 bits count
-    /// run into the next one.
+    /// Returns the next timestamp, which is later than `self` and not earlier than `now_ms`. If the
+    /// logical counter overflows, it carries into the next millisecond.
     pub fn tick(self, now_ms: u64) -> Self {
         Self(self.0.saturating_add(1)).max(Self::new(now_ms, 0))
     }
 
-    /// The next reading after seeing `other`: later than both. A clock more than `max_ahead_ms` ahead of `now_ms` is
-    /// not followed: it would drag every zone into its future.
+    /// Returns the next timestamp after receiving `other`, which is later than both `self` and
+    /// `other`.
+    ///
+    /// `other` is ignored if it is more than `max_ahead_ms` ahead of `now_ms`. Otherwise one fast
+    /// clock would drag every zone's clock forward.
     pub fn observe(self, other: Self, now_ms: u64, max_ahead_ms: u64) -> Self {
         let followed = other.wall_ms() <= now_ms.saturating_add(max_ahead_ms);
         let base = if followed { self.max(other) } else { self };

@@ -1,18 +1,18 @@
-//! The names causality is written in: zones, incarnations, dots.
+//! The identifiers used in causality tracking: zones, incarnations and dots.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A failure domain, and the actor that writes are attributed to. [`ZoneId::GLOBAL`] is reserved for groups that span
-/// zones.
+/// The id of a zone, the failure domain to which writes are attributed. [`ZoneId::GLOBAL`] is
+/// reserved for groups that span zones.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct ZoneId(pub u16);
 
 impl ZoneId {
-    /// The actor of a group whose voters span zones.
+    /// The id to which the writes of a group are attributed if its voters span zones.
     pub const GLOBAL: Self = Self(0);
 }
 
@@ -26,10 +26,11 @@ impl fmt::Display for ZoneId {
     }
 }
 
-/// The name under which a data group numbers its writes. A group that is wiped, restored or cloned gets a new one, so
-/// that no dot is used twice.
+/// The actor id under which a data group numbers its writes. A group that is wiped, restored or
+/// cloned gets a new incarnation, so that no dot is reused.
 ///
-/// The zone stands in the upper 16 bits and 48 random bits below it: dots name their zone, and sort by it.
+/// The upper 16 bits are the zone and the lower 48 bits are random. A dot therefore identifies its
+/// zone, and dots sort by zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(u64);
 
@@ -37,29 +38,30 @@ impl Incarnation {
     const NONCE_BITS: u32 = 48;
     const NONCE_MASK: u64 = (1 << Self::NONCE_BITS) - 1;
 
-    /// The incarnation of `zone` with the lower 48 bits of `nonce`.
+    /// Creates an incarnation from `zone` and the lower 48 bits of `nonce`.
     pub const fn new(zone: ZoneId, nonce: u64) -> Self {
         // `u64::from` is not const.
         Self(((zone.0 as u64) << Self::NONCE_BITS) | (nonce & Self::NONCE_MASK))
     }
 
-    /// The zone whose group this is.
+    /// Returns the zone of the group that uses this incarnation.
     pub fn zone(self) -> ZoneId {
         let [high, low, ..] = self.0.to_be_bytes();
         ZoneId(u16::from_be_bytes([high, low]))
     }
 
-    /// The random part.
+    /// Returns the random part.
     pub const fn nonce(self) -> u64 {
         self.0 & Self::NONCE_MASK
     }
 
-    /// Both parts in one number, for keys and wire fields; [`Incarnation::from_raw`] reads it back.
+    /// Returns the zone and nonce as one integer, for storage keys and wire fields.
+    /// [`Incarnation::from_raw`] is the inverse.
     pub const fn raw(self) -> u64 {
         self.0
     }
 
-    /// The incarnation that [`Incarnation::raw`] gave. Every number is one.
+    /// Converts the result of [`Incarnation::raw`] back to an incarnation. Every `u64` is valid.
     pub const fn from_raw(raw: u64) -> Self {
         Self(raw)
     }
@@ -71,17 +73,17 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// One write: the `counter`-th of its incarnation in its shard. Counters start at 1.
+/// The unique id of a write within its shard: an incarnation and a sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {
-    /// Whose counter it is.
+    /// The incarnation that numbered the write.
     pub incarnation: Incarnation,
-    /// Which write of it.
+    /// The write's sequence number within the incarnation, starting at 1.
     pub counter: u64,
 }
 
 impl Dot {
-    /// The `counter`-th write of `incarnation`.
+    /// Creates the dot of the `counter`-th write of `incarnation`.
     pub const fn new(incarnation: Incarnation, counter: u64) -> Self {
         Self {
             incarnation,
@@ -89,7 +91,7 @@ impl Dot {
         }
     }
 
-    /// The zone that made the write.
+    /// Returns the zone that made the write.
     pub fn zone(self) -> ZoneId {
         self.incarnation.zone()
     }

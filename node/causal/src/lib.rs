@@ -1,21 +1,29 @@
-//! Causality for Meridian: which write has seen which, and what a key holds as a consequence.
+//! Causality tracking for Meridian: which writes have seen which others, and the resulting state of
+//! a key.
 //!
-//! A **dot** names one write: the incarnation of the group that made it, and that group's counter. A key holds a
-//! [`SiblingSet`]: the versions no later write has seen, and one [`CausalContext`] of everything that was ever seen
-//! here. Zones that replicate writes in order per incarnation, in any interleaving, end with equal sets.
+//! A **dot** identifies one write. It consists of the incarnation of the group that made the write
+//! (the *actor*) and that group's sequence number. The state of a key is a [`SiblingSet`]: the
+//! versions that no later write has seen, and one [`CausalContext`] that covers every write this
+//! replica has seen. Zones converge to equal sets if they replicate each incarnation's writes in
+//! order, however the incarnations are interleaved.
 //!
-//! What this crate is not: it stores nothing, sends nothing and asks no clock; it does not number writes (the group
-//! does, in `apply`), it does not collect tombstones, and it does not know shards.
+//! This crate does no storage or network I/O, reads no clock and has no notion of shard placement.
+//! It does not collect tombstones, and does not assign sequence numbers; the group does that in
+//! `apply`.
 //!
-//! Invariants that hold everywhere:
-//! * a counter starts at 1, so dot 0 of any incarnation counts as seen;
-//! * equal values have equal bytes, and bytes that no value encodes to are refused by every `decode`;
-//! * nothing here panics on foreign bytes; an assertion that fails is a fault of this program.
+//! Invariants of the entire crate:
+//! * Sequence numbers start at 1, so dot 0 of any incarnation counts as seen.
+//! * Encodings are canonical: equal values have equal bytes, and every `decode` rejects bytes that
+//!   no value encodes to.
+//! * Untrusted bytes never cause a panic. A failed assertion indicates a bug in this program.
 //!
-//! Read `context` first, then `set`, then `replace`; `count`, `over` and `ends` for numbers that add up, `newest` for keyspaces that show the
-//! newest version alone; `part` and `map` for keys with fields; `codec` and `token` stand for themselves. The sibling set is
-//! the one of Preguiça et al., "Dotted Version Vectors: Logical Clocks for Optimistic Replication" (2012), with the
-//! single dots of Almeida et al., "Scalable and Accurate Causality Tracking for Eventually Consistent Stores" (2014).
+//! Start with `context`, `sibling_set` and `write_context`, in that order. Counters are in
+//! `counter` and `resolve_write`, last-writer-wins is in `lww`, and maps are in `subkey` and `map`.
+//! `codec` and `token` can be read independently.
+//!
+//! The sibling set follows Preguiça et al., "Dotted Version Vectors: Logical Clocks for Optimistic
+//! Replication" (2012), with the single dots of Almeida et al., "Scalable and Accurate Causality
+//! Tracking for Eventually Consistent Stores" (2014).
 
 mod codec;
 mod context;

@@ -1,7 +1,8 @@
-//! How long a count lives: when it began, and which ends it was given.
+//! The lifetime of a counter: its start time, and the expiry times that actors have set.
 //!
-//! Invariant: a life only grows. Of each group the last end stands that it has given; an end that was replaced by somebody who knew it
-//! stays replaced. A number that somebody has put without a time is to stay, unless an end was given later than that.
+//! Invariant: the lifetime state grows monotonically. It keeps the most recent expiry that each
+//! actor has set. An expiry that was replaced by a write which had seen it stays replaced. An
+//! integer that was put without a TTL is persistent unless an expiry was set later.
 
 use std::collections::BTreeMap;
 
@@ -10,22 +11,23 @@ use crate::count::next_of;
 use crate::version::NEVER_MS;
 use crate::{Dot, Incarnation};
 
-/// The last end that a group has given to a key.
+/// The most recent expiry that one actor has set on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Given {
-    /// Counter of the write that gave it.
+    /// Sequence number of the write that set the expiry.
     pub(crate) by: u64,
-    /// In milliseconds since 1970; 0: another one has taken its place.
+    /// The expiry time in Unix milliseconds, or 0 if another write has replaced it.
     pub(crate) ends_ms: u64,
-    /// When it was given; 0: it came with an add that found no number, and says nothing of one that was there.
+    /// The time at which the expiry was set. It is 0 if the expiry came with an increment that
+    /// found no existing value; such an expiry does not apply to a persistent integer.
     pub(crate) at_ms: u64,
 }
 
-/// The ends of a key, by who gave them.
+/// The expiry times of a key, by the actor that set them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Ends {
     pub(crate) given: BTreeMap<Incarnation, Given>,
-    /// When a number was last put that is to stay; 0: none was.
+    /// The last time that a persistent integer was put, or 0 if none was.
     pub(crate) stays_since_ms: u64,
 }
 
@@ -43,7 +45,7 @@ impl Ends {
         }
     }
 
-    /// Of a number that was put without a time.
+    /// Creates the state for an integer that was put without a TTL at `at_ms`.
     pub(crate) fn stays_since(at_ms: u64) -> Self {
         Self {
             given: BTreeMap::new(),
@@ -51,7 +53,7 @@ impl Ends {
         }
     }
 
-    /// Joins what somebody else knows. The order of joins does not matter, nor their number.
+    /// Merges `other` into this state. The operation is commutative, associative and idempotent.
     pub(crate) fn join(&mut self, other: &Self) {
         for (group, given) in &other.given {
             let known = self.given.entry(*group).or_insert(*given);
@@ -61,7 +63,8 @@ impl Ends {
         self.stays_since_ms = self.stays_since_ms.max(other.stays_since_ms);
     }
 
-    /// All of them replaced by what the write `dot` gives, who has seen all that was to stay.
+    /// Replaces all expiry times with the one that the write `dot` sets. That write has seen every
+    /// persistent put recorded here, so it overrides them too.
     pub(crate) fn replaced_by(mut self, dot: Dot, at_ms: u64, ends_ms: Option<u64>) -> Self {
         self.given.values_mut().for_each(|given| given.ends_ms = 0);
         let at_ms = at_ms.max(self.stays_since_ms);
@@ -69,7 +72,8 @@ impl Ends {
         self
     }
 
-    /// The last one that holds.
+    /// Returns the latest expiry time that is in effect. If there is none, returns `NEVER_MS` for a
+    /// persistent integer and `None` otherwise.
     pub(crate) fn last_ms(&self) -> Option<u64> {
         let standing = self.given.values().filter(|given| given.ends_ms > 0);
         let holding = standing.filter(|given| given.at_ms >= self.stays_since_ms);
@@ -78,19 +82,21 @@ impl Ends {
     }
 }
 
-/// See the module.
+/// The start time of a counter and the expiry times that were set on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Life {
-    /// In milliseconds since 1970. 0: not known, as in what a release before has written, and in what only remembers counts.
+    /// The start time in Unix milliseconds. It is 0 (unknown) in counters written by an earlier
+    /// release, and in reset records.
     pub(crate) began_ms: u64,
     pub(crate) ends: Ends,
 }
 
-/// Zone, nonce, counter, end, time.
+/// Minimum encoded size of an `ActorExpiry`: zone, nonce, sequence number, expiry time and the time
+/// at which it was set.
 const GIVEN_BYTES_MIN: usize = 10;
 
 impl Life {
-    /// Whether it says anything.
+    /// Returns whether any lifetime information is recorded.
     pub(crate) fn is_known(&self) -> bool {
         *self != Self::default()
     }

@@ -1,15 +1,19 @@
-//! Where the newest version counts: what readers are shown, and what has lost.
+//! Last-writer-wins (LWW) views of a sibling set.
 //!
-//! Siblings are what they are elsewhere; only one version of them is shown, the one that was written last. Writers replace what they
-//! are shown, and no more: so what has lost outlives them, until somebody resolves it or its time is over.
+//! An LWW keyspace stores siblings like any other keyspace, but reads return only the version with
+//! the latest timestamp. The other versions are the *LWW losers*. A write replaces only the
+//! siblings that its writer could read, so losers survive later writes until they are resolved or
+//! their time runs out.
 
 use std::borrow::Cow;
 
 use crate::{CausalContext, Dot, Hlc, Sameness, Sibling, SiblingSet};
 
 impl SiblingSet {
-    /// What readers are shown: the newest version, with whatever is not live. Its context covers no more than that, unless
-    /// nothing has lost.
+    /// Returns the set without its live LWW losers: the newest version, plus all siblings that are
+    /// not live.
+    ///
+    /// If there are such losers, the context of the result covers only the remaining siblings.
     pub fn newest(&self, sameness: Sameness) -> Cow<'_, Self> {
         let lost = self.lost(sameness);
         if lost.is_empty() {
@@ -24,15 +28,18 @@ impl SiblingSet {
         Cow::Owned(Self::of_parts(context, shown).covering_map())
     }
 
-    /// The same without deletes and ends that stand beside what is live, for whoever is to see one version. The context still covers them:
-    /// what is written next replaces them, too.
+    /// Like `lww_view`, but also omits deleted and expired siblings if a live version remains, for
+    /// readers that expect a single version.
+    ///
+    /// The context still covers the omitted siblings, so the next write replaces them too.
     pub fn newest_alone(&self, sameness: Sameness) -> Cow<'_, Self> {
         let newest = self.newest(sameness);
         let is_alone = newest.siblings().iter().all(Sibling::is_live);
         if is_alone || !newest.has_live() {
             return newest;
         }
-        // A count is what its lines say less what others have ended of them: those stay with it.
+        // A counter's value is its actor totals minus the resets in other siblings, so those
+        // siblings must stay with the counter.
         let versions = newest.versions_by(sameness);
         let live = versions.iter().filter(|version| version.is_live());
         let live = live.flat_map(|version| version.siblings().iter().copied());
@@ -43,8 +50,10 @@ impl SiblingSet {
 
     /// Returns the one version that a client reads, or no live version if a delete is the newest.
     ///
-    /// [`newest_alone`](Self::newest_alone) keeps concurrent writes of the same value, because none of them has lost. If their expiry
-    /// times differ they are still separate versions, so this keeps only the newest, whose expiry ends the key. The context covers them all.
+    /// [`lww_live_view`](Self::lww_live_view) keeps concurrent writes of the same value, because
+    /// none of them is an LWW loser. If their expiry times differ they are still separate versions,
+    /// so this method keeps only the newest, whose expiry applies to the key. The context covers
+    /// them all.
     pub fn newest_only(&self, sameness: Sameness) -> Cow<'_, Self> {
         let alone = self.newest_alone(sameness);
         if alone.siblings().len() < 2 {
@@ -64,12 +73,13 @@ impl SiblingSet {
         Cow::Owned(Self::of_parts(alone.context().clone(), siblings))
     }
 
-    /// The live siblings that are not shown, oldest first.
+    /// Returns the dots of the live siblings that are LWW losers, oldest first.
     pub fn lost(&self, sameness: Sameness) -> Vec<Dot> {
         self.beside_newest(sameness, Sibling::is_live)
     }
 
-    /// The same with deletes and ends that have lost to what is live.
+    /// Like `lww_losers`, but also includes deleted and expired siblings that are LWW losers.
+    /// Returns no dots if the set has no live sibling.
     pub fn lost_or_over(&self, sameness: Sameness) -> Vec<Dot> {
         self.beside_newest(sameness, |_| true)
     }
@@ -93,7 +103,7 @@ impl SiblingSet {
         lost.into_iter().map(|(_, dot)| dot).collect()
     }
 
-    /// When the youngest of its siblings was written.
+    /// Returns the timestamp of the newest sibling.
     pub fn written_last(&self) -> Option<Hlc> {
         self.siblings()
             .iter()

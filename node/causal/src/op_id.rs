@@ -1,7 +1,9 @@
-//! The name of one attempt-independent operation: a retry carries the same one, so it takes effect once.
+//! Op ids (idempotency keys). Every retry of an operation carries the same op id, so the operation
+//! takes effect only once.
 //!
-//! Two texts name an operation: the compact form that [`OpId`] displays as, `stamp-id`, a number and 32 digits of lower-case hex, and any
-//! other text a caller likes, which is hashed and has no stamp of its own.
+//! An op id can be parsed from two forms of text. The compact form, which [`OpId`] displays as, is
+//! `stamp-id`: a decimal number and 32 lower-case hex digits. Any other text chosen by the caller
+//! is hashed, and has no timestamp of its own.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,30 +11,32 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Longest text that names an operation. A longer one is a value in the wrong field.
+/// Maximum length of an op id's text. Longer text is assumed to be a value passed in the wrong
+/// field.
 pub const OP_ID_TEXT_BYTES_MAX: usize = 128;
 
-/// Names an operation through all its retries.
+/// The idempotency key that identifies an operation across all its retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OpId {
-    /// When the zone issued it: ids below a shard's floor are no longer remembered.
+    /// The time at which the zone issued the id. A shard no longer remembers ids whose timestamp is
+    /// below its floor.
     pub stamp_ms: u64,
-    /// Random, or the hash of a caller's text.
+    /// A random number, or the hash of the caller's text.
     pub id: u128,
 }
 
-/// Why a text names no operation.
+/// The reason why a string is not a valid op id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum OpIdError {
-    /// Nothing was given.
+    /// The string is empty.
     #[error("op id is empty")]
     Empty,
-    /// More than [`OP_ID_TEXT_BYTES_MAX`] bytes.
+    /// The string is longer than [`OP_ID_TEXT_BYTES_MAX`] bytes.
     #[error(
         "op id (idempotency key) is {bytes} bytes long, which exceeds the limit of {OP_ID_TEXT_BYTES_MAX} bytes"
     )]
     TooLong {
-        /// How many were given.
+        /// The length of the string.
         bytes: usize,
     },
 }
@@ -40,7 +44,7 @@ pub enum OpIdError {
 impl OpId {
     const ID_DIGITS: usize = 32;
 
-    /// The operation that a caller's own `text` names: the same text is the same id.
+    /// Derives an op id from the caller's own `text`. The same text always gives the same `id`.
     pub fn from_text(text: &str, stamp_ms: u64) -> Self {
         let mut id = [0; 16];
         blake3::Hasher::new()
@@ -53,7 +57,8 @@ impl OpId {
         }
     }
 
-    /// Reads the displayed form, and only that: no second spelling of one id.
+    /// Parses the compact form. Accepts only the exact output of `Display`, so that each op id has
+    /// one representation.
     fn from_compact(text: &str) -> Option<Self> {
         let (stamp, id) = text.split_once('-')?;
         if id.len() != Self::ID_DIGITS {

@@ -1,4 +1,8 @@
-//! What a write leaves: a value as it is, unless there is something to add to, to keep, or to remember.
+//! Resolves a requested write against a key's siblings, to determine the content and expiry to
+//! store.
+//!
+//! A value is stored unchanged unless it replaces a counter and needs a reset record. Increments
+//! and TTL changes derive their content from the existing siblings.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -8,24 +12,24 @@ use crate::ends;
 use crate::version::NEVER_MS;
 use crate::{CausalContext, Content, Dot, Sibling, SiblingSet, Tally};
 
-/// Why nothing can be made of what is there.
+/// The reason why an update cannot be applied to a key's current state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum NotCounted {
-    /// Something is there that is no number.
+    /// The key has a value that is not an integer.
     #[error("the key's value is not an integer, so it cannot be incremented")]
     NotANumber,
-    /// 64 bits do not hold the sum.
+    /// The sum overflows `i64`.
     #[error("the result of the increment does not fit in a signed 64-bit integer")]
     OutOfRange,
-    /// Several versions are there: which is to stay?
+    /// The key has conflicting versions, so it is unclear which one to keep.
     #[error(
         "the key has several conflicting versions (siblings); resolve the conflict first: kv resolve KEY"
     )]
     Conflict,
-    /// Nothing is there that could stay.
+    /// The key has no value to keep.
     #[error("the key does not exist")]
     Absent,
-    /// A map is there and a number is wanted, or a value and fields are.
+    /// A counter operation was applied to a map, or a map operation to a plain value.
     #[error(
         "wrong type for this operation: map operations work only on maps, and value and counter operations do not work on maps"
     )]
@@ -33,7 +37,8 @@ pub enum NotCounted {
 }
 
 impl SiblingSet {
-    /// What the write `dot` leaves that says `asked` and replaces what `replaced` covers.
+    /// Returns the content that the write `dot` stores, given its `requested` content and the
+    /// context of the siblings that it replaces.
     pub fn left_by(
         &self,
         asked: &Content,
@@ -78,7 +83,8 @@ impl SiblingSet {
         }
     }
 
-    /// The siblings that a number goes on from: all but texts.
+    /// Returns a context that covers the siblings an increment can build on: all except non-integer
+    /// values.
     pub fn numbers(&self) -> CausalContext {
         let mut context = CausalContext::new();
         for sibling in self.siblings().iter().filter(|sibling| !is_text(sibling)) {
@@ -87,8 +93,12 @@ impl SiblingSet {
         context
     }
 
-    /// When what such a write leaves expires, where the write itself says `given`. Who adds keeps the time that is there, the longest
-    /// of several; who tells a count to stay outlives whoever gives it a time meanwhile.
+    /// Returns the expiry time of the content that `resolve_write` produces, where `given` is the
+    /// expiry specified by the write.
+    ///
+    /// A plain increment keeps the existing expiry time, or the latest one if there are several.
+    /// Removing a counter's TTL yields `NEVER_MS`, which overrides any expiry that is set
+    /// concurrently.
     pub fn expiry_left_by(
         &self,
         asked: &Content,
@@ -111,10 +121,12 @@ impl SiblingSet {
         given
     }
 
-    /// Counts that live longer than their key: what was added in one zone while another gave it an end. Each with that end.
+    /// Returns the counter siblings that would outlive their key, because one zone incremented the
+    /// counter while another set an expiry. Each item is the key's expiry time and the sibling's
+    /// dot.
     pub fn outlived(&self) -> Vec<(u64, Dot)> {
         if self.siblings().len() < 2 {
-            // Whoever knows of an end has it.
+            // A sibling that has seen an expiry already carries it.
             Vec::new()
         } else if ends::are_known(self.siblings()) {
             self.overdue()
@@ -123,7 +135,8 @@ impl SiblingSet {
         }
     }
 
-    /// Of a release before: counts that nobody gave a time, though their key's time has passed.
+    /// Returns the counter siblings that have no TTL although their key has expired. Used for
+    /// counters written by an earlier release, which record no lifetime.
     fn untimed(&self) -> Vec<(u64, Dot)> {
         let siblings = self.siblings().iter();
         let expired = siblings.filter(|sibling| sibling.is_expired());
@@ -143,7 +156,7 @@ impl SiblingSet {
     }
 }
 
-/// What a write remembers that replaces these siblings.
+/// Returns the reset record for a write that replaces these siblings, or `None` if it needs none.
 fn seen<'a>(replaced: impl Iterator<Item = &'a Sibling> + Clone) -> Option<Box<Tally>> {
     let mut known = replaced
         .clone()
@@ -152,7 +165,8 @@ fn seen<'a>(replaced: impl Iterator<Item = &'a Sibling> + Clone) -> Option<Box<T
     Tally::of(replaced).seen()
 }
 
-/// Whether it is a value that nothing can be added to.
+/// Returns whether `sibling` has a value that is not an integer and therefore cannot be
+/// incremented.
 pub(crate) fn is_text(sibling: &Sibling) -> bool {
     let value = sibling.content.value();
     value.is_some_and(|value| number_of(value).is_none())

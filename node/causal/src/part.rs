@@ -1,48 +1,54 @@
-//! Parts of a key: each has a sibling set of its own, under a name that no client may give to a key.
+//! Subkeys: components of a key, such as map fields, that are stored as separate records.
 //!
-//! So a part is replicated, compared, mirrored, renamed and collected as any key is, and whoever writes one touches no other.
+//! Each subkey has its own sibling set, under a reserved name that clients cannot use as a key.
+//! Replication, anti-entropy, mirroring, actor renaming and garbage collection therefore treat a
+//! subkey like any other key, and writing one subkey does not affect the others.
 //!
 //! ```text
-//! name     ff ff "meridian/parts" ff, length of the key u16 BE, the key, the label
-//! label    00: when the key ends.  01, name: a field.  Members of sets, and what else has parts, take the next numbers
+//! name   ff ff "meridian/parts" ff, key length (u16 BE), key, kind
+//! kind   00         the key's expiry
+//!        01, name   a map field
 //! ```
 //!
-//! Invariant: the parts of one key are adjacent, its end first; all parts of a shard are, too.
+//! Set members and other types with subkeys would take the next kind numbers.
+//!
+//! Invariant: the subkeys of one key are adjacent in key order, with the expiry first. All subkeys
+//! of a shard are also adjacent.
 
 use bytes::Bytes;
 
-/// How the name of every part begins.
+/// The prefix of every subkey name.
 pub const PARTS_FROM: &[u8] = b"\xff\xffmeridian/parts\xff";
 
-/// The first name behind them all.
+/// The exclusive upper bound of all subkey names.
 pub const PARTS_TO: &[u8] = b"\xff\xffmeridian/partt";
 
 const END: u8 = 0;
 const FIELD: u8 = 1;
 
-/// Bytes of a part's name beside its key and its field.
+/// The number of bytes in a subkey name in addition to its key and field name.
 pub const PART_NAME_BYTES: usize = PARTS_FROM.len() + size_of::<u16>() + 1;
 
-/// What a part is of its key.
+/// The component of a key that a subkey stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Label<'a> {
-    /// When all of it ends.
+    /// The expiry of the entire key.
     End,
     /// A field of a map.
     Field(&'a [u8]),
 }
 
-/// One part of one key.
+/// A reference to one component of a key: its expiry or a map field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part<'a> {
-    /// The key.
+    /// The parent key.
     pub key: &'a [u8],
-    /// Which part.
+    /// The component of the parent key.
     pub label: Label<'a>,
 }
 
 impl<'a> Part<'a> {
-    /// The part of this name; none for a key.
+    /// Parses a subkey name. Returns `None` if `name` is an ordinary key.
     pub fn named(name: &'a [u8]) -> Option<Self> {
         let (length, rest) = name.strip_prefix(PARTS_FROM)?.split_first_chunk()?;
         let (key, label) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
@@ -54,7 +60,7 @@ impl<'a> Part<'a> {
         Some(Self { key, label })
     }
 
-    /// Its name.
+    /// Returns the name under which the subkey is stored.
     pub fn name(self) -> Bytes {
         let mut name = parts_of(self.key);
         match self.label {
@@ -68,7 +74,7 @@ impl<'a> Part<'a> {
     }
 }
 
-/// How the names of all parts of a key begin.
+/// Returns the prefix shared by the names of all subkeys of `key`.
 pub fn parts_of(key: &[u8]) -> Vec<u8> {
     assert!(
         key.len() < usize::from(u16::MAX),
@@ -78,7 +84,7 @@ pub fn parts_of(key: &[u8]) -> Vec<u8> {
     [PARTS_FROM, &length.to_be_bytes(), key].concat()
 }
 
-/// The key that a name is, or is of.
+/// Returns the parent key if `name` is a subkey name, and `name` itself otherwise.
 pub fn key_of(name: &[u8]) -> &[u8] {
     Part::named(name).map_or(name, |part| part.key)
 }

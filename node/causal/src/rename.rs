@@ -1,35 +1,39 @@
-//! Giving writes another actor: what was (I, n) becomes (J, n − above), everywhere and at once.
+//! Reassigns writes to a new actor: the dot (I, n) becomes (J, n − above), everywhere and
+//! atomically.
 //!
-//! For a group that finds itself on an old copy of its store: it has numbered writes with dots that other zones know for
-//! other writes. Renamed consistently, in sets, contexts and effects alike, they are the same writes as before, and what
-//! they had seen of the others stays as it was.
+//! A group needs this when it detects that it is running on an old copy of its store, because it
+//! has then reused dots that other zones associate with different writes. If the dots are renamed
+//! consistently in sets, contexts and effects, the writes keep their identity and their causal
+//! relationship to all other writes.
 
 use crate::count::{End, Line};
 use crate::life::{Ends, Given};
 use crate::{CausalContext, Content, Dot, Incarnation, Sibling, SiblingSet, Tally, VersionVector};
 
-/// Which writes get which actor. Injective as long as nobody else names writes of `to`.
+/// A mapping that moves the later writes of one actor to a new actor. It is injective as long as no
+/// other write uses `to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Renaming {
-    /// The actor that loses its writes …
+    /// The actor whose writes are reassigned.
     pub from: Incarnation,
-    /// … beyond this counter.
+    /// Only writes with a sequence number greater than this are reassigned.
     pub above: u64,
-    /// The one that gets them, from counter 1 on.
+    /// The actor that receives the writes, renumbered from 1.
     pub to: Incarnation,
 }
 
-/// Where the line of a count was parted.
+/// The point at which a renaming splits the old actor's counter total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parted {
-    /// What had been added by then.
+    /// The old actor's total at the split point.
     pub total: i64,
-    /// The same line goes on.
+    /// Whether the renamed increments continue that total, rather than start a new one after a
+    /// reset.
     pub goes_on: bool,
 }
 
 impl Renaming {
-    /// A write's new name.
+    /// Returns the dot that identifies the same write after the renaming.
     pub fn dot(self, dot: Dot) -> Dot {
         match dot.counter.checked_sub(self.above) {
             Some(counter) if counter > 0 && dot.incarnation == self.from => {
@@ -39,7 +43,7 @@ impl Renaming {
         }
     }
 
-    /// The vector that covers what `vector` covers, by its new names.
+    /// Returns a vector that covers the same writes as `vector`, under their new dots.
     pub fn vector(self, vector: &VersionVector) -> VersionVector {
         let mut renamed = VersionVector::new();
         for (incarnation, counter) in vector.iter() {
@@ -52,7 +56,7 @@ impl Renaming {
         renamed
     }
 
-    /// The context that covers what `context` covers, by its new names.
+    /// Returns a context that covers the same writes as `context`, under their new dots.
     pub fn context(self, context: &CausalContext) -> CausalContext {
         let mut renamed = CausalContext::from_vector(self.vector(context.vector()));
         for dot in context.dots() {
@@ -61,8 +65,10 @@ impl Renaming {
         renamed
     }
 
-    /// What a write says, by the new names. `parted`: where the old name's line ended; none where that is not known any more, and the
-    /// last add alone counts as one by the new name.
+    /// Returns `content` with the renaming applied to its counter state.
+    ///
+    /// `split` is the point at which the old actor's total ends. Pass `None` if that is no longer
+    /// known; only the latest increment is then attributed to the new actor.
     pub fn content(self, content: &Content, parted: Option<Parted>) -> Content {
         let tally = |tally: &Tally| Box::new(self.tally(tally, parted));
         match content {
@@ -141,7 +147,8 @@ impl Renaming {
         renamed.settled()
     }
 
-    /// Of the old name's own end before that nobody knows any more.
+    /// Applies the renaming to expiry times. If the old actor's entry moves, any expiry that it had
+    /// set before is no longer known.
     fn ends(self, old: &Ends) -> Ends {
         let renamed = old.given.iter().map(|(group, given)| {
             let dot = self.dot(Dot::new(*group, given.by));
@@ -154,7 +161,8 @@ impl Renaming {
         }
     }
 
-    /// Where the old name's line of a key ended, by the first of its writes beyond `above`.
+    /// Derives the split point of a key's counter from `first`, the content of the old actor's
+    /// first write to the key beyond `above`.
     pub fn parted(self, first: &Content) -> Option<Parted> {
         let tally = first.tally()?;
         let line = tally.lines.get(&self.from);
@@ -171,7 +179,8 @@ impl Renaming {
         })
     }
 
-    /// The set of the same writes, by their new names. `parted`: see [`Renaming::content`].
+    /// Returns a set with the same writes under their new dots. See [`Renaming::rename_content`]
+    /// for `split`.
     pub fn set(self, set: &SiblingSet, parted: Option<Parted>) -> SiblingSet {
         let siblings = set.siblings().iter().map(|sibling| Sibling {
             dot: self.dot(sibling.dot),

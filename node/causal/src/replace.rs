@@ -1,25 +1,29 @@
-//! Which context a write implies, and which it leaves its writer with.
+//! Determines the context that a write replaces, and the context that is returned to the writer.
 
 use crate::version::{Sameness, Version};
 use crate::{CausalContext, Dot, SiblingSet, ZoneId};
 
-/// What a write is to replace.
+/// Specifies the siblings that a write replaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Replace {
-    /// Written without a context: the key's version when there is no conflict; in a conflict the newest version that
-    /// the writer's own zone wrote, if any. So blind writers always succeed, and no conflict ends unread.
+    /// A blind write, without a context. It replaces the key's version if there is no conflict. In
+    /// a conflict, it replaces only the newest version written by the writer's own zone, if any.
+    /// Blind writes therefore always succeed, but never resolve a conflict that no client has read.
     Newest,
-    /// An explicit overwrite of everything here.
+    /// An explicit overwrite, which replaces all siblings at this replica.
     All,
-    /// Written with a context: exactly what it covers. An empty one covers nothing.
+    /// A write with a context, which replaces exactly the siblings that the context covers. An
+    /// empty context covers none.
     Exactly(CausalContext),
 }
 
 impl SiblingSet {
-    /// The context that a write in `zone` replaces, where siblings are one version by `sameness`.
+    /// Returns the context that a write in `zone` replaces, with siblings grouped into versions by
+    /// `dedup`.
     ///
-    /// On a key without siblings that is always at least the set's own context: nothing is there to be kept, and what
-    /// was dropped here goes in other zones too ([`SiblingSet::absent`]).
+    /// If the key has no siblings, the result always includes the set's own context. There is no
+    /// version to preserve, and tombstones that were dropped here must also be replaced in other
+    /// zones ([`SiblingSet::absent`]).
     pub fn replaced_by(
         &self,
         zone: ZoneId,
@@ -39,8 +43,10 @@ impl SiblingSet {
         }
     }
 
-    /// The dots of the newest version that any incarnation of `zone` wrote. A version that was retried elsewhere, or that
-    /// others wrote too, goes with all its dots: it is one.
+    /// Returns the dots of the newest version written by any incarnation of `zone`.
+    ///
+    /// If other zones also wrote that version, by a retry or with the same content, their dots are
+    /// included so that the version is replaced as a unit.
     fn newest_of(&self, zone: ZoneId, sameness: Sameness) -> CausalContext {
         let versions = self.versions_by(sameness);
         let own = versions
@@ -51,11 +57,13 @@ impl SiblingSet {
             .unwrap_or_default()
     }
 
-    /// What to return for a put whose [`put_context`] is `exact`, once it is applied here: the whole context when
-    /// `exact` covers every sibling, else `exact` unchanged.
+    /// Returns the context to send to the client after a put has been applied here, where `exact`
+    /// is the put's [`put_context`]. This is the set's full context if `exact` covers every
+    /// sibling, and `exact` otherwise.
     ///
-    /// Whoever has seen all siblings has seen everything they superseded, so both mean the same; but a writer that
-    /// passes each put's context to its next put would otherwise carry one dot more every time.
+    /// A writer that has seen all siblings has also seen every write that they superseded, so the
+    /// two contexts are equivalent. Without this step, a writer that passes each put's context to
+    /// its next put would accumulate one dot per put.
     pub fn condensed(&self, exact: CausalContext) -> CausalContext {
         let nothing_unseen = self
             .siblings()
@@ -69,8 +77,9 @@ impl SiblingSet {
     }
 }
 
-/// The context that a put leaves its writer with: the one it was given, or implied, and its own dot. Never the key's,
-/// which may cover siblings that the writer has not read.
+/// Returns the context that a writer has after a put: the given or implied context plus the put's
+/// own dot. The key's context must not be used instead, because it may cover siblings that the
+/// writer has not read.
 pub fn put_context(given_or_implied: &CausalContext, dot: Dot) -> CausalContext {
     let mut context = given_or_implied.clone();
     context.insert(dot);

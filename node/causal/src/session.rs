@@ -1,12 +1,17 @@
-//! Session tokens: what a session has seen and written of a keyspace, in the hands of clients.
+//! Session tokens, which let a client carry a record of the writes that it has read or made in a
+//! keyspace.
 //!
-//! Per shard a vector: the session has seen (or written) nothing beyond it. A replica that has received the vector of a
-//! shard shows the session nothing older than what it knows (protocol rule 28). Like context tokens they bear a code under
-//! the key that the control group holds: a forged one could make every read wait for ever, or name what another zone is
-//! to be asked for.
+//! A token contains one version vector per shard, which covers every write that the session has
+//! read or made there. A replica that has received all of a shard's vector never returns data older
+//! than the session has already seen (protocol rule 28).
 //!
-//! Form: a version byte, the number of shards, per shard its number (ascending) and its vector with its length, 16 bytes
-//! of keyed blake3. Shards of which nothing was seen are left out.
+//! Like context tokens, session tokens carry a MAC under the key that the control group stores. A
+//! forged token could otherwise make every read wait forever, or control which writes are requested
+//! from another zone.
+//!
+//! Format: a version byte; the number of shards; for each shard in ascending order, its number and
+//! its length-prefixed vector; and 16 bytes of keyed BLAKE3. Shards with an empty vector are
+//! omitted.
 
 use std::collections::BTreeMap;
 
@@ -21,40 +26,41 @@ const TOKEN_VERSION: u8 = 1;
 const MAC_BYTES: usize = 16;
 const DOMAIN: &[u8] = b"meridian session token";
 
-/// What a session has seen and written, per shard.
+/// The writes that a session has read or made, as one version vector per shard.
 ///
-/// Invariant: no vector is empty, so that equal sessions are equal bytes.
+/// Invariant: no vector is empty, so that equal sessions have equal bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionVector {
     shards: BTreeMap<u16, VersionVector>,
 }
 
 impl SessionVector {
-    /// A session that has seen nothing.
+    /// Creates a session that has seen no writes.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What it has seen of a shard.
+    /// Returns the session's vector for `shard`, which is empty if the session has seen no writes
+    /// there.
     pub fn of(&self, shard: u16) -> VersionVector {
         self.shards.get(&shard).cloned().unwrap_or_default()
     }
 
-    /// It has seen all that this vector covers of a shard.
+    /// Records that the session has seen every write of `shard` that `seen` covers.
     pub fn join(&mut self, shard: u16, seen: &VersionVector) {
         if !seen.is_empty() {
             self.shards.entry(shard).or_default().join(seen);
         }
     }
 
-    /// It has seen all that another session has.
+    /// Records that this session has seen every write that `other` has seen.
     pub fn absorb(&mut self, other: &Self) {
         for (shard, seen) in &other.shards {
             self.join(*shard, seen);
         }
     }
 
-    /// It was given this context of a key of a shard.
+    /// Records that the session received `context` for a key in `shard`.
     pub fn join_context(&mut self, shard: u16, context: &CausalContext) {
         self.join(shard, context.vector());
         for dot in context.dots() {
@@ -62,13 +68,13 @@ impl SessionVector {
         }
     }
 
-    /// It has seen or made this write.
+    /// Records that the session has read or made the write `dot`.
     pub fn join_dot(&mut self, shard: u16, dot: Dot) {
         let seen = self.shards.entry(shard).or_default();
         seen.advance(dot.incarnation, dot.counter);
     }
 
-    /// Forgets incarnations that `keep` does not name.
+    /// Removes the entries for whose shard and incarnation `keep` returns `false`.
     pub fn retain(&mut self, keep: impl Fn(u16, Incarnation) -> bool) {
         for (shard, seen) in &mut self.shards {
             let kept = seen.iter().filter(|(one, _)| keep(*shard, *one));
@@ -77,7 +83,8 @@ impl SessionVector {
         self.shards.retain(|_, seen| !seen.is_empty());
     }
 
-    /// The token that hands it to a client; one above [`TOKEN_SIZE_BYTES_MAX`] is refused by [`SessionVector::open`].
+    /// Encodes the session as an authenticated token for a client. [`SessionVector::open`] rejects
+    /// tokens larger than [`TOKEN_SIZE_BYTES_MAX`].
     pub fn seal(&self, key: &TokenKey, scope: TokenScope) -> Bytes {
         let mut token = vec![TOKEN_VERSION];
         put_len(&mut token, self.shards.len());
@@ -93,7 +100,7 @@ impl SessionVector {
         token.into()
     }
 
-    /// The session that `token` hands back, if it is one of ours.
+    /// Verifies that `token` was issued for `scope` under `key`, and decodes the session.
     pub fn open(key: &TokenKey, scope: TokenScope, token: &[u8]) -> Result<Self, TokenError> {
         let bytes = token.len();
         if bytes > TOKEN_SIZE_BYTES_MAX {
@@ -132,10 +139,11 @@ impl SessionVector {
     }
 }
 
-/// Number, length, and a vector of one entry.
+/// Minimum encoded size of a shard: its number, a length, and a vector with one entry.
 const SHARD_BYTES_MIN: usize = 12;
 
-/// Fixed-size fields first, so that no two inputs run together.
+/// Computes the token's MAC. Fixed-size fields are hashed first, so that the boundaries between
+/// inputs are unambiguous.
 fn code(key: &TokenKey, scope: TokenScope, signed: &[u8]) -> [u8; MAC_BYTES] {
     let mut hasher = blake3::Hasher::new_keyed(key.as_bytes());
     hasher.update(DOMAIN);

@@ -1,11 +1,12 @@
-//! Sibling sets: what one key holds.
+//! Sibling sets, which represent the state of one key.
 //!
-//! A set is a causal context (every write of the key seen here) and the siblings (those no seen write has replaced).
-//! A write that the context covers and that is no sibling is superseded, and stays so.
+//! A set consists of a causal context, which covers every write of the key that this replica has
+//! seen, and the siblings, which are the writes that no seen write has replaced. A write that the
+//! context covers but that is not a sibling is permanently superseded.
 //!
-//! Not here: which context a write implies (`replace`), what counts as one version (`version`), bytes (`set_codec`),
-//! and when tombstones go: a set keeps them, and whoever drops a record accounts for them
-//! ([`SiblingSet::absent`]).
+//! `write_context` determines the context that a write implies, `version` groups siblings into
+//! versions, and `set_codec` encodes sets. A set never drops its tombstones. The caller that drops
+//! a key's record must account for them ([`SiblingSet::absent`]).
 
 use std::cmp::Ordering;
 use std::mem;
@@ -15,14 +16,15 @@ use bytes::Bytes;
 use crate::codec::serde_by_bytes;
 use crate::{CausalContext, Content, Dot, Sibling, VersionVector};
 
-/// The versions of one key that no later write has seen.
+/// The concurrent versions of one key: those that no later write has seen.
 ///
 /// Invariants:
-/// * siblings are sorted by dot, no two bear the same dot;
-/// * every sibling's dot is covered by `context`, and says something that may stand;
+/// * Siblings are sorted by dot, and their dots are distinct.
+/// * `context` covers every sibling's dot, and every sibling's content is a variant that is allowed
+///   in a set.
 /// * `context` never shrinks.
 ///
-/// Source: Preguiça et al., "Dotted Version Vectors" (2012), section 4.
+/// See Preguiça et al., "Dotted Version Vectors" (2012), section 4.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct SiblingSet {
     context: CausalContext,
@@ -30,17 +32,20 @@ pub struct SiblingSet {
 }
 
 impl SiblingSet {
-    /// The set of a key nobody has written.
+    /// Creates the set of a key that has never been written.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What a key without a record stands for: no siblings, and everything seen that was dropped with a record.
+    /// Creates the set that represents a key without a stored record: no siblings, and a context
+    /// that covers all dropped records.
     ///
-    /// `dropped` covers the context of every record that was dropped from the shard, and is covered by the shard's
-    /// received vector V; V itself will do. A local write on such a key must start from this set and not from an empty
-    /// one, so that it replaces the tombstone dropped here in zones that still have it; otherwise these would show a
-    /// `deleted` sibling that this zone does not.
+    /// `dropped` must cover the context of every record that was dropped from the shard, and must
+    /// be covered by the shard's received vector V. V itself is a valid choice.
+    ///
+    /// A local write to such a key must start from this set, not from an empty one, so that it
+    /// replaces the dropped tombstone in zones that still have it. Otherwise those zones would
+    /// return a `deleted` sibling that this zone does not.
     pub fn absent(dropped: &VersionVector) -> Self {
         Self {
             context: CausalContext::from_vector(dropped.clone()),
@@ -48,55 +53,58 @@ impl SiblingSet {
         }
     }
 
-    /// A set of parts that were read from somewhere, if they keep the invariants.
+    /// Creates a set from decoded parts. Returns `None` if they violate the invariants.
     pub(crate) fn from_parts(context: CausalContext, siblings: Vec<Sibling>) -> Option<Self> {
         let set = Self { context, siblings };
         set.is_valid().then_some(set)
     }
 
-    /// A set of parts that keep the invariants, since they were another set's.
+    /// Creates a set from parts that come from another set and therefore satisfy the invariants.
+    /// Panics if they do not.
     pub(crate) fn of_parts(context: CausalContext, siblings: Vec<Sibling>) -> Self {
         let set = Self { context, siblings };
         set.check();
         set
     }
 
-    /// Everything of this key that was seen here.
+    /// Returns the context, which covers every write of the key that this replica has seen.
     pub fn context(&self) -> &CausalContext {
         &self.context
     }
 
-    /// The siblings, sorted by dot.
+    /// Returns the siblings, sorted by dot.
     pub fn siblings(&self) -> &[Sibling] {
         &self.siblings
     }
 
-    /// Whether there is no sibling at all. The context may still cover writes; the record may be dropped only when
-    /// the shard's received vector covers them too.
+    /// Returns whether the set has no siblings. The context may still cover writes, and the key's
+    /// record may be dropped only when the shard's received vector also covers them.
     pub fn is_empty(&self) -> bool {
         self.siblings.is_empty()
     }
 
-    /// Whether a read finds a value.
+    /// Returns whether any sibling is live, so that a read finds a value.
     pub fn has_live(&self) -> bool {
         self.siblings.iter().any(Sibling::is_live)
     }
 
-    /// Whether there are siblings, and all are tombstones.
+    /// Returns whether the set has at least one sibling and all siblings are tombstones.
     pub fn all_tombstones(&self) -> bool {
         !self.is_empty() && !self.has_live()
     }
 
-    /// What a client is handed with the siblings: a write with it replaces exactly these, and what they replaced.
+    /// Returns the context that a read sends to the client. A write with this context replaces
+    /// exactly the current siblings and the writes that they replaced.
     pub fn read_context(&self) -> CausalContext {
         self.context.clone()
     }
 
-    /// Applies one effect: the siblings that `replaced` covers go, and `sibling` enters unless it was seen before.
-    /// A repeated effect changes nothing.
+    /// Applies one effect: removes the siblings that `replaced` covers, and adds `sibling` unless
+    /// it was seen before. Applying the same effect again changes nothing.
     ///
-    /// `received` is the gapless vector of this replica, which counts this dot already. It folds the context, so that
-    /// after full replication every zone has the same bytes.
+    /// `received` is this replica's gapless vector, which must already include the sibling's dot.
+    /// It is used to fold the context, so that all zones store identical bytes once replication is
+    /// complete.
     pub fn apply(&mut self, sibling: Sibling, replaced: &CausalContext, received: &VersionVector) {
         let dot = sibling.dot;
         self.siblings
@@ -111,7 +119,8 @@ impl SiblingSet {
         self.check();
     }
 
-    /// Joins what another replica holds of this key. The order of joins does not matter, nor their number.
+    /// Merges another replica's set for the same key. The operation is commutative, associative and
+    /// idempotent.
     pub fn merge(&mut self, other: &Self) {
         if self.map().or(other.map()).is_some() {
             return self.merge_maps(other);
@@ -120,19 +129,25 @@ impl SiblingSet {
         self.join_at(other, &nothing, &nothing);
     }
 
-    /// Joins a whole key state read elsewhere, in a view of vector `theirs_seen`, where this replica has received
-    /// `ours_seen`. Whoever has received a write and does not hold it has seen it superseded; so each side counts as
-    /// having seen its vector as well as its context, and an absent key is the empty set.
+    /// Joins the complete state of a key from another replica. `other` was read from a view with
+    /// the vector `theirs_seen` (S), and this replica has received `ours_seen` (V).
     ///
-    /// The vectors decide only who survives and are not stored. Until V := max(V, S) is logged the union of the two
-    /// contexts, folded, is enough:
-    /// * a sibling removed here was covered by our own context, which stays, so no third replica brings it back;
-    /// * a sibling that enters is covered by their context, which is stored;
-    /// * a superseded write that V does not cover yet is covered by the context of what superseded it, which is in
-    ///   theirs, so an ordered effect that arrives after abandoned anti-entropy is recognised;
-    /// * on this key everything up to both vectors is accounted for, so dots within either may be folded.
+    /// A replica that has received a write but does not store it must have seen it superseded. Each
+    /// side therefore counts as having seen its vector in addition to its context, and an absent
+    /// key is the empty set.
     ///
-    /// A result without siblings must be stored while its context is not within V.
+    /// The vectors only decide which siblings survive, and are not stored. Until V := max(V, S) is
+    /// logged, the folded union of the two contexts is sufficient:
+    /// * A sibling removed here was covered by our own context, which is kept, so no third replica
+    ///   can bring it back.
+    /// * A sibling that is added is covered by their context, which is stored.
+    /// * A superseded write that V does not yet cover is covered by the context of the write that
+    ///   superseded it, which is part of their context. An ordered effect that arrives after an
+    ///   abandoned anti-entropy round is therefore recognized.
+    /// * For this key, every write up to both vectors is accounted for, so dots within either
+    ///   vector may be folded.
+    ///
+    /// A result without siblings must be stored as long as V does not cover its context.
     pub fn join_at(
         &mut self,
         other: &Self,
@@ -161,8 +176,10 @@ impl SiblingSet {
         self.check();
     }
 
-    /// Takes over the tombstones of another replica that were dropped here, or never came: it has seen all that this one has, so none
-    /// of them has been replaced.
+    /// Copies the tombstones of `other` that this replica has dropped or never received.
+    ///
+    /// The other replica must have seen every write that this one has, which guarantees that none
+    /// of its tombstones has been replaced.
     pub fn keep_tombstones(&mut self, other: &Self) {
         for tombstone in other.siblings.iter().filter(|sibling| !sibling.is_live()) {
             let place = self.siblings.partition_point(|own| own.dot < tombstone.dot);
@@ -177,7 +194,11 @@ impl SiblingSet {
         self.check();
     }
 
-    /// Of a set that was found to be superseded, by what and as what nobody knows any more: its newest version stays as a tombstone.
+    /// If this set is empty, inserts the last sibling of `superseded` as a tombstone, provided that
+    /// the context covers it.
+    ///
+    /// Use this when a set turns out to be superseded, but the write that replaced it, and that
+    /// write's content, are no longer known.
     pub fn leave_tombstone(&mut self, superseded: &Self) {
         let newest = superseded
             .siblings
@@ -191,7 +212,7 @@ impl SiblingSet {
         self.check();
     }
 
-    /// The same versions, none of which expires.
+    /// Returns the set with the expiry time of every sibling removed.
     #[must_use]
     pub fn without_ends(mut self) -> Self {
         for sibling in &mut self.siblings {
@@ -200,8 +221,10 @@ impl SiblingSet {
         self
     }
 
-    /// Turns the version of `dot` into a tombstone of the same dot, as a logged expiry says. Says whether anything
-    /// changed: a version without an expiry, or one that is gone, is left alone.
+    /// Applies a logged expiry by turning the sibling `dot` into a tombstone with the same dot.
+    ///
+    /// Returns whether the set changed. It does not if the sibling is missing, is not live or has
+    /// no expiry time.
     pub fn expire(&mut self, dot: Dot) -> bool {
         let due = self
             .siblings
@@ -217,7 +240,8 @@ impl SiblingSet {
         changed
     }
 
-    /// Versions that have expired here live on as `living` has them, where `is_early` says so of them.
+    /// Restores each expired sibling from its live copy in `source`, if `is_early` returns `true`
+    /// for that copy.
     pub fn revive(&mut self, living: &Self, is_early: impl Fn(&Sibling) -> bool) {
         let expired = self.siblings.iter_mut().filter(|own| own.is_expired());
         for own in expired {
@@ -230,7 +254,8 @@ impl SiblingSet {
         self.check();
     }
 
-    /// Replaces the bytes of the value that the sibling `dot` holds, if it holds one. A store uses this to repair a damaged value.
+    /// Replaces the value of the sibling `dot`, if it has one. The store uses this to repair a
+    /// damaged value.
     pub fn replace_value(&mut self, dot: Dot, value: Bytes) {
         let sibling = self.siblings.iter_mut().find(|sibling| sibling.dot == dot);
         if let Some(Content::Value(held) | Content::ValueOver(held, _)) =
@@ -265,7 +290,8 @@ impl SiblingSet {
     }
 }
 
-/// Which of two sorted lists has the next dot; none when both have ended.
+/// Compares the next dots of two sorted sibling lists, to determine which list to advance. Returns
+/// `None` when both are exhausted.
 fn next_side(ours: Option<&Sibling>, theirs: Option<&Sibling>) -> Option<Ordering> {
     match (ours, theirs) {
         (Some(ours), Some(theirs)) => Some(ours.dot.cmp(&theirs.dot)),

@@ -1,7 +1,8 @@
-//! The bytes of a sibling set: its context, then each sibling.
+//! The encoding of a sibling set: its context, followed by each sibling.
 //!
-//! A sibling's incarnation is its place among those of the context, which covers every sibling; so a key written by
-//! one group spends seven bytes on it, however many siblings there are.
+//! The context covers every sibling, so a sibling's incarnation is encoded as an index into the
+//! context's incarnations. A key written by one group therefore spends seven bytes on the
+//! incarnation, regardless of the number of siblings.
 
 use bytes::Bytes;
 
@@ -14,19 +15,20 @@ const TOMBSTONE: u8 = 1 << 0;
 const EXPIRES: u8 = 1 << 1;
 const OPERATION: u8 = 1 << 2;
 const TRANSACTION: u8 = 1 << 3;
-/// What is known of counts follows the value, if there is one.
+/// Flag: a counter state or reset record follows the value, if there is a value.
 const TALLY: u8 = 1 << 4;
-/// The sibling is a count: no value, but what is known of it.
+/// Flag: the sibling is a counter, which has a counter state and no value.
 const COUNT: u8 = 1 << 5;
-/// The sibling is a map, as nodes tell one another what is shown: its fields follow in the place of a value.
+/// Flag: the sibling is a map, and its fields are encoded in place of a value. This occurs when
+/// nodes exchange read results.
 const MAP: u8 = 1 << 6;
 const FLAGS: u8 = TOMBSTONE | EXPIRES | OPERATION | TRANSACTION | TALLY | COUNT | MAP;
 
-/// Place of the incarnation, counter, flags, time.
+/// Minimum encoded size of a sibling: incarnation index, sequence number, flags and timestamp.
 const SIBLING_BYTES_MIN: usize = 11;
 
 impl SiblingSet {
-    /// Appends the canonical bytes.
+    /// Appends the canonical encoding.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.context().encode(out);
         put_len(out, self.siblings().len());
@@ -35,12 +37,14 @@ impl SiblingSet {
         }
     }
 
-    /// Reads what [`SiblingSet::encode`] wrote, and nothing else. Values are copied.
+    /// Decodes the output of [`SiblingSet::encode`], and rejects any other input. Values are
+    /// copied.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         read_set(Reader::new(bytes))
     }
 
-    /// As [`SiblingSet::decode`], with values that share `bytes` and keep it alive.
+    /// Like [`SiblingSet::decode`], but the values are slices of `bytes` and keep that buffer
+    /// alive.
     pub fn decode_shared(bytes: &Bytes) -> Result<Self, DecodeError> {
         read_set(Reader::sharing(bytes))
     }

@@ -1,4 +1,4 @@
-//! One version's record: what a write left on a key.
+//! Siblings and their content: the record that one write leaves on a key.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -8,39 +8,43 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Dot, Hlc, Map, MapChange, NEVER_MS, OpId, Tally};
 
-/// What a write says of a key.
+/// The content of a write, as requested by a client, replicated in an effect or stored in a
+/// sibling.
 ///
-/// The order puts whatever is live before what is not: of two records of one dot, the expired one wins.
+/// Live stored variants sort before deleted and expired ones, so that the expired record wins when
+/// two records of the same dot are merged.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Content {
-    /// The key has this value.
+    /// A plain value.
     Value(Bytes),
-    /// The key is deleted, or its value has expired.
+    /// A delete, or a value that has expired.
     Tombstone,
-    /// A number that every zone adds to.
+    /// A counter, which every zone can increment.
     Count(Box<Tally>),
-    /// A count that has expired.
+    /// A counter that has expired.
     CountEnded(Box<Tally>),
-    /// A value that has replaced counts, and what it has seen of them.
+    /// A value that replaced counters, with the reset record of the increments that it has seen.
     ValueOver(Bytes, Box<Tally>),
-    /// The same of a tombstone.
+    /// A tombstone that replaced counters, with the reset record of the increments that it has
+    /// seen.
     TombstoneOver(Box<Tally>),
-    /// Asked for, and never in a set: add to the number that is there.
+    /// A request to add this amount to the existing integer. Never stored in a set.
     Add(i64),
-    /// The same, and the number gets the time to live of this write, whichever it had.
+    /// Like `Add`, but also replaces the counter's TTL with that of this write.
     AddAndExpire(i64),
-    /// Asked for, and never in a set: what is there stays, with another time to live.
+    /// A request to keep the existing content and change its TTL. Never stored in a set.
     Same,
-    /// Of an effect, and never in a set: what it replaces goes, and nothing comes.
+    /// An effect that removes the siblings it replaces and adds none. Never stored in a set.
     Nothing,
-    /// Asked for, and never in a set: fields of a map change.
+    /// A request to change fields of a map. Never stored in a set.
     Fields(Box<MapChange>),
-    /// Shown to readers, and never stored: what the parts of the key say.
+    /// A map that was assembled from the key's subkeys for a read. Never written to storage.
     Map(Arc<Map>),
 }
 
 impl Content {
-    /// The value, if it has one of its own; what a count is worth depends on its siblings ([`crate::Version::value`]).
+    /// Returns the value, if the content has one of its own. A counter does not, because its value
+    /// depends on its siblings ([`crate::Version::value`]).
     pub fn value(&self) -> Option<&Bytes> {
         match self {
             Self::Map(map) => Some(map.text()),
@@ -57,7 +61,7 @@ impl Content {
         }
     }
 
-    /// The map, if it is one.
+    /// Returns the map, if the content is one.
     pub fn map(&self) -> Option<&Map> {
         if let Self::Map(map) = self {
             Some(map)
@@ -66,7 +70,7 @@ impl Content {
         }
     }
 
-    /// What it asks of fields, if it does.
+    /// Returns the requested field changes, if the content is a map update.
     pub fn fields(&self) -> Option<&MapChange> {
         if let Self::Fields(change) = self {
             Some(change)
@@ -75,17 +79,18 @@ impl Content {
         }
     }
 
-    /// Whether it counts twice where it is done twice.
+    /// Returns whether the write increments a counter or a map field, and would therefore count
+    /// twice if applied twice.
     pub fn adds(&self) -> bool {
         self.added().is_some() || self.fields().and_then(MapChange::added_to).is_some()
     }
 
-    /// Whether nothing comes by it.
+    /// Returns whether the write only deletes: the key, or fields of a map.
     pub fn only_deletes(&self) -> bool {
         *self == Self::Tombstone || self.fields().is_some_and(MapChange::only_deletes)
     }
 
-    /// What is live comes first.
+    /// Returns the variant's rank in the sort order. Live stored variants come first.
     const fn kind(&self) -> u8 {
         match self {
             Self::Value(_) => 0,
@@ -103,7 +108,7 @@ impl Content {
         }
     }
 
-    /// What it adds, if it adds.
+    /// Returns the amount to add, if the content is a request to increment a counter.
     pub const fn added(&self) -> Option<i64> {
         if let Self::Add(by) | Self::AddAndExpire(by) = self {
             Some(*by)
@@ -112,7 +117,7 @@ impl Content {
         }
     }
 
-    /// What it knows of counts.
+    /// Returns the counter state or reset record, if the content has one.
     pub(crate) fn tally(&self) -> Option<&Tally> {
         match self {
             Self::Count(tally)
@@ -130,7 +135,7 @@ impl Content {
         }
     }
 
-    /// What a reader finds who knows this write alone.
+    /// Returns the value that a read would return if this were the key's only sibling.
     pub fn shown(&self) -> Option<Bytes> {
         if let Self::Count(count) = self {
             Some(count.text())
@@ -139,7 +144,7 @@ impl Content {
         }
     }
 
-    /// Whether a key has something by it.
+    /// Returns whether the content is a value, a map or an unexpired counter.
     pub const fn is_live(&self) -> bool {
         matches!(
             self,
@@ -147,7 +152,8 @@ impl Content {
         )
     }
 
-    /// Whether it goes on from what is there: it adds to a number, changes fields, or leaves what it finds.
+    /// Returns whether the write builds on the existing state: an increment, a change of map fields
+    /// or a TTL change.
     pub const fn goes_on(&self) -> bool {
         matches!(
             self,
@@ -155,29 +161,30 @@ impl Content {
         )
     }
 
-    /// Whether a write may ask for it.
+    /// Returns whether a client may request a write with this content.
     pub const fn may_be_asked(&self) -> bool {
         self.goes_on() || matches!(self, Self::Value(_) | Self::Tombstone)
     }
 
-    /// Whether an effect may say it.
+    /// Returns whether a replicated effect may carry this content.
     pub const fn may_be_left(&self) -> bool {
         !self.goes_on() && !matches!(self, Self::Map(_))
     }
 
-    /// Whether it may stand in a set.
+    /// Returns whether a sibling in a set may have this content.
     pub(crate) const fn may_stand(&self) -> bool {
         !self.goes_on() && !matches!(self, Self::Nothing)
     }
 
-    /// How many bytes a key grows by it, about.
+    /// Returns the approximate number of bytes that the content adds to a key.
     pub fn size_bytes(&self) -> usize {
         let fields = self.fields().map_or(0, MapChange::size_bytes);
         let fields = fields + self.map().map_or(0, Map::size_bytes);
         fields + self.tally().map_or(0, Tally::size_bytes) + self.value().map_or(0, Bytes::len)
     }
 
-    /// A value, or a tombstone, by a write that has replaced counts.
+    /// Attaches the reset record `record`, if any, to a value or tombstone. Other variants are
+    /// returned unchanged.
     #[must_use]
     pub(crate) fn over(self, seen: Option<Box<Tally>>) -> Self {
         match (self, seen) {
@@ -187,7 +194,7 @@ impl Content {
         }
     }
 
-    /// The same without what it remembers of counts: planted bugs have it.
+    /// Returns the content without its reset record. Used by injected bugs.
     #[must_use]
     pub fn without_memory(self) -> Self {
         match self {
@@ -206,7 +213,7 @@ impl Content {
         }
     }
 
-    /// What is left when its time is over.
+    /// Returns the content that remains after expiry.
     #[must_use]
     pub(crate) fn ended(self) -> Self {
         match self {
@@ -224,7 +231,8 @@ impl Content {
         }
     }
 
-    /// Whether both say the same to a reader.
+    /// Returns whether both contents have the same plain value, or both have none. Always `false`
+    /// if either is a live counter or a map.
     pub(crate) fn says_as(&self, other: &Self) -> bool {
         let is_made = |one: &&Self| matches!(one, Self::Count(_) | Self::Map(_));
         ![self, other].iter().any(is_made) && self.value() == other.value()
@@ -251,41 +259,43 @@ impl Ord for Content {
     }
 }
 
-/// Names the transaction a write belongs to, and how many parts to expect.
+/// Identifies the transaction that a write belongs to, and the number of parts to expect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TransactionTag {
-    /// Which transaction.
+    /// The transaction's id.
     pub id: u128,
-    /// How many shards take part.
+    /// The number of participating shards.
     pub parts: u16,
 }
 
-/// One write that no later write has seen.
+/// One write of a key that no later write has seen.
 ///
-/// The dot decides all other fields, except that [`Content`] ends when a logged expiry says so. The order is that of dots; of two records of one dot the greater one is kept.
+/// The dot determines all other fields, except that a logged expiry changes the [`Content`] to its
+/// expired form. Siblings are ordered by dot first. When two records of the same dot are merged,
+/// the greater one is kept.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sibling {
-    /// Which write.
+    /// The write's unique id.
     pub dot: Dot,
-    /// What it said.
+    /// The content that was written.
     pub content: Content,
-    /// When, by the clock of the zone that took it.
+    /// The time of the write, according to the clock of the zone that accepted it.
     pub written_at: Hlc,
-    /// From when on a logged expiry may turn it into a tombstone.
+    /// The time from which a logged expiry may turn the sibling into a tombstone.
     pub expires_at_ms: Option<u64>,
-    /// The operation it belongs to; dots of one operation are one version.
+    /// The operation that made the write. Siblings from the same operation form one version.
     pub op_id: Option<OpId>,
-    /// The transaction it belongs to.
+    /// The transaction that made the write, if any.
     pub transaction: Option<TransactionTag>,
 }
 
 impl Sibling {
-    /// Whether it is a value, or a count.
+    /// Returns whether the sibling is a value, a map or an unexpired counter.
     pub const fn is_live(&self) -> bool {
         self.content.is_live()
     }
 
-    /// Whether it was a value once, which a logged expiry has ended.
+    /// Returns whether the sibling was live until a logged expiry turned it into a tombstone.
     pub const fn is_expired(&self) -> bool {
         let ends = matches!(self.expires_at_ms, Some(at_ms) if at_ms != NEVER_MS);
         ends && !self.is_live()

@@ -1,10 +1,13 @@
-//! Context tokens: causal contexts in the hands of clients.
+//! Context tokens: causal contexts in the authenticated form that clients receive.
 //!
-//! A context from another zone may rightly be ahead of what this zone has received, so it cannot be checked against
-//! local state; a forged one would erase writes nobody has read. Hence a token bears a code over cluster, keyspace,
-//! key and context, under a key that the control group holds. It hides nothing: it is opaque by contract only.
+//! A context from another zone may legitimately be ahead of the writes that this zone has received,
+//! so it cannot be validated against local state. A forged context, however, would erase writes
+//! that no client has read. A token therefore carries a MAC over the cluster, keyspace, key and
+//! context, under a secret that the control group stores. The token is not encrypted; it is opaque
+//! only by contract.
 //!
-//! Form: a version byte, the context, 16 bytes of keyed blake3. Session tokens (`session`) are of another domain.
+//! Format: a version byte, the context, and 16 bytes of keyed BLAKE3. Session tokens (`session`)
+//! use a different MAC domain.
 
 use std::fmt;
 
@@ -15,25 +18,26 @@ use thiserror::Error;
 
 use crate::{CausalContext, DecodeError};
 
-/// Longest token that is looked at. Some ten thousand single dots fit; a context that large belongs to a writer that
-/// has not read its key for as many conflicting writes, and has to.
+/// Maximum size of a token that is accepted. It fits tens of thousands of single dots. A context
+/// only grows that large if its writer has made as many conflicting writes without reading the key,
+/// and the writer must then read it.
 pub const TOKEN_SIZE_BYTES_MAX: usize = 64 << 10;
 
 const TOKEN_VERSION: u8 = 1;
 const MAC_BYTES: usize = 16;
 const DOMAIN: &[u8] = b"meridian context token";
 
-/// The secret that tokens are authenticated with, the same in every zone of a cluster.
+/// The secret that authenticates tokens. All zones of a cluster share it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenKey([u8; 32]);
 
 impl TokenKey {
-    /// The key of these bytes, which are to be random.
+    /// Creates a key from `bytes`, which must be random.
     pub const fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// The bytes, for the record that distributes the key.
+    /// Returns the secret bytes, for the record that distributes the key.
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -45,48 +49,50 @@ impl fmt::Debug for TokenKey {
     }
 }
 
-/// What a token is bound to, besides its key.
+/// The cluster and keyspace that a token is bound to. A context token is also bound to its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TokenScope {
-    /// The cluster that issued it.
+    /// The cluster that issued the token.
     pub cluster: u128,
-    /// The keyspace, by id: one dropped and created again by name shares nothing.
+    /// The keyspace's id. A keyspace that is dropped and recreated under the same name does not
+    /// accept the old tokens.
     pub keyspace: u32,
 }
 
-/// Why a token is no context. None of them had an effect.
+/// The reason why a token was rejected. A request that fails with one of these errors has no
+/// effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum TokenError {
-    /// More than [`TOKEN_SIZE_BYTES_MAX`] bytes.
+    /// The token is longer than [`TOKEN_SIZE_BYTES_MAX`] bytes.
     #[error("token is {bytes} bytes long, which exceeds the limit of {TOKEN_SIZE_BYTES_MAX} bytes")]
     TooLarge {
-        /// How many were given.
+        /// The length of the token.
         bytes: usize,
     },
-    /// Too short to be any token.
+    /// The token is too short to contain a version and a MAC.
     #[error("invalid token: {bytes} bytes is too short; pass the token exactly as it was returned")]
     TooShort {
-        /// How many were given.
+        /// The length of the token.
         bytes: usize,
     },
-    /// Of a form this program does not know.
+    /// The token has a format version that this release does not support.
     #[error(
         "unsupported token version {found} (expected {TOKEN_VERSION}); pass the token exactly as it was returned"
     )]
     Version {
-        /// The version it names.
+        /// The version byte of the token.
         found: u8,
     },
-    /// Altered, cut, or issued for another key, keyspace or cluster.
+    /// The token was modified or truncated, or was issued for another key, keyspace or cluster.
     #[error("invalid token: it was modified, or was issued for another key, keyspace or cluster")]
     NotAuthentic,
-    /// Authentic, and yet no context: the issuer is at fault.
+    /// The token is authentic but cannot be decoded, which indicates a bug in the issuer.
     #[error("cannot decode the context token (returned by an earlier read of the key): {0}")]
     Malformed(#[from] DecodeError),
 }
 
-/// The token that hands `context` of `key_bytes` to a client. A context of more than [`TOKEN_SIZE_BYTES_MAX`] bytes
-/// gives a token that [`open`] refuses.
+/// Encodes `context` as an authenticated token for the key `key_bytes`. [`open`] rejects the token
+/// if it is larger than [`TOKEN_SIZE_BYTES_MAX`] bytes.
 pub fn seal(key: &TokenKey, scope: TokenScope, key_bytes: &[u8], context: &CausalContext) -> Bytes {
     let mut token = Vec::with_capacity(64);
     token.push(TOKEN_VERSION);
@@ -96,7 +102,7 @@ pub fn seal(key: &TokenKey, scope: TokenScope, key_bytes: &[u8], context: &Causa
     token.into()
 }
 
-/// The context that `token` hands back for `key_bytes`, if it is one of ours.
+/// Verifies that `token` was issued for `scope` and the key `key_bytes`, and decodes its context.
 pub fn open(
     key: &TokenKey,
     scope: TokenScope,
@@ -120,7 +126,8 @@ pub fn open(
     Ok(CausalContext::decode(body)?)
 }
 
-/// Fixed-size fields first and the key with its length, so that no two inputs run together.
+/// Computes the token's MAC. Fixed-size fields come first and the key is length-prefixed, so that
+/// the boundaries between inputs are unambiguous.
 fn code(key: &TokenKey, scope: TokenScope, key_bytes: &[u8], signed: &[u8]) -> [u8; MAC_BYTES] {
     let mut hasher = blake3::Hasher::new_keyed(&key.0);
     hasher.update(DOMAIN);

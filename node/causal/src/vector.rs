@@ -1,28 +1,31 @@
-//! Version vectors: per incarnation, how many of its writes are meant, without a gap.
+//! Version vectors, which cover a gapless prefix of each incarnation's writes.
 //!
-//! A vector is read, copied and written with every write of a key, and names as many incarnations as there are zones, rarely more:
-//! so it is a sorted list in one piece, not a tree. Its meaning is that of `crdts::VClock`, which the tests hold it against; beside
-//! it there is what a log and a disk need: a join that takes its argument by reference, the meet, and canonical bytes.
+//! Every write of a key reads, copies and writes a vector, and a vector rarely has more entries
+//! than there are zones. It is therefore a contiguous sorted list rather than a tree.
+//!
+//! The semantics are those of `crdts::VClock`, against which the tests check it. This type adds the
+//! operations that the log and storage need: a join that takes its argument by reference, the meet,
+//! and a canonical encoding.
 
 use crate::codec::{DecodeError, Reader, put_incarnation, put_len, put_varint, serde_by_bytes};
 use crate::{Dot, Incarnation};
 
-/// Covers the writes 1 to n of each incarnation it names.
+/// A version vector. An entry (I, n) covers the writes 1 to n of incarnation I.
 ///
-/// Invariants: entries are sorted by incarnation, each named once; and no entry is zero, so that equal coverage is an equal list and
-/// equal bytes.
+/// Invariants: entries are sorted by incarnation, each incarnation occurs once, and no entry is
+/// zero. Vectors with equal coverage therefore have equal entries and equal bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct VersionVector {
     entries: Vec<(Incarnation, u64)>,
 }
 
 impl VersionVector {
-    /// The vector that covers nothing.
+    /// Creates a vector that covers no writes.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Up to which counter `incarnation` is covered; 0 when it is not named.
+    /// Returns the highest covered sequence number of `incarnation`, or 0 if it has no entry.
     pub fn get(&self, incarnation: Incarnation) -> u64 {
         let mut entries = self.entries.iter();
         let entry = entries.find(|(named, _)| *named >= incarnation);
@@ -34,19 +37,19 @@ impl VersionVector {
         )
     }
 
-    /// Whether the write is among those covered.
+    /// Returns whether the vector covers the write `dot`.
     pub fn covers(&self, dot: Dot) -> bool {
         dot.counter <= self.get(dot.incarnation)
     }
 
-    /// Covers `incarnation` at least up to `counter`.
+    /// Raises the entry of `incarnation` to at least `counter`.
     pub fn advance(&mut self, incarnation: Incarnation, counter: u64) {
         if counter == 0 {
             return;
         }
         let is_behind = |(of, _): &(Incarnation, u64)| *of < incarnation;
         if self.entries.last().is_none_or(is_behind) {
-            // As they are read.
+            // Fast path for entries that arrive in ascending order, as they do when decoding.
             self.entries.push((incarnation, counter));
             return;
         }
@@ -58,14 +61,14 @@ impl VersionVector {
         }
     }
 
-    /// Covers in addition what `other` covers.
+    /// Extends this vector to also cover the writes that `other` covers (the pointwise maximum).
     pub fn join(&mut self, other: &Self) {
         for (incarnation, counter) in other.iter() {
             self.advance(incarnation, counter);
         }
     }
 
-    /// Covers only what `other` covers too: what both are known to have.
+    /// Restricts this vector to the writes that `other` also covers (the pointwise minimum).
     pub fn meet(&mut self, other: &Self) {
         self.entries.retain_mut(|(incarnation, counter)| {
             *counter = other.get(*incarnation).min(*counter);
@@ -73,35 +76,35 @@ impl VersionVector {
         });
     }
 
-    /// Whether everything that `other` covers is covered here.
+    /// Returns whether this vector covers every write that `other` covers.
     pub fn includes(&self, other: &Self) -> bool {
         other
             .iter()
             .all(|(incarnation, counter)| counter <= self.get(incarnation))
     }
 
-    /// The entries, sorted by incarnation.
+    /// Returns the entries, sorted by incarnation.
     pub fn iter(&self) -> impl Iterator<Item = (Incarnation, u64)> + '_ {
         self.entries.iter().copied()
     }
 
-    /// Whether nothing is covered.
+    /// Returns whether the vector covers no writes.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// How many incarnations are named.
+    /// Returns the number of incarnations that have an entry.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Forgets `incarnation`, and says up to which counter it was covered.
+    /// Removes the entry of `incarnation`. Returns its sequence number, or 0 if there was no entry.
     pub fn remove(&mut self, incarnation: Incarnation) -> u64 {
         let place = self.entries.iter().position(|(of, _)| *of == incarnation);
         place.map_or(0, |place| self.entries.remove(place).1)
     }
 
-    /// Appends the canonical bytes.
+    /// Appends the canonical encoding.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_len(out, self.len());
         for (incarnation, counter) in self.iter() {
@@ -110,7 +113,7 @@ impl VersionVector {
         }
     }
 
-    /// Reads what [`VersionVector::encode`] wrote, and nothing else.
+    /// Decodes the output of [`VersionVector::encode`], and rejects any other input.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let count = reader.count(ENTRY_BYTES_MIN)?;
@@ -136,7 +139,7 @@ impl VersionVector {
     }
 }
 
-/// Zone, nonce and counter.
+/// Minimum encoded size of an entry: zone, nonce and sequence number.
 const ENTRY_BYTES_MIN: usize = 8;
 
 impl FromIterator<(Incarnation, u64)> for VersionVector {
@@ -173,7 +176,7 @@ mod tests {
         prop::collection::vec((0..5u16, 0..9u64), 0..6).prop_map(|entries| vector(&entries))
     }
 
-    /// What `crdts` makes of the same steps.
+    /// Builds the reference `crdts::VClock` from the same entries.
     fn clock(entries: &[(u16, u64)]) -> VClock<Incarnation> {
         let mut clock = VClock::new();
         for (zone, counter) in entries {

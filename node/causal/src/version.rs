@@ -1,37 +1,42 @@
-//! Versions: what a reader counts.
+//! Groups siblings into the versions that a reader sees.
 //!
-//! An unconditional write that was retried in a second zone bears two dots and one op id. The dots stay apart in the
-//! state, and are shown as one version, which a context covers whole. So are writes that say the same until the same time,
-//! as when two zones have settled a conflict alike.
+//! An unconditional write that was retried in a second zone has two dots and one op id. The dots
+//! remain separate siblings in the stored state, but a read returns them as one version, and a
+//! context covers all of its dots. Writes with the same value and expiry time are grouped in the
+//! same way, for example when two zones have resolved a conflict identically.
 //!
-//! Counts are one version, with the numbers and tombstones beside them: they add up ([`crate::Tally`]).
+//! Counter siblings form one version together with the key's integer values and tombstones, because
+//! they are summed ([`crate::CounterState`]).
 //!
-//! One op id with two *different* values is no retry but a caller's mistake, and stays two versions: a read never
-//! hides a value. A dot that has expired counts as the value it was.
+//! One op id with two *different* values is a caller's mistake rather than a retry. It remains two
+//! versions, because a read never hides a value. An expired sibling is grouped as if it still had
+//! its value.
 
 use bytes::Bytes;
 
 use crate::ends;
 use crate::{CausalContext, Content, Dot, Sibling, SiblingSet, Tally, ZoneId, number_of};
 
-/// Which siblings are one version.
+/// The rule that decides which siblings are grouped into one version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sameness {
-    /// Attempts of one operation.
+    /// Groups only the attempts of one operation.
     Operation,
-    /// These, and writes of one content with one expiry. What readers see.
+    /// Also groups writes with the same content and expiry time. Reads normally use this rule.
     Content,
-    /// These, and writes of one content. What readers see where the newest version counts: who prolongs a session in two zones has not
-    /// written two sessions.
+    /// Also groups writes with the same content, regardless of expiry time. Reads use this rule
+    /// under last-writer-wins, so that a session which is extended in two zones does not become two
+    /// sessions.
     Value,
 }
 
-/// When a count ends that was told to stay: later than any time that another zone may have given it.
+/// The expiry time of a counter that was made persistent. It is later than any expiry that another
+/// zone may have set.
 pub const NEVER_MS: u64 = u64::MAX;
 
-/// The siblings that say one thing.
+/// A group of siblings that a reader sees as one value.
 ///
-/// Invariant: at least one sibling, sorted by dot.
+/// Invariant: there is at least one sibling, and the siblings are sorted by dot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version<'a> {
     siblings: Vec<&'a Sibling>,
@@ -39,22 +44,24 @@ pub struct Version<'a> {
 }
 
 impl<'a> Version<'a> {
-    /// Its siblings, sorted by dot; at least one.
+    /// Returns the version's siblings, sorted by dot. There is at least one.
     pub fn siblings(&self) -> &[&'a Sibling] {
         &self.siblings
     }
 
-    /// Its dots, sorted.
+    /// Returns the version's dots, sorted.
     pub fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
         self.siblings.iter().map(|sibling| sibling.dot)
     }
 
-    /// Whether one of its dots is live: expiry ends a version when it was logged for each.
+    /// Returns whether any of the version's siblings is live. A version has expired only when an
+    /// expiry was logged for each of its dots.
     pub fn is_live(&self) -> bool {
         self.siblings.iter().any(|sibling| sibling.is_live())
     }
 
-    /// What it says: the value for as long as it is live; of a count, the number.
+    /// Returns the version's value, or `None` if it is not live. For a counter, this is the sum as
+    /// decimal text.
     pub fn value(&self) -> Option<Bytes> {
         if self.counts {
             return Some(self.tally().text());
@@ -63,12 +70,13 @@ impl<'a> Version<'a> {
         contents.min()?.value().cloned()
     }
 
-    /// The same as what a write would say.
+    /// Returns the version as the content of a write: a plain value or a tombstone.
     pub fn content(&self) -> Content {
         self.value().map_or(Content::Tombstone, Content::Value)
     }
 
-    /// The number that adds go on from, if it is one.
+    /// Returns the integer that an increment would add to, or `None` if the version is neither a
+    /// counter nor an integer.
     pub fn number(&self) -> Option<i64> {
         if self.counts {
             return Some(self.tally().number());
@@ -80,12 +88,12 @@ impl<'a> Version<'a> {
         Tally::of(self.siblings.iter().copied())
     }
 
-    /// Whether zones add to it.
+    /// Returns whether the version is a counter.
     pub const fn is_count(&self) -> bool {
         self.counts
     }
 
-    /// Its youngest record, by time and then by dot.
+    /// Returns the newest sibling, ordered by timestamp and then by dot.
     pub fn newest(&self) -> Option<&'a Sibling> {
         self.siblings
             .iter()
@@ -93,7 +101,7 @@ impl<'a> Version<'a> {
             .max_by_key(|sibling| (sibling.written_at, sibling.dot))
     }
 
-    /// A context that covers its dots, and nothing else.
+    /// Returns a context that covers exactly this version's dots.
     pub fn context(&self) -> CausalContext {
         let mut context = CausalContext::new();
         for dot in self.dots() {
@@ -102,7 +110,8 @@ impl<'a> Version<'a> {
         context
     }
 
-    /// When `zone` wrote it last, if it did: what "newest of the own zone" is judged by.
+    /// Returns the timestamp and dot of the latest write of this version by `zone`, if any. Blind
+    /// writes use this to find their own zone's newest version.
     pub(crate) fn age_in(&self, zone: ZoneId) -> Option<(crate::Hlc, Dot)> {
         let own = self
             .siblings
@@ -118,8 +127,11 @@ impl<'a> Version<'a> {
         !self.counts && members.all(joins)
     }
 
-    /// When it expires: with the last of its dots; `None` when one of them never does. A count that was added to elsewhere, without a
-    /// time, has that of the others.
+    /// Returns the latest expiry time of the version's live siblings, or `None` if one of them
+    /// never expires.
+    ///
+    /// In a counter, a sibling that another zone incremented without a TTL inherits the expiry of
+    /// the other siblings.
     pub fn expires_at_ms(&self) -> Option<u64> {
         let live = self.siblings.iter().filter(|sibling| sibling.is_live());
         if self.counts {
@@ -147,13 +159,15 @@ impl Sameness {
     }
 }
 
-/// Whether two siblings are attempts of one operation.
+/// Returns whether two siblings are attempts of the same operation.
 fn is_retry(a: &Sibling, b: &Sibling) -> bool {
     let same = a.content.says_as(&b.content) || a.is_expired() || b.is_expired();
     a.op_id.is_some() && a.op_id == b.op_id && same
 }
 
-/// Whether a sibling is one version with a count beside it: a number is what the count goes on from, a tombstone ends what it saw.
+/// Returns whether `sibling` belongs to the same version as a concurrent counter. An integer does
+/// because it is the counter's base, and a tombstone does because it resets the increments that it
+/// has seen.
 fn is_number(sibling: &Sibling) -> bool {
     let value = sibling.content.value();
     value.is_none_or(|value| number_of(value).is_some())
@@ -165,12 +179,12 @@ impl SiblingSet {
         self.siblings().iter().any(is_count)
     }
 
-    /// The siblings grouped into versions as readers see them, sorted by the least dot of each.
+    /// Groups the siblings into versions as readers see them, sorted by the smallest dot of each.
     pub fn versions(&self) -> Vec<Version<'_>> {
         self.versions_by(Sameness::Content)
     }
 
-    /// The siblings grouped into versions, sorted by the least dot of each.
+    /// Groups the siblings into versions according to `dedup`, sorted by the smallest dot of each.
     pub fn versions_by(&self, sameness: Sameness) -> Vec<Version<'_>> {
         let mut versions: Vec<Version<'_>> = Vec::with_capacity(self.siblings().len());
         let counts = self.has_count();
@@ -194,7 +208,7 @@ impl SiblingSet {
         versions
     }
 
-    /// How many versions are live.
+    /// Returns the number of live versions.
     pub fn live_versions(&self) -> usize {
         match self.siblings() {
             [] => 0,
@@ -207,13 +221,13 @@ impl SiblingSet {
         }
     }
 
-    /// Whether a reader has to choose: more than one version, of which at least one is live. A `deleted` sibling
-    /// beside a live one is a conflict; tombstones alone are none.
+    /// Returns whether the key is in conflict: it has more than one version, and at least one is
+    /// live. A tombstone with a live sibling is a conflict, but tombstones alone are not.
     pub fn is_conflict(&self) -> bool {
         self.is_conflict_by(Sameness::Content)
     }
 
-    /// The same, for versions of another kind.
+    /// Like `is_conflict`, but groups siblings into versions according to `dedup`.
     pub fn is_conflict_by(&self, sameness: Sameness) -> bool {
         self.siblings().len() > 1 && self.has_live() && self.versions_by(sameness).len() > 1
     }

@@ -1,4 +1,4 @@
-//! What a core is told when it is opened.
+//! The configuration with which a core is opened.
 
 use meridian_causal::ZoneId;
 pub use meridian_storage::BugSwitch;
@@ -8,64 +8,67 @@ use crate::catalog::level::Announcement;
 use crate::catalog::policy::Policy;
 use crate::ids::{GroupId, NodeId};
 
-/// A zone as the cluster file names it.
+/// A zone, as listed in the cluster file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneSeed {
-    /// 1-based position in the cluster file, stable for the life of the cluster.
+    /// The 1-based position of the zone in the cluster file. Stable for the life of the cluster.
     pub id: ZoneId,
-    /// Its name, unique.
+    /// The unique name of the zone.
     pub name: String,
 }
 
-/// A node as the cluster file names it.
+/// A node, as listed in the cluster file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSeed {
-    /// Unique in the cluster, 1 to 2^32-1.
+    /// The id of the node, from 1 to 2^32-1. Unique in the cluster.
     pub id: NodeId,
-    /// Its name, unique.
+    /// The unique name of the node.
     pub name: String,
-    /// The zone it stands in.
+    /// The zone that the node belongs to.
     pub zone: ZoneId,
-    /// Where clients and operators reach it, `host:port`.
+    /// The address for clients and operators, as `host:port`.
     pub addr: String,
-    /// Where other nodes reach it, `host:port`.
+    /// The address for other nodes, as `host:port`.
     pub peer_addr: String,
 }
 
-/// The cluster file: it seeds the first start; afterwards the control group's catalog rules.
+/// The contents of the cluster file, which seed the first start. After that, the control group's
+/// catalog is authoritative.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSeed {
-    /// The cluster's name.
+    /// The name of the cluster.
     pub cluster: String,
-    /// Its zones.
+    /// The zones of the cluster.
     pub zones: Vec<ZoneSeed>,
-    /// Its nodes.
+    /// The nodes of the cluster.
     pub nodes: Vec<NodeSeed>,
 }
 
-/// Timing of a core, in milliseconds of the monotonic clock.
+/// The intervals and timeouts of a core, measured by the monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// How often the driver sends [`Input::Tick`](crate::Input); one Raft tick.
+    /// The interval at which the driver sends [`Input::Tick`](crate::Input). This is one Raft tick.
     pub tick_ms: u64,
-    /// Ticks between heartbeats of a data group.
+    /// The number of ticks between heartbeats in a data group.
     pub heartbeat_ticks: usize,
-    /// Least number of ticks without a leader before an election in a data group.
+    /// The minimum number of ticks without a leader before a data group starts an election.
     pub election_ticks: usize,
-    /// The control group spans zones: its timeouts are these many times longer.
+    /// The factor by which the control group's timeouts are longer, because it spans zones.
     pub control_factor: usize,
-    /// How often a receiver repeats its subscription when nothing arrives.
+    /// The interval at which a replication receiver repeats its subscription while nothing arrives.
     pub exchange_interval_ms: u64,
-    /// How long after its last node is new a cluster rises to the new feature level by itself: time to see whether the release
-    /// serves well, and to go back to the one before.
+    /// The delay between the upgrade of the last node and the automatic raise of the feature level.
+    /// It gives the operator time to check the new release and to roll back to the previous one.
     pub upgrade_wait_ms: u64,
-    /// How long a node that starts with a store waits, at most, for the others to say that it is the one on record: time for a few
-    /// round trips between continents. One that is cut off serves all the same.
+    /// The maximum time that a node with an existing store waits at startup for other nodes to
+    /// confirm that this store is the registered one. It allows for a few intercontinental round
+    /// trips. After that, a partitioned node serves without confirmation.
     pub clearance_ms: u64,
 }
 
 impl Timing {
-    /// How much slower a group goes than those of data.
+    /// Returns the factor by which the timeouts of group `id` are longer than those of a data
+    /// group.
     pub(crate) fn factor_of(&self, id: GroupId) -> usize {
         if id == GroupId::CONTROL {
             self.control_factor
@@ -89,23 +92,28 @@ impl Default for Timing {
     }
 }
 
-/// Bounds of a core that an operator or an experiment may set; the rest stand in [`crate::limits`].
+/// The limits that an operator or an experiment can configure. The fixed limits are in
+/// [`crate::limits`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// Bytes of effects a shard keeps for zones that have not received them; past it a zone catches up by comparing.
+    /// The maximum bytes of effects that a shard keeps for zones that have not received them. A
+    /// zone that is further behind catches up by anti-entropy.
     pub outbox_bytes_max: u64,
-    /// Bytes of the newest effects a shard keeps for watchers that resume, also when all zones have them; past it they
-    /// are told that the past is gone.
+    /// The bytes of recent effects that a shard keeps so that watches can resume, even if all zones
+    /// have received them. A watch that is further behind gets an error that the history is no
+    /// longer available.
     pub watch_bytes: u64,
-    /// Bytes of Raft log a group keeps for followers that lag; past it they get a Raft snapshot.
+    /// The maximum bytes of Raft log that a group keeps for lagging followers. A follower that is
+    /// further behind gets a Raft snapshot.
     pub log_bytes_max: u64,
-    /// Entries of Raft log a group keeps.
+    /// The maximum number of Raft log entries that a group keeps.
     pub log_entries_max: u64,
-    /// Op ids remembered per shard.
+    /// The maximum number of op ids that a shard retains.
     pub op_ids_max: u64,
-    /// How long an op id is remembered, in milliseconds.
+    /// How long an op id is retained, in milliseconds.
     pub op_id_age_ms: u64,
-    /// Bytes of records that a core keeps in memory, so that a key that is written often is not looked for on the disk.
+    /// The size of each core's record cache, in bytes. The cache saves a disk lookup for keys that
+    /// are written often.
     pub record_cache_bytes: u64,
 }
 
@@ -123,136 +131,150 @@ impl Default for Bounds {
     }
 }
 
-/// Bugs that experiments plant on purpose, to see their checker catch them. Empty in every shipped configuration; the
-/// shell has no way to set it.
+/// Bugs that experiments plant on purpose, to see their checker catch them. Empty in every shipped
+/// configuration; the shell has no way to set it.
 ///
 /// A switch can only be turned on in builds with the Cargo feature `injected-bugs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PlantedBugs {
     /// A merge keeps only the newest sibling.
     pub lose_sibling_in_merge: BugSwitch,
-    /// Replies leave before the batch they depend on is durable.
+    /// Responses are sent before the batch that they depend on is durable.
     pub reply_before_durable: BugSwitch,
-    /// Op ids are forgotten at a restart.
+    /// A restart discards the op ids.
     pub forget_op_ids_at_restart: BugSwitch,
-    /// A transaction's ranges are not compared when it commits.
+    /// A transaction commits without validating the key ranges that it read.
     pub skip_range_validation: BugSwitch,
-    /// Participants are told of a decision before it is durable.
+    /// The decision of a transaction is sent to the participants before it is durable.
     pub decide_before_durable: BugSwitch,
-    /// Locks of prepared transactions are forgotten at a restart.
+    /// A restart discards the locks of prepared transactions.
     pub forget_locks_at_restart: BugSwitch,
-    /// A reader takes no notice of a prepared key.
+    /// Reads ignore the locks of prepared transactions.
     pub read_through_prepared: BugSwitch,
-    /// Reads of a session do not heed its token in shard 0.
+    /// Session reads ignore the session token in shard 0.
     pub session_ignores_a_shard: BugSwitch,
-    /// A replica's age does not count the last of the other zones.
+    /// A replica ignores the last of the other zones when it computes its staleness.
     pub age_ignores_a_zone: BugSwitch,
-    /// The leader of a group that spans zones commits what is durable in its own.
+    /// The leader of a multi-zone group commits entries that are durable only in its own zone.
     pub commit_in_one_zone: BugSwitch,
-    /// A mirror's pointer flips before the last shard is there.
+    /// A mirror switches to a new generation before the last shard has arrived.
     pub mirror_swap_early: BugSwitch,
-    /// A deposed home zone that is back goes on as home: its nodes serve its groups, which are not sealed.
+    /// A deposed home zone that reconnects continues to act as the home zone: its groups are not
+    /// sealed, and its nodes serve them.
     pub deposed_home_serves: BugSwitch,
-    /// A group that takes over in an alter says that it has everything without looking at the last writes of the old groups.
+    /// During an alter, a successor group reports that it is complete without checking the last
+    /// writes of the old groups.
     pub move_before_final: BugSwitch,
-    /// An old group serves on as soon as it has told its last write, though the round of sealing goes on.
+    /// An old group resumes serving as soon as it has reported its last write, although the sealing
+    /// round is still in progress.
     pub unseal_in_round: BugSwitch,
     /// A successor group reports `Ready` without fetching the last op ids and the leases.
     pub ready_before_handover: BugSwitch,
-    /// A successor group keeps the leases of an abandoned sealing round instead of those of the current one.
+    /// A successor group keeps the leases of an abandoned sealing round instead of those of the
+    /// current one.
     pub adopt_stale_round: BugSwitch,
-    /// The cluster rises to a new feature level though a node is old, or not there.
+    /// The cluster raises its feature level although a node is unreachable or runs an older
+    /// release.
     pub rise_without_all: BugSwitch,
-    /// A write without a context takes siblings of one length for siblings that say the same.
+    /// A write without a context treats siblings of equal length as having equal content.
     pub alike_by_length: BugSwitch,
-    /// New op ids are stamped by the wall clock of the node that a client asks. Of the simulator's nodes: a core stamps nothing.
+    /// New op ids are stamped with the wall clock of the node that the client contacts. The
+    /// simulator's nodes implement this bug, because a core does not issue stamps.
     pub stamps_by_wall_clock: BugSwitch,
-    /// What a node's wall clock read before it was set counts on at others. Of the simulator's nodes.
+    /// Other nodes keep using the readings that a node's wall clock gave before it was adjusted.
+    /// The simulator's nodes implement this bug.
     pub old_readings_count: BugSwitch,
-    /// A node erases a replica as soon as that is not wanted any more, whoever needs it still.
+    /// A node erases a replica as soon as it is no longer a target member, even if its group still
+    /// needs it.
     pub erase_before_left: BugSwitch,
-    /// A replica that comes back to its group bears the id it had before.
+    /// A replica rejoins its group with its previous id.
     pub reuse_replica_ids: BugSwitch,
-    /// Leaders count learners in a majority.
+    /// Leaders count learners toward the quorum.
     pub count_learners: BugSwitch,
-    /// The holder of a mirror lets other nodes take over that do not have what is shown.
+    /// The holder of a mirror hands it over to nodes that do not have the visible generation yet.
     pub mirror_moves_empty: BugSwitch,
-    /// A group counts as lost once one of its replicas is empty, whoever has what it had.
+    /// A group is considered lost as soon as one of its replicas is empty, even if others still
+    /// have the data.
     pub found_anew_early: BugSwitch,
-    /// A zone that is retired is heard all the same, and its writes are taken.
+    /// Messages from a retired zone are still processed, and its writes are accepted.
     pub heed_retired: BugSwitch,
-    /// Groups do not compare when a zone is retired.
+    /// Groups skip anti-entropy when a zone is retired.
     pub retire_without_comparing: BugSwitch,
-    /// Comparing with another zone brings no part of a key.
+    /// Anti-entropy does not copy subkeys, such as the fields of maps.
     pub join_drops_parts: BugSwitch,
-    /// The delete of a field takes with it what it had not seen.
+    /// Deleting a map field also removes concurrent writes to that field.
     pub deletes_unseen: BugSwitch,
-    /// Caches are not told that keys have changed by comparing with another zone.
+    /// Keys changed by anti-entropy are not invalidated in client caches.
     pub compare_in_silence: BugSwitch,
-    /// Copies of shards are said to be there as soon as the catalog places them.
+    /// Replicas are reported as complete as soon as the catalog places them.
     pub copies_by_plan: BugSwitch,
-    /// What is for a node that is not heard goes to that node alone.
+    /// Messages for an unreachable node are not relayed through other nodes.
     pub no_detours: BugSwitch,
-    /// A node serves from whatever store it finds, though another one is on record.
+    /// A node serves from any store that it finds, even if a different store is registered.
     pub old_disk_serves: BugSwitch,
-    /// A shard does not remember which keys have gone since a backup, and says that it does.
+    /// A shard does not log the keys deleted since a backup, but reports that its deletion log is
+    /// complete.
     pub forget_gone_keys: BugSwitch,
-    /// Users and roles are kept in memory alone.
+    /// Users and roles are kept only in memory.
     pub forget_users: BugSwitch,
-    /// A key whose version has expired here goes though another zone has it live.
+    /// A key that has expired in this zone is purged although it is still live in another zone.
     pub forget_expired_early: BugSwitch,
-    /// A count takes the greatest of what zones have added for their sum.
+    /// A counter returns the largest per-zone total instead of the sum over all zones.
     pub counts_by_maximum: BugSwitch,
-    /// An add that is sent again counts again.
+    /// A retried counter increment is applied twice.
     pub recount_retries: BugSwitch,
-    /// Writes that replace counts do not remember what they have seen of them.
+    /// A write that resets a counter does not record which increments it replaced.
     pub resets_forget: BugSwitch,
-    /// Writers find what has had its time until a round of expiries has come by.
+    /// Writes still see an expired value until the next expiry sweep.
     pub ended_lives_on: BugSwitch,
-    /// What has lost is kept for its time from when it was written.
+    /// The retention period of an LWW loser starts when it was written instead of when it lost.
     pub losers_by_age: BugSwitch,
-    /// A group that has lost its disks gives locks that somebody may hold.
+    /// A group that has lost its disks grants leases that clients may still hold.
     pub lend_forgotten: BugSwitch,
-    /// A group that has lost its disks does again what was done before.
+    /// A group that has lost its disks applies retried writes a second time.
     pub redo_forgotten: BugSwitch,
-    /// An end that a zone gives to a count does not hold for what others add.
+    /// A counter TTL set in one zone does not apply to increments from other zones.
     pub ends_stay_here: BugSwitch,
-    /// Records are on the disk before the large values that they name. Of the simulator's disks.
+    /// Records reach the disk before the large values that they reference. The simulator's disks
+    /// implement this bug.
     pub record_before_value: BugSwitch,
-    /// Files of large values are collected though records name them. Of the simulator's disks.
+    /// Garbage collection deletes value log files that records still reference. The simulator's
+    /// disks implement this bug.
     pub collect_what_is_named: BugSwitch,
-    /// The stand-in for a damaged value is stored as if it were the value.
+    /// The placeholder for a damaged value is stored as if it were the real value.
     pub store_stand_ins: BugSwitch,
 }
 
-/// What one core is told when it is opened.
+/// The configuration with which one core is opened.
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
     /// The node this core belongs to.
     pub node: NodeId,
-    /// The cluster file.
+    /// The contents of the cluster file.
     pub seed: ClusterSeed,
-    /// The node was added to a cluster that was there: it never founds one, whatever stands in the seed.
+    /// Whether the node joins an existing cluster. Such a node never bootstraps a cluster, whatever
+    /// the seed contains.
     pub joins: bool,
-    /// Which of the node's cores this is; core 0 also runs the control group and admission.
+    /// The index of this core on its node. Core 0 also runs the control group and the bootstrap.
     pub core_index: u32,
-    /// How many cores the node has; a shard lives on core `shard % core_count`.
+    /// The number of cores on the node. A shard is assigned to core `shard % core_count`.
     pub core_count: u32,
-    /// Unpredictable bytes: the only source of chance in the core, of its token keys, incarnations and timeouts.
+    /// An unpredictable seed. It is the core's only source of randomness, and is used for token
+    /// keys, incarnations and timeouts.
     pub entropy: [u8; 32],
-    /// Shards of a keyspace that does not say.
+    /// The number of shards of a keyspace that is created without specifying one.
     pub default_shards: u16,
-    /// How the keyspace `default` is replicated in a cluster that is founded: async in every shipped configuration; the
-    /// simulator runs its workloads on the other modes by it.
+    /// The replication policy that the keyspace `default` gets at bootstrap. It is `async` in every
+    /// shipped configuration. The simulator changes it to run its workloads in the other modes.
     pub default_policy: Policy,
-    /// Timing.
+    /// The intervals and timeouts.
     pub timing: Timing,
-    /// Bounds.
+    /// The configurable limits.
     pub bounds: Bounds,
-    /// What the node tells the others of its release.
+    /// The information about its release that this node announces to other nodes.
     pub announcement: Announcement,
-    /// Emit [`Observation`](crate::api::output::Observation)s for checkers.
+    /// Whether to emit [`Observation`](crate::api::output::Observation)s for checkers.
     pub observe: bool,
-    /// Bugs planted by an experiment.
+    /// The bugs that an experiment has injected.
     pub planted: PlantedBugs,
 }

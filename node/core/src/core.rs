@@ -1,7 +1,7 @@
-//! The core: many groups.
+//! The [`Core`] type: its components, and the entry points through which the driver passes inputs.
 //!
-//! This file holds the loop of the crate's header and the parts that a core is made of; where a request goes is in `calls`, what happens
-//! with time in `timers`, what is written in `turn`.
+//! Request routing is in `requests`, periodic work is in `timers`, and the batch that a turn writes
+//! is built in `turn`.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -39,40 +39,41 @@ use crate::time::clocks::TimeTold;
 use crate::transactions::attempts::Coordinations;
 use crate::transactions::views::Views;
 
-/// A node's state machine, or one of several of a node, each with shards of its own.
+/// The state machine of a node. A node may run several cores, each of which owns different shards.
 pub struct Core {
     pub(crate) node: Node,
     pub(crate) desk: Desk,
     pub(crate) groups: Groups,
-    /// Views that it opens, or holds a part of.
+    /// The views that this core is opening, or for which it has pinned a shard.
     pub(crate) views: Views,
-    /// Cuts of keyspaces, and generations of them that are mirrored here.
+    /// The cuts of `snapshot` keyspaces, and the generations that this core mirrors.
     pub(crate) mirrors: Mirrors,
     pub(crate) members: Members,
     pub(crate) coordinations: Coordinations,
     pub(crate) zone_reads: ZoneReads,
-    /// Raft snapshots that followers take.
+    /// The Raft snapshots that followers are fetching from this core.
     pub(crate) snapshots: Snapshots,
-    /// When groups send to other zones.
+    /// Schedules when groups send their effects to other zones.
     pub(crate) rhythm: Rhythm,
     pub(crate) untold: Untold,
     pub(crate) records: RecordCache,
     pub(crate) rng: StdRng,
-    /// Groups of the turn being written.
+    /// The groups that take part in the turn whose batch is being written.
     pub(crate) writing: Vec<GroupId>,
-    /// How much of what has ended may still be cleared away in this tick.
+    /// The number of expired versions and tombstones that may still be cleaned up in this tick.
     pub(crate) clears_left: usize,
-    /// Ranges of groups that are gone.
+    /// The key ranges of removed groups, which the next turn deletes.
     pub(crate) dropped: Vec<(Vec<u8>, Vec<u8>)>,
-    /// A write failed: nothing is served any more.
+    /// Whether the core has stopped serving permanently, for example because a write failed.
     pub(crate) poisoned: bool,
 }
 
 impl Core {
-    /// Opens a core over what its engine holds.
+    /// Opens a core on the state that is stored in `engine`.
     ///
     /// # Errors
-    /// The store belongs to another node, does not read, or the configuration makes no sense.
+    /// Fails if the store belongs to another node or cannot be read, or if the configuration is
+    /// invalid.
     pub fn open(config: CoreConfig, engine: Arc<dyn Engine>, now: Now) -> Result<Self, OpenError> {
         if config.core_index >= config.core_count {
             let message = format!(
@@ -124,33 +125,37 @@ impl Core {
         core.open_groups()?;
         core.members.begin_clearance(&core.node)?;
         core.members.begin_upgrade(&core.node);
-        // Nobody is connected yet; what matters is said again with the first ticks.
+        // No peer is connected yet, so discard the outputs. The first ticks resend the ones that
+        // matter.
         core.desk.out = Outputs::default();
         core.desk.take_inner();
         Ok(core)
     }
 
-    /// The catalog as this core knows it; revision 0 until it knows one.
+    /// Returns this core's copy of the catalog. Its revision is 0 until the core has learned a
+    /// catalog.
     pub fn catalog(&self) -> Arc<Catalog> {
         Arc::clone(&self.node.catalog)
     }
 
-    /// Users and roles as core 0 found them on the disk, or has told since.
+    /// Returns the users and roles that core 0 loaded from disk or has published since.
     pub fn users(&self) -> Arc<Users> {
         Arc::clone(&self.node.users)
     }
 
-    /// See `time::stamps`.
+    /// Returns the largest op id stamp that this core's shards have applied or use as their floor.
+    /// See `time::op_id_clock`.
     pub fn stamp_ms(&self) -> u64 {
         self.node.stamp_ms()
     }
 
-    /// Takes one input.
+    /// Processes one input.
     pub fn step(&mut self, now: Now, input: Input, out: &mut Outputs) {
         self.saying(now, out, |core| core.take_input(input));
     }
 
-    /// Lends the core what is to leave.
+    /// Runs `action` with `out` installed as the core's output buffer, then reports any read error
+    /// that was recorded meanwhile.
     pub(crate) fn saying<T>(
         &mut self,
         now: Now,
@@ -169,7 +174,7 @@ impl Core {
 
     fn take_input(&mut self, input: Input) {
         match input {
-            // What was applied and could not be written is not to be told.
+            // A tick could send state that was applied but could not be written.
             Input::Tick if self.poisoned => {}
             Input::Tick => self.tick(),
             Input::Peer { from, message } => self.peer(from, message),
@@ -276,7 +281,9 @@ impl Core {
         }
     }
 
-    /// A message between the groups of a shard in two zones: for the leader here, or on its way to the one elsewhere, once.
+    /// Routes a replication message from a shard's group in another zone. The message is delivered
+    /// if this core leads the receiving group. Otherwise it is forwarded to the leader, at most
+    /// once.
     fn replicated(&mut self, shard: ShardId, to: Side, passed: bool, arrived: Arrived) {
         let Some(record) = self.node.catalog.group_of(to.keyspace, shard, to.zone) else {
             self.mirrors
@@ -323,7 +330,8 @@ impl Core {
         self.after_raft(id);
     }
 
-    /// What must follow every call into a group's Raft.
+    /// Processes the work and role changes that Raft has produced. Must follow every call into a
+    /// group's Raft node.
     pub(crate) fn after_raft(&mut self, id: GroupId) {
         let Some(replica) = self.groups.all.get_mut(&id) else {
             return;
@@ -349,7 +357,8 @@ impl Core {
         self.in_group(id, Replica::say_held);
     }
 
-    /// Views that may still be opened, where one is asked for: all groups are counted for that.
+    /// Returns how many more views this core may open. Counting visits all groups, so the result is
+    /// 0 unless `message` requests a view.
     fn views_left_for(&self, asked: &Replication) -> usize {
         if !matches!(asked, Replication::CompareOpen { .. }) {
             return 0;
@@ -362,7 +371,7 @@ impl Core {
         VIEWS_MAX.saturating_sub(open)
     }
 
-    /// Runs something of a group's replication.
+    /// Runs `action` on the replicator of group `id`, and activates the group if that queued work.
     pub(crate) fn with_replication(
         &mut self,
         id: GroupId,
@@ -396,12 +405,14 @@ impl Core {
         }
     }
 
-    /// A write failed: it may or may not be on disk, so nothing more is said or served (the store is poisoned).
+    /// Poisons the core after a turn's batch could not be written. The batch may or may not be on
+    /// disk, so the core sends and serves nothing more.
     pub fn failed(&mut self, now: Now, out: &mut Outputs) {
         self.saying(now, out, Self::poison);
     }
 
-    /// Whether the core has stopped for good, after a failed write or an entry that it could not apply. The driver must end the process.
+    /// Returns whether the core has stopped permanently, after a failed write or an entry that it
+    /// could not apply. The driver must then end the process.
     pub const fn is_poisoned(&self) -> bool {
         self.poisoned
     }
@@ -412,13 +423,14 @@ impl Core {
         self.store_ended();
     }
 
-    /// Whether most nodes have agreed on the wall clock that this core is told; they have until this is called. While they have not,
-    /// no version expires here.
+    /// Sets whether a majority of nodes agrees on the wall clock time that is passed to this core.
+    /// The initial value is `true`. While it is `false`, no version expires on this core.
     pub const fn clock_is_certain(&mut self, is_certain: bool) {
         self.node.time_told.is_certain = is_certain;
     }
 
-    /// What new op ids are stamped with; told before each tick. Without that it is the wall clock.
+    /// Sets the current stamp for new op ids. The driver calls this before each tick. If it does
+    /// not, the wall clock is used.
     pub const fn stamps_are(&mut self, stamp_ms: u64) {
         self.node.time_told.issued_ms = stamp_ms;
     }

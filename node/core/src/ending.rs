@@ -1,7 +1,9 @@
-//! What everybody hears who waits in a group that ends: because another node leads it, because it is no longer placed here, or because the
-//! store has failed.
+//! Fails the requests that wait on a group when this node loses the group's leadership, the group
+//! is removed from this node, or the store fails.
 //!
-//! Invariant: nobody waits for what is gone. Who waits has a ticket that names the group (`What::group`), or is handed back by its `Lead`.
+//! Invariant: no request keeps waiting for something that no longer exists. Every waiting request
+//! either has a ticket that names its group (`WaitReason::group`), or is returned by the group's
+//! `LeaderState`.
 
 use crate::api::origin::Origin;
 use crate::consensus::RoleChange;
@@ -12,7 +14,8 @@ use crate::node::Node;
 use crate::replica::Replica;
 
 impl Core {
-    /// The lead of a group came to this node or went. What waits for the replica here alone goes on waiting.
+    /// Handles this node gaining or losing the leadership of a group. Requests that depend only on
+    /// the local replica keep waiting.
     pub(crate) fn lead_changed(&mut self, id: GroupId, change: RoleChange) {
         let Some(replica) = self.groups.get_mut(&id) else {
             return;
@@ -40,7 +43,8 @@ impl Core {
         }
     }
 
-    /// A group is no longer placed here, or its keyspace is gone.
+    /// Fails all requests that wait on a group that is no longer placed on this node, or whose
+    /// keyspace was deleted.
     pub(crate) fn group_ended(&mut self, mut replica: Replica) {
         let id = replica.group.id;
         self.drop_coordinations(id, None);
@@ -60,7 +64,7 @@ impl Core {
         }
     }
 
-    /// The store has failed.
+    /// Fails all waiting requests with `Error::Poisoned`, after the store has failed.
     pub(crate) fn store_ended(&mut self) {
         let waiting = self.desk.waiting.all().into_iter();
         let mut origins: Vec<Origin> = waiting.map(|waiter| waiter.origin).collect();
@@ -73,7 +77,8 @@ impl Core {
         self.desk.take_inner();
     }
 
-    /// Takes out everybody who waits without a ticket: for a lease, for other zones to be less far behind, for answers of several zones.
+    /// Removes and returns the requests that wait without a ticket: for a lease, for replication
+    /// lag to decrease, or for responses from several zones.
     pub(crate) fn without_ticket(&mut self) -> Vec<Origin> {
         let groups = self.groups.values_mut();
         let in_groups = groups.flat_map(|replica| replica.lead.give_up());
@@ -82,7 +87,7 @@ impl Core {
 }
 
 impl Node {
-    /// Why a group does not answer any more.
+    /// Returns the error for a request that group `id` can no longer serve on this node.
     fn gone(&self, id: GroupId, origin: Origin, leader: Option<NodeId>) -> Error {
         if id == GroupId::CONTROL || self.catalog.keyspaces.contains_key(&id.keyspace) {
             Self::led_elsewhere(id, origin, leader)

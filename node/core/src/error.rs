@@ -1,4 +1,5 @@
-//! Why a request was not done, and whether it may have had an effect (`docs/reference/errors.md`).
+//! The errors that a request can fail with, and whether the request may have taken effect. See
+//! `docs/reference/errors.md`.
 
 use meridian_causal::{CausalContext, Dot, NotCounted, OpId, ZoneId};
 use meridian_storage::StorageError;
@@ -10,36 +11,38 @@ use crate::ids::NodeId;
 /// Whether a failed operation may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EffectOf {
-    /// Surely not.
+    /// The operation did not take effect.
     None,
-    /// Surely.
+    /// The operation took effect.
     Applied,
-    /// It cannot be said.
+    /// The operation may or may not have taken effect.
     Unknown,
 }
 
-/// Why a request was not done.
+/// The reason why a request failed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Error)]
 pub enum Error {
-    /// The leader is elsewhere and the request was forwarded already, or no leader is known yet.
+    /// Another node is the leader and the request was already forwarded once, or no leader is known
+    /// yet.
     #[error("this node is not the leader of the shard; retry the request")]
     NotLeader {
-        /// The leader, as far as it is known.
+        /// The leader, if it is known.
         leader: Option<NodeId>,
     },
-    /// No majority of the group's replicas answers; said only when nothing was proposed.
+    /// A quorum of the group's replicas is unreachable. Returned only if nothing was proposed.
     #[error("no quorum: a majority of the shard's replicas is unreachable")]
     NoQuorum,
-    /// The write was proposed and its commit not seen in time, or its op id is older than what is remembered.
+    /// The write was proposed but its commit was not observed in time, or its op id is older than
+    /// the retained op ids.
     #[error("the outcome of operation {op_id} is unknown: it may or may not have been applied")]
     OutcomeUnknown {
         /// The op id to retry with.
         op_id: OpId,
     },
-    /// A read or a change of the catalog did not finish in time.
+    /// A read or a catalog change did not finish in time.
     #[error("the request did not finish before its deadline")]
     DeadlineExceeded {
-        /// Whether it may have taken effect.
+        /// Whether the operation may have taken effect.
         effect: EffectOf,
     },
     /// The condition of the write did not hold.
@@ -47,208 +50,220 @@ pub enum Error {
         "the condition of the write was not met: the key's current version differs from the expected one"
     )]
     VersionMismatch {
-        /// Context of what was found.
+        /// The causal context of the key's current versions.
         found: CausalContext,
     },
-    /// The key holds too many siblings for another one.
+    /// The write would add a sibling to a key that already has too many.
     #[error(
         "the key has {siblings} conflicting versions (siblings), and the limit is {limit}; resolve them first: kv resolve KEY"
     )]
     TooManySiblings {
-        /// How many it holds.
+        /// The number of siblings that the key has.
         siblings: usize,
-        /// The limit.
+        /// The maximum number of siblings.
         limit: usize,
     },
     /// A queue of the core is full.
     #[error("the node is overloaded: {what} is full; retry later")]
     Overloaded {
-        /// Which queue.
+        /// A description of the full queue.
         what: String,
     },
-    /// The disk has no room.
+    /// There is not enough free disk space.
     #[error("not enough free disk space to accept the write; free up space or add capacity")]
     DiskFull,
-    /// An argument is out of its limits.
+    /// An argument exceeds its limit.
     #[error("{what} is {found}, which exceeds the limit of {limit}")]
     TooLarge {
-        /// What is too large.
+        /// A description of the quantity that is too large.
         what: String,
-        /// Its size.
+        /// The actual size.
         found: u64,
-        /// The limit.
+        /// The maximum size.
         limit: u64,
     },
-    /// An argument makes no sense.
+    /// An argument is invalid.
     #[error("{message}")]
     InvalidArgument {
-        /// What is wrong with which argument.
+        /// Names the argument and the problem.
         message: String,
     },
-    /// The op id was used for another key before.
+    /// The op id was already used for another key.
     #[error(
         "op id (idempotency key) {op_id} was already used for another key; use a new op id for each operation"
     )]
     OpIdReused {
-        /// The op id.
+        /// The reused op id.
         op_id: OpId,
     },
-    /// No keyspace of that name or id.
+    /// No keyspace has the given name or id.
     #[error("the keyspace does not exist; to list the keyspaces: kv keyspace list")]
     KeyspaceNotFound,
-    /// A keyspace of that name exists.
+    /// A keyspace with the given name already exists.
     #[error("a keyspace with this name already exists")]
     KeyspaceExists,
     /// Stored bytes are damaged.
     #[error("stored data is damaged: {detail}")]
     Corruption {
-        /// Where, and how it shows.
+        /// The location and the symptom of the damage.
         detail: String,
     },
-    /// A durable write failed; the node stops serving.
+    /// A durable write failed, and the node has stopped serving.
     #[error("the node has stopped serving after a storage failure; see its log")]
     Poisoned,
     /// The node has not been admitted to the cluster yet.
     #[error("the node has not joined the cluster yet")]
     NotAdmitted,
-    /// The shard's store is an old copy: it takes no writes until it has a new incarnation (protocol rule 5).
+    /// The shard's store is an outdated copy. The shard rejects writes until it has a new
+    /// incarnation (protocol rule 5).
     #[error(
         "the shard temporarily rejects writes: it was started from an outdated copy of its data, so new writes could reuse the ids \
          of lost writes. The cluster must assign it new ids first; retry later"
     )]
     Quarantined,
-    /// The zone has lost its disks, and does not have back what the keyspace had acknowledged. Another zone may serve; of a
-    /// snapshot keyspace none does until a mirror is promoted. No effect.
+    /// The zone has lost its disks and has not yet recovered the writes that the keyspace had
+    /// acknowledged. Another zone may be able to serve the request. For a `snapshot` keyspace, no
+    /// zone can until a mirror is promoted. The request had no effect.
     #[error(
         "this zone lost the shard's data in a disk failure and has not yet recovered it from another zone"
     )]
     DiskLost,
-    /// The keyspace is being altered and this part of it has handed over, or has moved already. No effect; a moment later it
-    /// is served where it went.
+    /// The keyspace is being altered, and this shard has handed over or has already moved. The
+    /// request had no effect. The successor group serves a retry shortly afterwards.
     #[error(
         "the keyspace is being altered and this shard is briefly unavailable; retry the request"
     )]
     KeyspaceMoving,
-    /// A transaction met another one, or what it had read has changed. No effect; it may be tried from its beginning.
+    /// The transaction conflicted with another one, or data that it had read has changed. It had no
+    /// effect, and can be restarted from the beginning.
     #[error("transaction conflict: {what}")]
     Conflict {
-        /// What it met.
+        /// A description of the conflict.
         what: String,
     },
-    /// A view is not open here any more, or could not be opened. What was read from it before stays true.
+    /// The view is no longer open on this node, or could not be opened. Earlier reads from the view
+    /// remain valid.
     #[error(
         "the snapshot for this read-only transaction (read view) is not available: it expired, was closed or could not be opened; \
          start a new transaction"
     )]
     ViewLost,
-    /// Somebody else holds the lease. No effect.
+    /// Another client holds the lease. The request had no effect.
     #[error("the lease is held by another client")]
     LeaseHeld,
-    /// The lease stands no longer, or under another token: whoever asked does not hold it. No effect.
+    /// The caller does not hold the lease: it has ended, or is held under another token. The
+    /// request had no effect.
     #[error(
         "the lease is no longer held: it expired, was released, or was acquired by another client"
     )]
     LeaseLost,
-    /// The lease that a write was to be attached to does not stand. No effect.
+    /// The lease that the write should attach its key to does not exist. The request had no effect.
     #[error("the lease for this write does not exist or has expired")]
     LeaseNotFound,
-    /// The replica is behind the session's token or older than the bound. No effect.
+    /// The replica is behind the session token, or exceeds the staleness bound. The request had no
+    /// effect.
     #[error("the replica is too stale for the requested read level{}", behind(*behind_ms))]
     Stale {
-        /// How old its data may be, if that is known.
+        /// The maximum staleness of the replica's data, if it is known.
         behind_ms: Option<u64>,
-        /// A node that is further, if one was asked for and is known.
+        /// A node that is more up to date, if one was requested and is known.
         node: Option<NodeId>,
     },
-    /// The session has seen writes that are lost.
+    /// The session has observed writes that were lost.
     #[error("the cluster has lost data that this session wrote or read; start a new session")]
     SessionLost,
-    /// Fewer zones are there than were asked for, or than have to have a write. No effect: nothing was proposed.
+    /// Fewer zones are reachable than the request specifies, or than must store a write. Nothing
+    /// was proposed, so the request had no effect.
     #[error("not enough zones are reachable: {} of the {need} required", zones.len())]
     ZonesShort {
-        /// Those that are.
+        /// The reachable zones.
         zones: Vec<ZoneId>,
-        /// How many are wanted.
+        /// The number of zones required.
         need: u16,
     },
-    /// Fewer zones than the level asks for have the write in time. It stands, and reaches the others later.
+    /// The write did not reach the number of zones that its write level requires before the
+    /// deadline. It is not rolled back, and reaches the other zones later.
     #[error("write {dot} was applied, but only {} of the {need} requested zones confirmed it before the deadline; replication \
         continues", zones.len())]
     LevelNotReached {
-        /// The write.
+        /// The dot of the write.
         dot: Dot,
-        /// The zones that hold it durably.
+        /// The zones in which the write is durable.
         zones: Vec<ZoneId>,
-        /// How many were asked for.
+        /// The number of zones requested.
         need: u16,
-        /// The op id, with which a retry waits for the same write.
+        /// The op id. A retry with this op id waits for the same write.
         op_id: OpId,
     },
-    /// The keyspace's mode, or the kind of request, does not offer the level. No effect.
+    /// The keyspace's mode or the type of request does not support the read or write level. The
+    /// request had no effect.
     #[error("unsupported consistency level: {level}")]
     LevelUnsupported {
-        /// Which level, of what.
+        /// Describes the level and where it is unsupported.
         level: String,
     },
-    /// Another zone is further behind than the keyspace allows. No effect.
+    /// The replication lag to another zone exceeds the keyspace's limit. The request had no effect.
     #[error(
         "writes are throttled: replication to another zone lags by {lag_ms} ms, which exceeds the keyspace's --max-lag"
     )]
     RateLimited {
-        /// When it may be tried again.
+        /// How long the client should wait before it retries.
         retry_after_ms: u64,
-        /// How far the zone is behind.
+        /// The replication lag of that zone.
         lag_ms: u64,
     },
-    /// The keyspace takes this in its home zone only; here is a mirror.
+    /// This zone has only a mirror of the keyspace, and the request must be sent to the home zone.
     #[error(
         "this zone has only a read-only mirror of the keyspace; send the request to its home zone, {home}"
     )]
     NotHomeZone {
-        /// Its name.
+        /// The name of the home zone.
         home: String,
-        /// Where a node of it takes clients.
+        /// The client address of a node in the home zone.
         addr: String,
     },
-    /// The siblings of the key would be too large together. No effect.
+    /// The total size of the key's siblings would exceed the limit. The request had no effect.
     #[error(
         "the key's conflicting versions (siblings) would total {bytes} bytes, and the limit is {limit}; resolve them first: kv \
          resolve KEY"
     )]
     SiblingsTooLarge {
-        /// Of their values.
+        /// The total size of the siblings' values.
         bytes: usize,
-        /// The limit.
+        /// The maximum total size.
         limit: usize,
     },
-    /// Nodes are of an older release, or not connected: the upgrade cannot be finished. No effect.
+    /// The upgrade cannot be finished, because some nodes run an older release or are disconnected.
+    /// The request had no effect.
     #[error("all nodes must be upgraded and reachable, but these run an older release or are unreachable: {}", nodes.join(", "))]
     NodesBehind {
-        /// Their names.
+        /// The names of those nodes.
         nodes: Vec<String>,
     },
-    /// What the key holds is no number, or several versions of which none is to stay. No effect.
+    /// An update cannot be applied to the key's current value, for example because that is not a
+    /// number, or consists of conflicting versions with no winner. The request had no effect.
     #[error("{0}")]
     NotCounted(NotCounted),
-    /// Somebody may hold the lease of whom the group does not know: it has lost its disks, or has an old copy of them. No effect.
+    /// The lease may have a holder that the group has no record of, because the group lost its
+    /// disks or runs on an outdated copy of them. The request had no effect.
     #[error(
         "cannot grant the lease: another client may still hold it, because the shard lost its lease records in a disk failure"
     )]
     LeasesForgotten {
-        /// The keyspace, by name.
+        /// The name of the keyspace.
         keyspace: String,
-        /// Until when, by the agreed clock, in milliseconds since 1970.
+        /// The end of the grace period by the agreed clock, in milliseconds since 1970.
         until_ms: u64,
     },
 }
 
-/// How far a replica is behind, in words.
+/// Formats a replica's staleness for an error message. Returns an empty string if it is unknown.
 fn behind(behind_ms: Option<u64>) -> String {
     behind_ms.map_or_else(String::new, |ms| format!(" (up to {ms} ms behind)"))
 }
 
 impl Error {
-    /// Stable name of the error on the wire.
+    /// Returns the stable name of the error on the wire.
     pub const fn reason(&self) -> &'static str {
         match self {
             Self::NotLeader { .. } => "NOT_LEADER",
@@ -290,7 +305,7 @@ impl Error {
         }
     }
 
-    /// Whether the operation may have taken effect.
+    /// Returns whether the operation may have taken effect.
     pub const fn effect(&self) -> EffectOf {
         match self {
             Self::OutcomeUnknown { .. } | Self::Poisoned => EffectOf::Unknown,
@@ -330,7 +345,7 @@ impl Error {
         }
     }
 
-    /// Whether the same request, sent again with the same op id, may succeed.
+    /// Returns whether the same request may succeed if it is sent again with the same op id.
     pub const fn is_retryable(&self) -> bool {
         match self {
             Self::NotLeader { .. }
@@ -345,9 +360,10 @@ impl Error {
             | Self::Stale { .. }
             | Self::RateLimited { .. } => true,
             Self::VersionMismatch { .. }
-            // The zones come back when they do; nobody should wait for it unasked.
+            // Zones can be unreachable for any length of time, so a client should wait only by
+            // choice.
             | Self::ZonesShort { .. }
-            // The write stands.
+            // The write has already taken effect.
             | Self::LevelNotReached { .. }
             | Self::TooManySiblings { .. }
             | Self::SiblingsTooLarge { .. }
@@ -359,10 +375,10 @@ impl Error {
             | Self::KeyspaceExists
             | Self::Corruption { .. }
             | Self::Poisoned
-            // The same request would meet the same: it is the transaction that is to be begun anew.
+            // The same request would fail in the same way. The whole transaction must be restarted.
             | Self::Conflict { .. }
             | Self::ViewLost
-            // Whoever wants to wait for a lease says so in the request.
+            // A client that wants to wait for a lease specifies that in the request.
             | Self::LeaseHeld
             | Self::LeasesForgotten { .. }
             | Self::LeaseLost
@@ -377,7 +393,7 @@ impl Error {
 }
 
 impl Error {
-    /// So many of something are past their limit.
+    /// Returns `Error::TooLarge` for a quantity `found` that exceeds `limit`.
     pub(crate) fn too_large(what: &str, found: usize, limit: usize) -> Self {
         Self::TooLarge {
             what: what.to_owned(),
@@ -411,7 +427,7 @@ impl From<StorageError> for Error {
     }
 }
 
-/// Why a core could not be opened.
+/// The reason why a core could not be opened.
 #[derive(Clone, Debug, PartialEq, Error)]
 pub enum OpenError {
     /// The store belongs to another node or cluster.
@@ -420,22 +436,22 @@ pub enum OpenError {
          check the data directory"
     )]
     ForeignStore {
-        /// The cluster it belongs to.
+        /// The cluster that the store belongs to.
         cluster: String,
-        /// The node it belongs to.
+        /// The node that the store belongs to.
         node: NodeId,
-        /// The cluster configured.
+        /// The cluster in the configuration.
         wanted_cluster: String,
-        /// The node configured.
+        /// The node in the configuration.
         wanted_node: NodeId,
     },
-    /// The configuration makes no sense.
+    /// The configuration is invalid.
     #[error("{message}")]
     Config {
-        /// What is wrong.
+        /// A description of the problem.
         message: String,
     },
-    /// What is stored does not read.
+    /// The stored state cannot be read.
     #[error("{0}")]
     Store(#[from] Error),
 }

@@ -1,77 +1,80 @@
-//! Names of the things the core deals in: nodes, keyspaces, shards, groups, replicas.
+//! Identifiers of nodes, keyspaces, shards, groups, replicas and requests.
 //!
-//! Numbers, never strings: names live in the catalog.
+//! All identifiers are numeric. The corresponding names are stored in the catalog.
 
 use std::fmt;
 
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
 
-/// A process that stores data. Unique in the cluster, below 2^32, never given to another machine.
+/// Identifies a node, which is a process that stores data. The id is unique in the cluster, is
+/// below 2^32, and is never reused for another machine.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct NodeId(pub u64);
 
-/// Counts the stores that a node has had: the first is 0, one more after every wipe.
+/// Numbers the stores that a node has had. It starts at 0 and increases by one after every wipe.
 pub type Generation = u32;
 
-/// A member of a Raft group: a node in one generation of its storage. A wiped node returns under a new one, since under
-/// the old one it could vote a second time in a term (protocol rule 6).
+/// Identifies a member of a Raft group by its node and that node's store generation. A wiped node
+/// rejoins with a new id, because with the old one it could vote twice in a term (protocol rule 6).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct ReplicaId(pub u64);
 
 impl ReplicaId {
-    /// The replica of `node` in that generation of its storage.
+    /// Returns the id of the replica on `node` in the given store generation.
     pub const fn new(node: NodeId, generation: Generation) -> Self {
         Self(((generation as u64) << 32) | (node.0 & 0xffff_ffff))
     }
 
-    /// The node this replica runs on.
+    /// Returns the node that this replica runs on.
     pub const fn node(self) -> NodeId {
         NodeId(self.0 & 0xffff_ffff)
     }
 
-    /// The generation of the node's storage that it belongs to.
+    /// Returns the store generation that this replica belongs to.
     pub const fn generation(self) -> Generation {
         (self.0 >> 32) as u32
     }
 }
 
-/// A set of keys with a mode. 0 is the control group's own.
+/// Identifies a keyspace, which is a set of keys with one replication mode. Id 0 is reserved for
+/// the control group.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct KeyspaceId(pub u32);
 
 impl KeyspaceId {
-    /// Where the control group keeps its record.
+    /// The keyspace id under which the control group stores its records.
     pub const CONTROL: Self = Self(0);
-    /// The keyspace `default`, there from the start.
+    /// The keyspace `default`, which is created at bootstrap.
     pub const DEFAULT: Self = Self(1);
 }
 
-/// A part of a keyspace: the keys whose hash falls on it.
+/// Identifies a shard within a keyspace. The hash of a key selects its shard.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct ShardId(pub u16);
 
-/// A Raft group: a shard, and where the group's walls are.
+/// Identifies a Raft group by its shard and its scope, which is zone-local or multi-zone.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct GroupId {
-    /// The keyspace.
+    /// The keyspace that the group stores a shard of.
     pub keyspace: KeyspaceId,
-    /// The shard of that keyspace.
+    /// The shard within that keyspace.
     pub shard: ShardId,
-    /// The zone its voters are in; [`ZoneId::GLOBAL`](meridian_causal::ZoneId) when they are spread over zones.
+    /// The zone of the group's voters, or [`ZoneId::GLOBAL`](meridian_causal::ZoneId) for a
+    /// multi-zone group.
     pub zone: ZoneId,
-    /// Grows when a group is founded anew for the same shard and zone: after the loss of all its replicas, or a
-    /// change of mode.
+    /// Increases whenever a new group is created for the same shard and zone, after the loss of all
+    /// replicas or a mode change.
     pub epoch: u32,
 }
 
@@ -84,21 +87,23 @@ impl GroupId {
         epoch: 0,
     };
 
-    /// The zone that the group is in, if it is in one.
+    /// Returns the zone of a zone-local group. The iterator is empty for a multi-zone group.
     pub(crate) fn own_zone(self) -> impl Iterator<Item = ZoneId> {
         std::iter::once(self.zone).filter(move |_| !self.spans_zones())
     }
 }
 
-/// One end of replication: the groups of one keyspace in one zone. Between the zones of a keyspace both ends name the same
-/// keyspace; while one is altered, its groups hand over to those of its successor.
+/// One endpoint of replication: the groups of one keyspace in one zone.
+///
+/// In replication between zones, both endpoints have the same keyspace. During an alter, the groups
+/// of a keyspace also replicate to those of its successor.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Side {
-    /// The keyspace.
+    /// The keyspace of the groups.
     pub keyspace: KeyspaceId,
-    /// The zone.
+    /// The zone of the groups.
     pub zone: ZoneId,
 }
 
@@ -111,7 +116,8 @@ impl From<GroupId> for Side {
     }
 }
 
-/// Names one request at the driver (shell or simulator) that sent it; unique while it is open.
+/// Identifies a request at the driver (the server or the simulator) that submitted it. Unique while
+/// the request is in flight.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

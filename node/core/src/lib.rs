@@ -1,26 +1,30 @@
-//! The Meridian node as a state machine.
+//! The logic of a Meridian node, as a deterministic state machine.
 //!
-//! A [`Core`] owns many Raft groups. The driver (the shell `kv-node`, or the simulator in `chaos`) feeds it
-//! [`Input`]s and follows one loop:
+//! A [`Core`] owns many Raft groups. Its driver (the server `kv-node`, or the simulator in `chaos`)
+//! passes it [`Input`]s and runs this loop:
 //!
 //! ```text
-//! core.step(now, input, &mut out)             for every input at hand
+//! core.step(now, input, &mut out)                  for every available input
 //! while let Some(turn) = core.turn(now, &mut out) {
-//!     deliver out.messages                     (they may leave before the write: protocol rule 30)
-//!     engine.write(&turn.batch, turn.durability) (a failure: core.failed(..) and stop)
-//!     core.wrote(now, &mut out)
+//!     deliver out.messages                         (allowed before the write: protocol rule 30)
+//!     engine.write(&turn.batch, turn.durability)   (on failure: core.on_write_failed(..), stop)
+//!     core.on_batch_written(now, &mut out)
 //! }
 //! deliver everything in out
-//! again at core.wakes_at_ns(), if that is not None and no input comes before
+//! repeat at the next input, or at core.next_wakeup_ns() if that is set and comes first
 //! ```
 //!
-//! What it is not: it has no clock, no thread, no socket, no file and no randomness of its own; time comes in with each
-//! call, chance with [`CoreConfig::entropy`](config::CoreConfig), the disk as [`meridian_storage::Engine`].
+//! The core has no clock, thread, socket, file or random source of its own. The time is an argument
+//! of each call, randomness is seeded from [`CoreConfig::entropy`](config::CoreConfig), and the
+//! disk is accessed through [`meridian_storage::Engine`].
 //!
-//! Invariants: nothing leaves in `out` before what it promises is durable (invariant 9); the same inputs give the same
-//! outputs, byte for byte.
+//! Invariants:
+//! * A message or response is added to `out` only after the state that it guarantees is durable
+//!   (invariant 9).
+//! * The same inputs produce the same outputs, byte for byte.
 //!
-//! Read `log` (what is agreed on), `shard` (what it does), `consensus` (how it is agreed), `replication` (how it reaches other zones).
+//! Start with `log` (the commands in the Raft log), `shard` (how they are applied), `consensus`
+//! (how they are committed) and `replication` (how their effects reach other zones).
 
 pub mod api;
 mod calls;

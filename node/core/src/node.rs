@@ -1,4 +1,5 @@
-//! What a core knows of its node and its cluster, and where that places groups. While a request is served it is only read.
+//! The context that all components of a core share: configuration, storage engine, catalog and
+//! current time. It also maps keys and shards to groups. It is read-only while a request is served.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -18,24 +19,27 @@ use crate::time::Now;
 use crate::time::clocks::TimeTold;
 use crate::time::stamps::Stamped;
 
-/// See the module. Rooms write the questions that they ask of it.
+/// A core's information about its node and its cluster. Other modules add the queries that they
+/// need in their own `impl` blocks.
 pub(crate) struct Node {
     pub(crate) config: CoreConfig,
     pub(crate) engine: Arc<dyn Engine>,
-    /// Random per start: tells this core's proposals from those of its former self.
+    /// A random number drawn at each start. It distinguishes this core's proposals from those made
+    /// before a restart.
     pub(crate) boot: u64,
     pub(crate) catalog: Arc<Catalog>,
-    /// Core 0 only: the shell judges by them.
+    /// The users and roles with which the server authorizes requests. Set on core 0 only.
     pub(crate) users: Arc<Users>,
-    /// Time of the last call.
+    /// The time that the driver passed with the latest call.
     pub(crate) now: Now,
     pub(crate) time_told: TimeTold,
-    /// The last storage error that [`Node::reported`] has received during this call of the core.
+    /// The last storage error that [`NodeContext::ok_or_report`] received during the current call
+    /// into the core.
     pub(crate) read_error: Cell<Option<Error>>,
 }
 
 impl Node {
-    /// The catalog is another one from here on, and with it what may be written.
+    /// Replaces the catalog, and enables the storage formats that its feature level allows.
     pub(crate) fn set_catalog(&mut self, catalog: Arc<Catalog>) {
         if catalog.level >= Level::VALUES_APART {
             self.engine.keep_values_apart();
@@ -43,7 +47,8 @@ impl Node {
         self.catalog = catalog;
     }
 
-    /// Returns the result of a read whose caller can continue without it. A storage error becomes a notice when the call of the core ends.
+    /// Returns the result of a read whose caller can continue without it. A storage error yields
+    /// `None`, and is reported as a notice when the current call into the core ends.
     pub(crate) fn reported<T>(&self, read: Result<T, Error>) -> Option<T> {
         match read {
             Ok(value) => Some(value),
@@ -67,7 +72,7 @@ impl Node {
         seed.map_or(ZoneId(0), |node| node.zone)
     }
 
-    /// A group's record in the catalog.
+    /// Returns the catalog's record of `group`, unless the group was removed or replaced.
     pub(crate) fn placed(&self, group: GroupId) -> Option<&GroupRecord> {
         let record = self
             .catalog
@@ -109,8 +114,9 @@ impl Node {
         self.group_of_any(keyspace, shard)
     }
 
-    /// The group of a shard, though its keyspace may be one that serves nobody any more: what was prepared there is resolved all
-    /// the same, or a deposed home could never say what its last write was.
+    /// Returns the group that serves a shard in this zone, even if its keyspace has moved and no
+    /// longer serves clients. Transactions that were prepared there must still be resolved, or a
+    /// deposed home zone could never report its last write.
     pub(crate) fn group_of_any(
         &self,
         keyspace: KeyspaceId,
@@ -124,7 +130,8 @@ impl Node {
             })
     }
 
-    /// Why no group here serves a shard, and who does.
+    /// Returns an error message that explains why no group in this zone serves a shard, and lists
+    /// the zones that do.
     fn elsewhere(&self, keyspace: KeyspaceId, shard: ShardId) -> String {
         let names = &self.catalog.zones;
         let found = self.catalog.keyspaces.get(&keyspace);
@@ -141,7 +148,7 @@ impl Node {
         )
     }
 
-    /// How many shards a keyspace has; one that is not known has none to speak of.
+    /// Returns the number of shards of a keyspace, or 1 if the keyspace is unknown.
     pub(crate) fn shards_of(&self, keyspace: KeyspaceId) -> u16 {
         let found = self.catalog.keyspaces.get(&keyspace);
         found.map_or(1, |keyspace| keyspace.shards)
@@ -155,7 +162,8 @@ impl Node {
         }
     }
 
-    /// Whether a question to a node is one to this very core: what is not of a shard is.
+    /// Returns whether this core would receive `request` if it were sent to `node`. On this node,
+    /// that holds for internal requests to this core's shards, and for all other requests.
     pub(crate) fn is_here(&self, node: NodeId, request: &Request) -> bool {
         let shard = if let Request::Inner(inner) = request {
             Some(inner.place().1)
@@ -169,14 +177,14 @@ impl Node {
         u32::from(shard.0).checked_rem(self.config.core_count) == Some(self.config.core_index)
     }
 
-    /// The group of a shard in this zone.
+    /// Returns the group that serves a shard in this zone.
     pub(crate) fn own_group(&self, keyspace: KeyspaceId, shard: ShardId) -> Option<GroupId> {
         self.catalog
             .serving(keyspace, shard, self.zone())
             .map(|record| record.id)
     }
 
-    /// Whether clients of this node are served from a mirror of the keyspace.
+    /// Returns whether this node serves clients from a mirror of the keyspace.
     pub(crate) fn mirrors(&self, keyspace: KeyspaceId) -> bool {
         let found = self.catalog.keyspaces.get(&keyspace);
         found.is_some_and(|found| {
@@ -184,23 +192,24 @@ impl Node {
         })
     }
 
-    /// The group that a mirror is of.
+    /// Returns the home zone's group that a mirrored shard is copied from.
     pub(crate) fn home_group(&self, keyspace: KeyspaceId, shard: ShardId) -> GroupId {
         self.own_group(keyspace, shard).unwrap_or(GroupId::CONTROL)
     }
 
-    /// The agreed time, if it is certain.
+    /// Returns the wall clock time if a majority of nodes agrees on it.
     pub(crate) fn certain_ms(&self) -> Option<u64> {
         self.time_told.is_certain.then_some(self.now.wall_ms)
     }
 
-    /// The largest stamp that the shards here have applied, or refuse everything below. To be asked after the start and after each
-    /// turn.
+    /// Returns the largest op id stamp that this core's shards have applied or use as their floor.
+    /// The driver must read it after startup and after each turn.
     pub(crate) const fn stamp_ms(&self) -> u64 {
         self.time_told.stamp_ms
     }
 
-    /// The same as this core knows it.
+    /// Returns the current time together with this core's best estimate of the stamp for new op
+    /// ids.
     pub(crate) fn stamped(&self) -> Stamped {
         let told_ms = self.time_told.issued_ms.max(self.time_told.stamp_ms);
         Stamped {

@@ -1,4 +1,5 @@
-//! What happens with time: one pass over everything, every tick.
+//! The periodic work of a core. Each tick makes one pass over all components, and over all groups
+//! that are not quiescent.
 
 use rand::Rng;
 
@@ -12,7 +13,7 @@ use crate::membership::fenced::{misses_zone, tend_retired};
 use crate::membership::moving::{voter_correction, wanted_members};
 use crate::replication::Replicator;
 
-/// Ticket of commands nobody waits for.
+/// The ticket of a command that no request waits for.
 const NOBODY: RequestId = RequestId(0);
 
 impl Core {
@@ -50,7 +51,7 @@ impl Core {
         self.pass_on_stores();
     }
 
-    /// Those that have nothing to do are passed by for a while.
+    /// Makes idle groups quiescent, so that ticks skip them for a while.
     fn let_rest(&mut self, awake: &[GroupId]) {
         for id in awake {
             let keyspace = self.node.catalog.keyspaces.get(&id.keyspace);
@@ -113,8 +114,8 @@ impl Core {
         self.tend(id);
     }
 
-    /// What the leader of the control group does of its own accord: found the cluster, register stores, let it rise to a new feature
-    /// level.
+    /// Proposes the changes that the leader of the control group initiates itself, such as
+    /// bootstrapping the cluster, registering stores and raising the feature level.
     fn lead_control(&mut self, rise: Option<ControlOp>) {
         let Some(group) = self.groups.group(GroupId::CONTROL) else {
             return;

@@ -1,8 +1,10 @@
-//! The turn: what all groups of a core write together, and what leaves once it is written.
+//! The turn: collects the writes of all of a core's groups into one batch, and sends the outputs
+//! that depend on the batch once it is written.
 //!
-//! What it is not: the order inside a group's part, which is in `consensus/collect`.
+//! The order of the steps within one group is defined in `consensus::ready`.
 //!
-//! Invariant: between a turn that gave a batch and `wrote`, nothing else is called.
+//! Invariant: after `turn` has returned a batch, the driver calls nothing else before
+//! `on_batch_written`.
 
 use std::sync::Arc;
 
@@ -20,7 +22,8 @@ use crate::store::workspace::Workspace;
 use crate::time::Now;
 
 impl Core {
-    /// What is to be written, if anything is to be done. [`Core::wrote`] must follow before any other call.
+    /// Starts a turn and returns the batch to write, or `None` if there is no work. After a batch
+    /// is returned, [`Core::on_batch_written`] must follow before any other call.
     pub fn turn(&mut self, now: Now, out: &mut Outputs) -> Option<Turn> {
         self.saying(now, out, Self::begin_turn)
     }
@@ -37,7 +40,8 @@ impl Core {
         match collected {
             Ok(turn) => turn,
             Err(error) => {
-                // State that does not apply here would apply elsewhere: going on would let replicas drift apart.
+                // An entry that fails here may apply on other replicas. Continuing would let the
+                // replicas diverge.
                 self.desk.out.unreadable(&error);
                 self.poison();
                 None
@@ -52,7 +56,8 @@ impl Core {
         let known = Recent::of(&*engine, &records);
         let work = Workspace::new(&known, self.node.config.observe);
         let turn = self.collect_into(work);
-        // It is written next, or nothing is read any more.
+        // The cache can be updated now: either the batch is written next, or the core stops
+        // reading.
         if let Ok(Some(turn)) = &turn {
             records.follow(&turn.batch);
         }
@@ -121,12 +126,13 @@ impl Core {
         Ok(Some(Turn { batch, durability }))
     }
 
-    /// Whether the next turn applies entries that are logged already.
+    /// Returns whether the next turn will apply entries that are already in a log.
     pub fn has_committed(&self) -> bool {
         self.groups.busy().any(Group::has_applicable)
     }
 
-    /// The turn's batch is written as it asked for: everything that waited for it leaves.
+    /// Finishes a turn after its batch was written with the requested durability. Adds all messages
+    /// and responses that depended on the batch to `out`.
     pub fn wrote(&mut self, now: Now, out: &mut Outputs) {
         self.saying(now, out, Self::end_turn);
     }
@@ -143,7 +149,8 @@ impl Core {
             group.wake();
             let settled = group.settle(&mut self.desk.out);
             group.impose_timeout(&mut self.rng);
-            // After Raft's ready is settled: a message stepped in between would be taken for one of that ready.
+            // This must come after Raft's `Ready` is finished. A message that was stepped earlier
+            // would be treated as part of that `Ready`.
             self.finish_snapshot(id);
             if let Some(group) = self.groups.group(id) {
                 self.node.note_stamps(group);
@@ -215,7 +222,7 @@ impl Core {
         }
     }
 
-    /// After a write: a group whose snapshot is complete goes on from it.
+    /// Resumes a group from its received Raft snapshot, once the last page has been written.
     fn finish_snapshot(&mut self, id: GroupId) {
         let group = self.groups.group(id);
         if !group.is_some_and(|group| group.download.installed()) {
@@ -244,13 +251,16 @@ impl Core {
         }
     }
 
-    /// When a turn is to be taken although nothing came in, in monotonic nanoseconds.
+    /// Returns the time at which the driver must run a turn even if no input arrives, in monotonic
+    /// nanoseconds.
     pub fn wakes_at_ns(&self) -> Option<u64> {
         let due = self.rhythm.due_ns().into_iter().chain(self.untold.due_ns());
         due.min().filter(|_| !self.poisoned)
     }
 
-    /// A group's part of a turn is written: what it has to send leaves at once, or soon.
+    /// Sends a group's new effects to other zones after its writes are in the store. They are sent
+    /// immediately during anti-entropy or while writes wait for other zones, and otherwise at the
+    /// next batching interval.
     fn has_to_send(&mut self, id: GroupId) {
         let Some(replica) = self.groups.get(&id) else {
             return;
@@ -263,7 +273,7 @@ impl Core {
         }
     }
 
-    /// Lets all groups send that have something to, if it is time.
+    /// Sends the pending effects of all scheduled groups if the batching interval has elapsed.
     fn send_if_due(&mut self) {
         for id in self.rhythm.take_due(self.node.now) {
             self.with_replication(id, Replicator::replication_flush);

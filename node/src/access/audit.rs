@@ -1,4 +1,7 @@
-//! One line of log for each call that changes the cluster, done or refused: who, what, on what, and with which result.
+//! The audit log of calls that change the cluster.
+//!
+//! Each such call, whether executed or rejected, logs one line with the caller, the method, the
+//! target and the result.
 
 use std::time::Duration;
 
@@ -20,16 +23,18 @@ use tower::Service;
 use crate::connections::Remote;
 use crate::convert::Failure;
 
-/// Largest request that changes the cluster: names, and a policy with a few numbers and zones.
+/// Maximum size of an audited request. These requests contain only names, or a policy with a few
+/// numbers and zones.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 
-/// How long such a request may take to arrive.
+/// Time limit for receiving the body of an audited request.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A length and whether it is compressed stand in front of a message.
+/// Size of the gRPC frame header before each message: a compression flag and the length.
 const HEAD_BYTES: usize = 5;
 
-/// What a request of admin.v1 is about.
+/// An `admin.v1` request that can describe its target, such as a keyspace or user, for the audit
+/// log.
 trait About: Message + Default {
     fn about(self) -> String;
 }
@@ -86,7 +91,8 @@ fn pair(from: &str, to: &str) -> String {
     }
 }
 
-/// A call that changes the cluster.
+/// An RPC method whose calls are written to the audit log, normally because they change the
+/// cluster.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Change {
     service: &'static str,
@@ -136,7 +142,7 @@ const CHANGES: [Change; 31] = [
     change_of::<pb::UserPasswordRequest>(USERS, "UserPassword"),
     change_of::<pb::UserRevokeRequest>(USERS, "UserRevoke"),
     change_of::<pb::UserDeleteRequest>(USERS, "UserDelete"),
-    // It changes nothing, and hashes of passwords leave the cluster.
+    // An export changes nothing, but is audited because password hashes leave the cluster.
     change_of::<pb::UserExportRequest>(USERS, "Export"),
     change_of::<pb::UserImportRequest>(USERS, "Import"),
 ];
@@ -149,7 +155,7 @@ impl Change {
     }
 }
 
-/// Carries a call out, or refuses it, and writes its line.
+/// Executes an audited call, or rejects it if authorization failed, and writes its audit log line.
 pub(super) async fn carry_out<S>(
     change: Change,
     judged: Result<(), Failure>,
@@ -194,7 +200,7 @@ async fn whole(body: Body) -> Result<Bytes, Status> {
     }
 }
 
-/// The reason of an error, or `ok`.
+/// Returns the error reason in `response`, or `ok` if it has none.
 fn result(response: &Response<Body>) -> String {
     let Some(status) = Status::from_header_map(response.headers()) else {
         return "ok".to_owned();

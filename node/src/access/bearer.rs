@@ -1,4 +1,4 @@
-//! Somebody at the other end, and what they may do as users and roles are now.
+//! Principals: callers together with their permissions under the current users and roles.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,23 +11,25 @@ use super::caller::Caller;
 use super::denials::Denials;
 use super::rights::{Held, Rights};
 
-/// Users and roles as this node knows them, and how it takes those who have no name there.
+/// This node's copy of the users and roles, and the policy for callers that are not registered
+/// users.
 #[derive(Clone, Debug)]
 pub(crate) struct People {
     pub(crate) users: watch::Receiver<Arc<Users>>,
-    /// Nobody may do anything by a certificate alone.
+    /// Whether callers need a role. If so, a certificate alone gives no permissions.
     pub(crate) grants_required: bool,
     pub(crate) denials: Arc<Denials>,
 }
 
-/// See the module.
+/// A caller whose permissions follow changes to users and roles. Clones share one permission cache.
 #[derive(Clone)]
 pub(crate) struct Bearer(Arc<Standing>);
 
 struct Standing {
     caller: Caller,
     people: People,
-    /// What they may do, and by which revision.
+    /// The cached permissions, with the revision of the users and roles that they were computed
+    /// from.
     known: Mutex<Option<(u64, Arc<Rights>)>>,
 }
 
@@ -50,7 +52,8 @@ impl Bearer {
         &self.0.caller
     }
 
-    /// What they may do now.
+    /// Returns the caller's current permissions. They are recomputed if users or roles have
+    /// changed.
     pub(crate) fn rights(&self) -> Arc<Rights> {
         let users = Arc::clone(&self.0.people.users.borrow());
         let known = &self.0.known;
@@ -65,23 +68,25 @@ impl Bearer {
         rights
     }
 
-    /// The record by which they are judged, if somebody of that name is in it.
+    /// Returns the user record that determines the caller's permissions, if a user with that name
+    /// exists.
     pub(crate) fn user(&self) -> Option<User> {
         let users = self.0.people.users.borrow();
         users.users.get(self.0.caller.name()?).cloned()
     }
 
-    /// For whoever serves them for long: users and roles have changed.
+    /// Subscribes to changes of users and roles, so that a long-lived stream can be authorized
+    /// again.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<Users>> {
         let mut users = self.0.people.users.clone();
-        // What changed since they were judged counts, too.
+        // Report a change immediately, to cover changes made since the request was authorized.
         users.mark_changed();
         users
     }
 }
 
 impl People {
-    /// What somebody may do as users and roles are.
+    /// Computes the permissions of `caller` from `users`.
     pub(crate) fn rights_of(&self, caller: &Caller, users: &Users) -> Rights {
         match caller {
             Caller::Anyone if self.grants_required => self.refused(
@@ -132,8 +137,10 @@ impl People {
         Rights::of_roles(caller.to_string(), &user.roles, users, &self.denials)
     }
 
-    /// A name that was never created has what its certificate gives. Where grants are required, only the first operator has, who has to
-    /// make the others.
+    /// Returns the permissions of a certificate whose name is not a registered user.
+    ///
+    /// They follow from the role in the certificate. If grants are required, this applies only to
+    /// nodes and to the first operator, who must create the other users.
     fn of_stranger(&self, caller: &Caller, identity: &Identity, users: &Users) -> Rights {
         let rights: &[Right] = match identity.role() {
             Role::Operator => &Right::ALL,

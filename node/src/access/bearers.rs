@@ -1,4 +1,4 @@
-//! Who has spoken on a connection.
+//! The per-connection cache of principals.
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
@@ -6,12 +6,13 @@ use std::sync::OnceLock;
 use super::bearer::{Bearer, People};
 use super::caller::Caller;
 
-/// See the module.
+/// The principals that have sent requests on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Bearers {
-    /// By what the connection itself has shown.
+    /// The principal of the connection itself, identified by its client certificate, if any.
     own: OnceLock<Bearer>,
-    /// By names and passwords, of which a hash is kept.
+    /// The principals that logged in with a password, each with a hash of the credentials that it
+    /// sent.
     pub(super) named: tokio::sync::Mutex<VecDeque<(blake3::Hash, Bearer)>>,
 }
 

@@ -1,27 +1,28 @@
-//! Who is at the other end of a connection.
+//! The identity of the client or peer that sent a request.
 
 use std::fmt;
 use std::sync::Arc;
 
 use meridian_tls::Identity;
 
-/// See the module.
+/// A caller's identity, and how it was established.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Caller {
-    /// Somebody by plain text, where that is taken: whoever reaches the port may do anything.
+    /// An anonymous caller on a plain-text connection, where plain text is allowed. Any client that
+    /// can reach the port has full access, unless grants are required.
     Anyone,
-    /// Somebody by plain text, where only TLS is taken.
+    /// A caller on a plain-text connection to a port that requires TLS.
     PlainText,
-    /// Somebody by TLS without a certificate of ours.
+    /// A caller on a TLS connection without a certificate from this cluster's CA.
     Stranger,
-    /// Whose certificate it is.
+    /// A caller that is identified by its certificate.
     Known(Arc<Identity>),
-    /// Who has given a name and its password.
+    /// A caller that logged in with a user name and password.
     LoggedIn(Arc<Login>),
 }
 
 impl Caller {
-    /// Whose certificate was shown.
+    /// Returns the identity in the caller's certificate, if the caller is identified by one.
     pub(crate) fn identity(&self) -> Option<&Identity> {
         match self {
             Self::Known(identity) => Some(identity),
@@ -29,7 +30,7 @@ impl Caller {
         }
     }
 
-    /// Their name.
+    /// Returns the name from the caller's certificate or login, or `None` for an anonymous caller.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {
             Self::Known(identity) => Some(identity.name()),
@@ -50,10 +51,11 @@ impl fmt::Display for Caller {
     }
 }
 
-/// Somebody who has given a name and its password.
+/// A successful login with a user name and password.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Login {
     pub(super) name: String,
-    /// The hash that the password was held against: with another one the login ends.
+    /// The stored hash that the password was verified against. The login becomes invalid when the
+    /// user's hash changes.
     pub(super) hash: String,
 }

@@ -1,9 +1,9 @@
-//! What was refused to whom: counted, and in the log once in a while.
+//! Metrics and audit log lines for denied requests.
 
 use crate::links::log_limit::LogLimit;
 use crate::metrics::{Refused, Why};
 
-/// See the module.
+/// Counts denied requests, and logs missing permissions at a limited rate.
 #[derive(Debug, Default)]
 pub(crate) struct Denials {
     pub(super) refused: Refused,
@@ -22,7 +22,7 @@ impl Denials {
         self.refused.calls.get_or_create(&Why { why }).inc();
     }
 
-    /// Somebody lacks a right.
+    /// Records that the caller `who` was denied a request because of a missing permission.
     pub(super) fn note(&self, who: &str, right: &str, keyspace: &str) {
         self.count("PERMISSION_DENIED");
         if let Some(held_back) = self.lines.allow() {

@@ -1,4 +1,6 @@
-//! The services of this node without a socket, for somebody who is known already: the same looks at each request, and the same lines of log.
+//! In-process access to this node's gRPC services, for a caller that is already authenticated.
+//!
+//! The requests use no socket, but are authorized and audited like requests from the network.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -11,13 +13,14 @@ use tower::Service;
 use super::{Access, Bearer, Passed};
 use crate::connections::Remote;
 
-/// See the module. Clients of tonic speak to it as to a connection.
+/// A channel that passes requests directly to this node's services on behalf of one principal.
+/// tonic clients use it in place of a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Inside {
     pub(crate) access: Access,
     pub(crate) services: Routes,
     pub(crate) bearer: Bearer,
-    /// Where they are.
+    /// The network connection that the principal is using.
     pub(crate) remote: Remote,
 }
 

@@ -1,4 +1,5 @@
-//! Names and passwords in a call's metadata, each looked at once for a connection.
+//! Login with a user name and password in a call's metadata. Valid credentials are verified once
+//! per connection.
 
 use std::sync::Arc;
 
@@ -13,15 +14,16 @@ use super::passwords::Passwords;
 use crate::connections::Remote;
 use crate::convert::Failure;
 
-/// Names on one connection: a gateway may speak for several people.
+/// Maximum number of cached logins per connection. A gateway may send the requests of several users
+/// over one connection.
 const NAMED_MAX: usize = 16;
 
-/// Whether a call names somebody.
+/// Returns whether a call has an `authorization` header.
 pub(super) fn is_named(headers: &HeaderMap) -> bool {
     headers.contains_key(AUTHORIZATION)
 }
 
-/// A name and its password, as the scheme Basic has them.
+/// Parses the user name and password from an `authorization` header with the HTTP Basic scheme.
 fn named(headers: &HeaderMap) -> Option<(String, String)> {
     let value = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (scheme, coded) = value.split_once(' ')?;
@@ -32,7 +34,8 @@ fn named(headers: &HeaderMap) -> Option<(String, String)> {
     Some((name.to_owned(), password.to_owned()))
 }
 
-/// Who is named in a call, if the password is right.
+/// Verifies the credentials in `headers` and returns the user's principal, which is cached on the
+/// connection.
 pub(crate) async fn log_in(
     remote: &Remote,
     headers: &HeaderMap,
@@ -42,7 +45,8 @@ pub(crate) async fn log_in(
     check_unheard(remote)?;
     let value = headers.get(AUTHORIZATION);
     let shown = blake3::hash(value.map_or(&[], |value| value.as_bytes()));
-    // Others on this connection that name the same wait here, and find it done.
+    // Concurrent calls on this connection with the same credentials wait for this lock, and then
+    // find the login in the cache.
     let mut bearers = remote.bearers.named.lock().await;
     let stands = |bearer: &Bearer| bearer.rights().refusal.is_none();
     let known = bearers.iter().find(|(known, _)| *known == shown);
@@ -59,7 +63,8 @@ pub(crate) async fn log_in(
     Ok(bearer)
 }
 
-/// The same where the name and the password are said by themselves.
+/// Verifies a user name and password that were not sent in a header, and returns the user's
+/// principal.
 pub(crate) async fn by_password(
     remote: &Remote,
     name: String,
@@ -71,7 +76,8 @@ pub(crate) async fn by_password(
     tried(remote, name, password, people, passwords).await
 }
 
-/// Refuses a password that others on the way may hear.
+/// Rejects a password that was sent in plain text from another machine, because it could have been
+/// intercepted.
 fn check_unheard(remote: &Remote) -> Result<(), Failure> {
     let by_plain_text = matches!(remote.caller, Caller::Anyone | Caller::PlainText);
     if by_plain_text && !remote.address.ip().to_canonical().is_loopback() {

@@ -1,14 +1,19 @@
-//! Where each request meets its user: who is at the other end, what that one may do, and what stands in the log of it.
+//! Authentication, authorization and audit logging of requests.
 //!
-//! Two looks at each request: at the door, what the call as a whole needs (`rules`); and where its message is read, what it is about
-//! (`rights`, asked by `convert`, as keys are in messages, thousands of them on one stream).
+//! Each request is checked twice. The middleware in this module checks that the caller may call the
+//! RPC method (`rpc_policy`). When the message is decoded, `convert` checks the keyspaces and keys
+//! that it accesses (`authorize`). The second check cannot be done in the middleware, because the
+//! keys are inside the messages, and one stream carries thousands of messages.
 //!
-//! What it is not: it reads no certificate (`connections` does), and keeps no users (the control group does).
+//! Certificates are parsed in `connections`. Users and roles are stored by the control group.
 //!
-//! Invariants: a call that `rules` does not know is an operator's; a refused call reaches no service; whoever is served for long is
-//! judged by users and roles as they are now.
+//! Invariants:
+//! * a method that `rpc_policy` does not list requires an operator;
+//! * a rejected call never reaches a service;
+//! * long-lived connections and streams are checked against the current users and roles.
 //!
-//! Read `rights`, then `bearer` (whose they are), then `login` and `passwords`.
+//! Start with `authorize` (permissions), then `principal` (who has them), then `login` and
+//! `passwords`.
 
 mod audit;
 mod bearer;
@@ -43,7 +48,7 @@ pub(crate) use passwords::Passwords;
 pub(crate) use rights::{Held, Rights, Verdict, What};
 pub(crate) use standing::while_allowed;
 
-/// The door in front of all services of a port.
+/// Middleware that authenticates and authorizes calls to all gRPC services on a port.
 #[derive(Clone, Debug)]
 pub(crate) struct Access {
     pub(crate) cluster: Arc<str>,
@@ -52,7 +57,7 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// Whoever has made the connection.
+    /// Returns the principal of the connection on which `request` arrived.
     fn own<B>(&self, request: &Request<B>) -> Bearer {
         match request.extensions().get::<Remote>() {
             Some(remote) => remote.bearers.own(&remote.caller, &self.people),
@@ -60,7 +65,7 @@ impl Access {
         }
     }
 
-    /// Whoever is named in the call itself.
+    /// Returns the principal of the user whose name and password are in the call's metadata.
     async fn named(&self, remote: Option<Remote>, headers: HeaderMap) -> Result<Bearer, Failure> {
         let remote = remote.ok_or_else(Failure::login_failed)?;
         log_in(&remote, &headers, &self.people, &self.passwords).await
@@ -74,7 +79,8 @@ impl Access {
         judged
     }
 
-    /// Lets a request through to the services, or refuses it.
+    /// Authorizes a request, then passes it to `services` or rejects it. Audited calls are logged
+    /// in both cases.
     fn pass<S>(&self, bearer: Bearer, mut request: Request<Body>, mut services: S) -> Passed<S>
     where
         S: Service<Request<Body>, Response = Response<Body>> + Send + 'static,
@@ -99,7 +105,8 @@ impl Access {
     }
 }
 
-/// The answer of services, or one in their place.
+/// The future of a response: either directly from the services, or boxed if the middleware
+/// authenticates, audits or rejects the call.
 type Passed<S> = Either<
     <S as Service<Request<Body>>>::Future,
     BoxFuture<'static, Result<Response<Body>, <S as Service<Request<Body>>>::Error>>,
@@ -116,7 +123,7 @@ impl<S> Layer<S> for Access {
     }
 }
 
-/// Services behind the door.
+/// The gRPC services, wrapped in the `Access` middleware.
 #[derive(Clone, Debug)]
 pub(crate) struct Guarded<S> {
     access: Access,
@@ -139,7 +146,7 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let services = self.services.clone();
-        // The one that was asked whether it is ready.
+        // Keep the clone and use the original, because `poll_ready` was called on the original.
         let services = std::mem::replace(&mut self.services, services);
         if !login::is_named(request.headers()) {
             let own = self.access.own(&request);
@@ -161,7 +168,7 @@ where
     }
 }
 
-/// For tests of what comes after.
+/// Helpers for tests of code that runs after authentication.
 #[cfg(test)]
 pub(crate) mod tests {
     use meridian_core::catalog::users::Users;
@@ -169,7 +176,7 @@ pub(crate) mod tests {
     use super::bearer::tests::people;
     use super::{Bearer, Caller};
 
-    /// Somebody, where nobody is asked who they are.
+    /// Returns an anonymous principal on a cluster that does not require authentication.
     pub(crate) fn anyone() -> Bearer {
         Bearer::new(Caller::Anyone, &people(Users::default(), false))
     }

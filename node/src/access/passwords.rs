@@ -1,12 +1,12 @@
-//! Passwords: hashed and compared away from everything else, a few at a time.
+//! Password hashing and verification, on blocking threads and with limited concurrency.
 //!
 //! Invariants:
-//! * an unknown name costs what a known one does;
-//! * wrong passwords delay who sent them, and nobody who has the right one;
-//! * a password stands in no message and no log, and in memory only for as long as it is compared.
+//! * verifying an unknown user name takes as much work as verifying a known one;
+//! * wrong passwords delay their sender, but never a client that has the correct password;
+//! * a password never appears in a message or log, and stays in memory only while it is verified.
 //!
-//! What was compared is known again at once, by a hash with a key that lives as long as the process: programs log in once for each
-//! connection, some for each request.
+//! Results are cached under a keyed hash, whose key lasts for the life of the process. The cache is
+//! needed because programs log in once per connection, and some once per request.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,35 +20,39 @@ use tokio::sync::Semaphore;
 
 use crate::convert::Failure;
 
-/// Hashed at a time: each takes 19 MiB, and one processor for some 50 ms.
+/// Maximum number of concurrent hash computations. Each uses 19 MiB, and one CPU for about 50 ms.
 const AT_ONCE: usize = 2;
 
-/// Waiting for that; more are refused quickly.
+/// Maximum number of hash computations that are queued or running. Further ones are rejected
+/// immediately.
 const WAITING_MAX: usize = 32;
 
-/// Longest password, in bytes: what is hashed is read first.
+/// Maximum length of a password in bytes. The limit bounds the input that must be read for hashing.
 pub(crate) const PASSWORD_BYTES_MAX: usize = 1024;
 
-/// Names and addresses of which wrong passwords are remembered.
+/// Maximum number of pairs of user name and address for which failed logins are counted.
 const REMEMBERED_MAX: usize = 4096;
 
-/// After the first wrong password; each further one doubles it, up to the longest.
+/// The delay after the first wrong password. Each further one doubles it, up to `DELAY_MAX`.
 const DELAY_FIRST: Duration = Duration::from_millis(100);
 const DELAY_MAX: Duration = Duration::from_secs(5);
 
-/// After one that is known to be wrong: it costs nothing to tell.
+/// The delay for a password that is cached as wrong. It is fixed, because rejecting such a password
+/// needs no hashing.
 const DELAY_KNOWN: Duration = Duration::from_secs(1);
 
-/// Longest wait for one's turn behind others of the same name and address.
+/// Maximum time that a login waits behind other logins with the same user name and address.
 const TURN_MAX: Duration = Duration::from_secs(10);
 
-/// Passwords that are known again, right or wrong; past that all are forgotten.
+/// Maximum number of cached verification results, successful or not. The cache is cleared when it
+/// is full.
 const KNOWN_MAX: usize = 4096;
 
-/// Wrong passwords in a row. Held while one is tried.
+/// The number of consecutive wrong passwords for one user name and address. The lock is held during
+/// each attempt.
 type Wrong = Arc<tokio::sync::Mutex<u32>>;
 
-/// See the module.
+/// Hashes and verifies passwords, caches the results, and throttles failed logins.
 #[derive(Debug)]
 pub(crate) struct Passwords {
     hashing: Semaphore,
@@ -57,12 +61,14 @@ pub(crate) struct Passwords {
     known: Known,
 }
 
-/// What was compared before, by a keyed hash of a password and the stored hash that it was held against.
+/// Earlier verification results, indexed by a keyed hash of the password and of the stored hash
+/// that it was verified against.
 #[derive(Debug)]
 struct Known {
-    /// `None`: the system gave no random bytes, and nothing is remembered.
+    /// The random key for the keyed hash. `None` if the OS provided no random bytes, which disables
+    /// the cache.
     key: Option<[u8; blake3::KEY_LEN]>,
-    /// Whether it was right.
+    /// Whether the password was correct, by fingerprint.
     compared: Mutex<BTreeMap<[u8; blake3::OUT_LEN], bool>>,
 }
 
@@ -78,7 +84,11 @@ impl Default for Known {
 }
 
 impl Known {
-    /// What stands for a password of whoever has this hash stored. Another password gets another hash, so what was right is not for ever.
+    /// Returns the cache key for verifying `password` against the stored `hash`, or `None` if the
+    /// cache is disabled.
+    ///
+    /// Changing a user's password changes the stored hash, so cached results for the old password
+    /// stop matching.
     fn mark(&self, password: &str, hash: &str) -> Option<[u8; blake3::OUT_LEN]> {
         let mut hasher = blake3::Hasher::new_keyed(self.key.as_ref()?);
         hasher.update(&(hash.len() as u64).to_be_bytes());
@@ -112,7 +122,7 @@ impl Default for Passwords {
     }
 }
 
-/// One of those who wait, until it is dropped.
+/// A guard that counts one queued or running hash computation until it is dropped.
 struct Waits<'a> {
     all: &'a AtomicUsize,
     before: usize,
@@ -131,7 +141,8 @@ impl Drop for Waits<'_> {
     }
 }
 
-/// By OWASP's cheat sheet on storing passwords: Argon2id with 19 MiB, two passes, one lane.
+/// Returns the hasher that the OWASP Password Storage Cheat Sheet recommends: Argon2id with 19 MiB,
+/// two passes and one lane.
 fn argon2() -> Argon2<'static> {
     Argon2::new(Algorithm::Argon2id, Version::V0x13, Params::DEFAULT)
 }
@@ -149,7 +160,8 @@ fn is_right(password: &str, hash: &str) -> bool {
     hash.is_ok_and(|hash| argon2().verify_password(password.as_bytes(), &hash).is_ok())
 }
 
-/// What the password of a name that nobody has is held against.
+/// The hash that a password is verified against if the user does not exist or has no password, so
+/// that the check takes the usual time.
 static NOBODY: LazyLock<String> = LazyLock::new(|| hashed("nobody").unwrap_or_default());
 
 fn delay(wrong: u32) -> Duration {
@@ -158,7 +170,10 @@ fn delay(wrong: u32) -> Duration {
 }
 
 impl Passwords {
-    /// Whether a text is a hash as nodes make them: one that asks for more memory or time would be paid for at each login.
+    /// Returns whether `text` is an Argon2id hash that costs no more than the hashes that nodes
+    /// create.
+    ///
+    /// A hash with higher memory or time parameters would impose that cost on every login.
     pub(crate) fn is_hash(text: &str) -> bool {
         let hash = PasswordHash::new(text).ok();
         let hash = hash.filter(|hash| hash.algorithm == Algorithm::Argon2id.ident());
@@ -171,7 +186,7 @@ impl Passwords {
         })
     }
 
-    /// The hash of a new password.
+    /// Hashes a new password with a random salt.
     pub(crate) async fn hash(&self, password: String) -> Result<String, Failure> {
         if password.len() > PASSWORD_BYTES_MAX {
             let found = password.len();
@@ -187,7 +202,11 @@ impl Passwords {
         hash.ok_or_else(Failure::unexpected_answer)
     }
 
-    /// Whether it is the password of that name. Goes on when its caller leaves: else leaving would spare the delay.
+    /// Verifies the password of the user `name` against the stored `hash`, and delays the response
+    /// if it is wrong.
+    ///
+    /// Verification continues if the caller is cancelled. Otherwise a client could avoid the delay
+    /// by disconnecting.
     pub(super) async fn check(
         self: &Arc<Self>,
         name: String,
@@ -201,7 +220,8 @@ impl Passwords {
         match self.known.was_right(mark) {
             Some(true) => return Ok(()),
             Some(false) => {
-                // A program with last month's password waits alone, and holds up nobody else of its name and address.
+                // Sleep without taking the lock, so that a program with an outdated password does
+                // not delay other clients with the same user name and address.
                 tokio::time::sleep(DELAY_KNOWN).await;
                 return Err(Failure::login_failed());
             }
@@ -212,7 +232,8 @@ impl Passwords {
             let wrong = own.wrong_of(name, from);
             let turn = tokio::time::timeout(TURN_MAX, wrong.lock()).await;
             let mut wrong = turn.map_err(|_elapsed| Failure::too_many_logins())?;
-            // Of many connections that begin together the first has it compared for all.
+            // If many connections log in concurrently, the first one verifies the password and the
+            // others use its result.
             if own.known.was_right(mark) == Some(true) {
                 return Ok(());
             }
@@ -235,7 +256,8 @@ impl Passwords {
             .unwrap_or_else(|_ended| Err(Failure::draining()))
     }
 
-    /// Runs something costly on a thread where nobody waits for anything else.
+    /// Runs CPU-intensive `work` on a blocking thread, so that it delays no other task. Fails if
+    /// too much work is already queued.
     async fn apart<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -300,7 +322,7 @@ mod tests {
         let old_hash = passwords.hash(old).await.unwrap();
         let new_hash = passwords.hash(new).await.unwrap();
         assert!(try_one(&passwords, "old", Some(&old_hash)).await);
-        // Nothing is hashed any more: whoever had to would be refused.
+        // Fill the queue, so that the login can succeed only if it needs no hashing.
         passwords.waiting.store(WAITING_MAX, Ordering::Release);
         assert!(try_one(&passwords, "old", Some(&old_hash)).await);
         passwords.waiting.store(0, Ordering::Release);

@@ -1,8 +1,9 @@
-//! What somebody may do: the one place where it is judged.
+//! Permissions, and the only place where requests are checked against them.
 //!
 //! Invariants:
-//! * a request reaches a core with a [`Verdict`] alone, and nobody else makes one;
-//! * a range is allowed as a whole or refused: half of it would pass for all.
+//! * a request reaches a core only with an [`Authorized`] token, which only this module can create;
+//! * a key range is allowed completely or denied, because a client would mistake a partial result
+//!   for a complete one.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
@@ -13,29 +14,30 @@ use meridian_core::catalog::{Catalog, Keyspace};
 use super::denials::Denials;
 use crate::convert::Failure;
 
-/// Proof that somebody may do what a request does.
+/// Proof that the caller has the permissions that a request needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Verdict(());
 
 impl Verdict {
-    /// What the node does for itself: measurements, health, ends of what it has begun.
+    /// Authorizes a request that the node makes on its own behalf: measurements, health checks, and
+    /// cleanup of work that it started.
     pub(crate) const fn of_node() -> Self {
         Self(())
     }
 }
 
-/// What a request is about.
+/// The resource that a request accesses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum What<'a> {
-    /// The cluster.
+    /// The entire cluster.
     Everything,
-    /// Something about a keyspace as a whole.
+    /// An entire keyspace.
     Keyspace(&'a Keyspace),
-    /// A key, or the name of a lease.
+    /// A single key, or the name of a lease.
     Key(&'a Keyspace, &'a [u8]),
-    /// Keys from the first on, up to the second if there is one.
+    /// A key range, given by its inclusive start and its optional exclusive end.
     Range(&'a Keyspace, (&'a [u8], Option<&'a [u8]>)),
-    /// Anything in a keyspace: what is read of it then is judged for itself.
+    /// At least some keys of a keyspace. The keys that are then read must be authorized separately.
     Part(&'a Keyspace),
 }
 
@@ -58,7 +60,7 @@ impl What<'_> {
             (On::Prefix(lineage, _), _) if own != Some(*lineage) => false,
             (On::Prefix(_, prefix), Self::Key(_, key)) => key.starts_with(prefix),
             (On::Prefix(_, prefix), Self::Range(_, (from, to))) => {
-                // After keys that begin with 0xff alone comes nothing else.
+                // If the prefix consists only of 0xff bytes, every later key has the prefix too.
                 let is_last = prefix.iter().all(|byte| *byte == u8::MAX);
                 let ends = meridian_storage::prefix_end(prefix);
                 let within = is_last || to.is_some_and(|to| to <= &ends[..]);
@@ -70,38 +72,41 @@ impl What<'_> {
     }
 }
 
-/// Rights, and by which role they are held.
+/// A set of permissions on one scope, with the role that grants them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Held {
-    /// Empty: by the certificate, or as nobody is asked who they are.
+    /// The name of the role. Empty if the permissions come from the certificate, or if
+    /// authentication is not required.
     pub(crate) role: String,
     pub(crate) on: On,
     pub(crate) rights: BTreeSet<Right>,
 }
 
-/// What somebody may do.
+/// All permissions of one caller.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rights {
-    /// As messages name them.
+    /// The caller's description in error messages and in the audit log.
     pub(super) who: String,
     pub(super) held: Vec<Held>,
-    /// Their roles, whatever these may do.
+    /// The caller's roles, including those that grant nothing.
     pub(super) roles: BTreeSet<String>,
-    /// Why they may do nothing, where it is not for want of a role.
+    /// The reason why all access is denied, if the cause is not a missing role.
     pub(super) refusal: Option<String>,
-    /// The old rules of certificates hold at the door.
+    /// Whether the permissions come from the certificate alone. If so, `rpc_policy` checks the
+    /// certificate's role instead of grants.
     pub(crate) by_certificate: bool,
     pub(super) denials: Option<Arc<Denials>>,
 }
 
 impl Rights {
-    /// Those of nobody: for what only words answers.
+    /// Returns an empty set of permissions, for code that only builds responses.
     pub(crate) fn nothing() -> &'static Self {
         static NOTHING: LazyLock<Rights> = LazyLock::new(Rights::default);
         &NOTHING
     }
 
-    /// Everything: for what the node keeps for its clients, and tests of what comes after.
+    /// Returns full permissions, for data that the node maintains on behalf of its clients, and for
+    /// tests of code that runs after authorization.
     pub(crate) fn all() -> &'static Self {
         static ALL: LazyLock<Rights> = LazyLock::new(|| Rights {
             held: vec![Held::on_everything(Right::ALL)],
@@ -110,7 +115,7 @@ impl Rights {
         &ALL
     }
 
-    /// What the roles of a user give.
+    /// Collects the permissions that `roles` grant.
     pub(super) fn of_roles(
         who: String,
         roles: &BTreeSet<String>,
@@ -135,28 +140,29 @@ impl Rights {
         }
     }
 
-    /// They may do nothing, whatever it is: nobody knows them.
+    /// Returns whether all access is denied because the caller's identity is not accepted.
     pub(crate) const fn is_refused(&self) -> bool {
         self.refusal.is_some()
     }
 
-    /// By what they have a right, if they have.
+    /// Returns the first grant that gives `permission` on `resource`, if there is one.
     pub(crate) fn by(&self, right: Right, what: What<'_>) -> Option<&Held> {
         let mut held = self.held.iter();
         held.find(|held| held.rights.contains(&right) && what.is_on(&held.on))
     }
 
-    /// All that they may do.
+    /// Returns all of the caller's grants.
     pub(crate) fn held(&self) -> &[Held] {
         &self.held
     }
 
-    /// Why they may do nothing, where it is not for want of a role.
+    /// Returns the reason why all access is denied, if the cause is not a missing role.
     pub(crate) fn refusal(&self) -> Option<&str> {
         self.refusal.as_deref()
     }
 
-    /// The same, for whoever only wants to know: nothing is refused to anybody.
+    /// Returns these permissions without the logging and counting of denials, for dry-run checks
+    /// that reject no real request.
     pub(crate) fn without_note(self) -> Self {
         Self {
             denials: None,
@@ -164,7 +170,7 @@ impl Rights {
         }
     }
 
-    /// Whether they may do anything at all.
+    /// Checks that the caller has at least one permission.
     pub(crate) fn any(&self) -> Result<(), Failure> {
         if !self.held.is_empty() {
             return Ok(());
@@ -185,7 +191,8 @@ impl Rights {
         Err(self.denied(None, None, why))
     }
 
-    /// The judgement of a request, or of a part of it.
+    /// Checks that the caller has `permission` on `resource`. A denial is recorded, and its message
+    /// explains how to grant the permission.
     pub(crate) fn judge(&self, right: Right, what: What<'_>) -> Result<Verdict, Failure> {
         if self.by(right, what).is_some() {
             return Ok(Verdict(()));
@@ -211,12 +218,12 @@ impl Rights {
         Err(self.denied(Some(right), keyspace, why))
     }
 
-    /// Whether they may change the cluster, and who may do so.
+    /// Returns whether the caller may administer the entire cluster, including its users and roles.
     pub(crate) fn may_change_all(&self) -> bool {
         self.by(Right::Admin, What::Everything).is_some()
     }
 
-    /// The same of everything that one request does.
+    /// Checks every pair of permission and resource that one request needs.
     pub(crate) fn judge_all<'a>(
         &self,
         parts: impl IntoIterator<Item = (Right, What<'a>)>,
@@ -227,8 +234,10 @@ impl Rights {
         Ok(Verdict(()))
     }
 
-    /// The judgement of what is about the keyspace of that name, or about all without one. This node may not know yet of one that was
-    /// just made.
+    /// Checks a permission on the keyspace `name`, or on the entire cluster if `name` is empty.
+    ///
+    /// A cluster-wide grant is sufficient even if the keyspace is not in `catalog`, because this
+    /// node may not have learned of a newly created keyspace yet.
     pub(crate) fn judge_named(
         &self,
         catalog: &Catalog,
@@ -245,7 +254,8 @@ impl Rights {
         }
     }
 
-    /// Parts of the keyspace on which they have the right.
+    /// Returns the key prefixes in the keyspace of `resource` on which the caller has `permission`,
+    /// quoted for an error message.
     fn prefixes(&self, right: Right, what: What<'_>) -> Vec<String> {
         let lineage = what.keyspace().map(|keyspace| keyspace.lineage);
         let held = self.held.iter();
@@ -269,7 +279,8 @@ impl Rights {
         named.fold(failure, |failure, (name, value)| failure.with(name, value))
     }
 
-    /// The role that a grant would be given to: theirs, if it is the only one that can be changed.
+    /// Returns the role to name in a suggested `kv role grant` command. This is the caller's custom
+    /// role if there is exactly one, and a placeholder otherwise. Built-in roles cannot be changed.
     fn own_role(&self) -> &str {
         let mut own = self.roles.iter().filter(|role| built_in(role).is_none());
         match (own.next(), own.next()) {
@@ -278,7 +289,7 @@ impl Rights {
         }
     }
 
-    /// Without what they have shown.
+    /// Returns the caller's name without the kind of identity, such as `user`, that precedes it.
     fn name(&self) -> &str {
         self.who.rsplit(' ').next().unwrap_or_default()
     }
@@ -294,7 +305,8 @@ impl Held {
     }
 }
 
-/// Without keys: they may be secret, and messages are kept.
+/// Describes a denied access for an error message. Keys are omitted, because they may be secret and
+/// messages may be stored.
 fn said(right: Right, what: What<'_>) -> String {
     let verb = match right {
         Right::Read => "read",
@@ -378,7 +390,7 @@ mod tests {
             let told = message(&rights, right, What::Key(keyspace, b"secret"));
             assert!(!told.contains("secret"), "{told}");
         }
-        // Another one that was made under the name.
+        // A keyspace that was recreated under the same name is not covered by the grant.
         let again = keyspace(4, "orders");
         assert!(rights.judge(Right::Read, What::Key(&again, b"k")).is_err());
     }

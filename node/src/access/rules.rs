@@ -1,6 +1,7 @@
-//! What a call as a whole needs, before anybody looks at its message.
+//! The access policy for each RPC method, which is checked before the request message is decoded.
 //!
-//! Names that were never created go by their certificates, as they always have; others by what their roles are granted.
+//! A caller whose name is not a registered user is authorized by the role in its certificate. A
+//! registered user is authorized by the grants of its roles.
 
 use meridian_core::catalog::users::Right;
 use meridian_proto::admin::v1::admin_server::SERVICE_NAME as ADMIN;
@@ -20,7 +21,8 @@ const HEALTH: &str = "grpc.health.v1.Health";
 
 const REFLECTION: &str = "grpc.reflection.";
 
-/// Of admin.v1, what every client needs: where nodes and keyspaces are, and how they are.
+/// The `admin.v1` methods that every client needs, to get the location and status of nodes and
+/// keyspaces.
 const FOR_USERS: [&str; 5] = [
     "Topology",
     "Status",
@@ -29,7 +31,8 @@ const FOR_USERS: [&str; 5] = [
     "ConsoleOpen",
 ];
 
-/// Of admin.v1, what is about one keyspace, and judged where that is read.
+/// The `admin.v1` methods that operate on one keyspace. The permission on that keyspace is checked
+/// when the message is decoded.
 const OF_KEYSPACES: [&str; 10] = [
     "KeyspaceAlter",
     "KeyspaceDelete",
@@ -45,26 +48,26 @@ const OF_KEYSPACES: [&str; 10] = [
 
 const WHOAMI: &str = "Whoami";
 
-/// The certificate that a call asks for, of whoever goes by that.
+/// The kind of certificate that a method requires from a caller who is authorized by certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Needs {
     Nothing,
     Node,
-    /// Or an operator's.
+    /// A user certificate or an operator certificate.
     User,
     Operator,
 }
 
-/// What a call asks of those who go by their roles.
+/// The access that a method requires from a caller who is authorized by roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Asks {
-    /// To be somebody.
+    /// An identity, without any permission.
     Name,
-    /// A right on something. What the message is about is judged with it.
+    /// At least one permission. The resources in the message are checked when it is decoded.
     Something,
-    /// To change the cluster.
+    /// The admin permission on the entire cluster.
     Admin,
-    /// More than roles can give.
+    /// A node certificate. No role can grant this access.
     Node,
 }
 
@@ -121,13 +124,13 @@ impl Asks {
     }
 }
 
-/// Whether somebody may call `path` of this cluster.
+/// Checks that `principal` may call the RPC method `path` on the cluster named `cluster`.
 pub(super) fn judge(bearer: &Bearer, cluster: &str, path: &str) -> Result<(), Failure> {
     let needs = Needs::of(path);
     match bearer.caller() {
         Caller::PlainText => Err(Failure::tls_required()),
         _ if needs == Needs::Nothing => Ok(()),
-        // Where nodes speak plain text, they come so, too.
+        // In a cluster without TLS, peer nodes are anonymous callers too.
         Caller::Anyone if needs == Needs::Node => Ok(()),
         Caller::Stranger => Err(Failure::certificate_required(needs.words())),
         Caller::Known(identity) if identity.cluster() != cluster => {

@@ -1,4 +1,4 @@
-//! Streams that end when whoever takes them may not any more.
+//! Ends response streams when the client loses the permission to read them.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,7 +23,10 @@ struct Standing<T, J> {
     over: bool,
 }
 
-/// A stream that ends with a refusal once `judge` allows it no more, before anything that still waits in it.
+/// Wraps `stream` so that `authorize` runs again whenever users or roles change.
+///
+/// If `authorize` fails, the stream returns its error and ends, without delivering the items that
+/// are still pending.
 pub(crate) fn while_allowed<T: 'static>(
     bearer: Bearer,
     stream: Items<T>,

@@ -1,4 +1,5 @@
-//! Published messages on their way, bounded in bytes. What finds no room is dropped.
+//! A queue of published messages, bounded in bytes. Messages that arrive while it is full are
+//! dropped.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,18 +11,20 @@ use tokio::time::Instant;
 
 use crate::limits::PUBLISHED_BYTES_MAX;
 
-/// Bytes at which taking ends: they share a frame with messages that writes wait for.
+/// The size at which a batch is complete. It is limited because the batch shares a frame with
+/// messages that writes are waiting for.
 const TAKEN_BYTES: usize = 128 << 10;
 
-/// A mailbox from which nothing was taken for so long leads to a node that is gone: no publisher waits for that.
+/// If a non-empty mailbox is not read for this long, its destination node is considered
+/// unreachable, and publishers stop waiting for it.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
-/// What a message takes in memory.
+/// Returns the memory used by a message, in bytes.
 pub(crate) fn size_bytes(message: &Published) -> usize {
     size_of::<Published>() + message.keyspace.len() + message.channel.len() + message.payload.len()
 }
 
-/// See the module. One task empties it.
+/// A bounded queue of published messages with a single consumer task.
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
     waiting: Mutex<Waiting>,
@@ -32,12 +35,12 @@ pub(crate) struct Mailbox {
 struct Waiting {
     messages: VecDeque<Published>,
     bytes: usize,
-    /// Since when the first of them is the first.
+    /// The time at which the oldest message reached the front of the queue.
     since: Option<Instant>,
 }
 
 impl Mailbox {
-    /// Whether it found room.
+    /// Queues a message. Returns `false` if the mailbox is full and the message was dropped.
     pub(crate) fn push(&self, message: Published) -> bool {
         let mut waiting = self.waiting();
         if waiting.bytes >= PUBLISHED_BYTES_MAX {
@@ -50,7 +53,8 @@ impl Mailbox {
         true
     }
 
-    /// The oldest, with their size; at least one if there is any.
+    /// Removes a batch of the oldest messages, and returns it with its size in bytes. The batch is
+    /// empty only if the mailbox is empty.
     pub(crate) fn take(&self) -> (Vec<Published>, usize) {
         let mut waiting = self.waiting();
         let (mut taken, mut bytes) = (Vec::new(), 0);
@@ -71,14 +75,15 @@ impl Mailbox {
         }
     }
 
-    /// Whether publishers should wait: much is here, and it does leave.
+    /// Returns whether publishers should wait, which is the case if the backlog is large and the
+    /// consumer is still making progress.
     pub(crate) fn is_crowded(&self) -> bool {
         let waiting = self.waiting();
         let moves = |since: Instant| since.elapsed() < STALLED_AFTER;
         waiting.bytes > PUBLISHED_BYTES_MAX / 4 && waiting.since.is_some_and(moves)
     }
 
-    /// Drops all, and says how many.
+    /// Drops all queued messages and returns their number.
     pub(crate) fn clear(&self) -> usize {
         std::mem::take(&mut *self.waiting()).messages.len()
     }

@@ -1,14 +1,17 @@
-//! Messages that clients publish, and who has subscribed to them on this node.
+//! Publish/subscribe: the subscriptions on this node, and the delivery of published messages to
+//! them.
 //!
 //! ```text
 //! publisher --> subscribers of its node
 //!           \-> mailbox of each link --> the other node's inbox --> its subscribers
 //! ```
 //!
-//! What it is not: stored, acknowledged or sent again; no core sees it. Each message goes to every node, so a subscription holds from the
-//! moment in which it is confirmed, without anybody else's knowing.
+//! Messages are not stored, acknowledged or resent, and they bypass the cores. Every message is
+//! sent to every node. A subscription therefore takes effect as soon as it is confirmed, and other
+//! nodes need not know about it.
 //!
-//! Invariants: a subscription gets a message at most once, and those of one publisher in their order.
+//! Invariants: a subscription receives a message at most once, and receives the messages of one
+//! publisher in the order in which they were published.
 
 mod mailbox;
 mod subscriptions;
@@ -18,11 +21,12 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 pub(crate) use mailbox::{Mailbox, size_bytes};
 pub(crate) use subscriptions::{Subscriber, Subscriptions, Topic};
 
-/// See the module.
+/// A node's publish/subscribe state: its subscriptions and the messages received from other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Channels {
     subscriptions: RwLock<Subscriptions>,
-    /// From other nodes. A link leaves it here, so that Raft's messages behind it wait for no subscriber.
+    /// Messages from other nodes. A link queues them here instead of delivering them, so that
+    /// subscribers cannot delay the Raft messages that follow on the link.
     pub(crate) inbox: Mailbox,
 }
 
@@ -33,14 +37,14 @@ impl Channels {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Nothing is delivered while they are held so.
+    /// Locks the subscriptions for writing. No message is delivered while the guard is held.
     pub(crate) fn subscriptions_mut(&self) -> RwLockWriteGuard<'_, Subscriptions> {
         self.subscriptions
             .write()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Hands out what other nodes send, for ever.
+    /// Delivers messages from other nodes to the local subscribers. Never returns.
     pub(crate) async fn deliver_inbox(&self) {
         loop {
             self.inbox.ready().await;

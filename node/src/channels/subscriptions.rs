@@ -1,6 +1,6 @@
-//! Who listens to what.
+//! The registry of this node's subscriptions to channels and patterns.
 //!
-//! Invariant: a name is here exactly while somebody has subscribed to it.
+//! Invariant: a channel or pattern has an entry if and only if it has at least one subscriber.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -12,22 +12,23 @@ use meridian_proto::peer::v1::{Published, SubscribedRequest, Subscription};
 use crate::limits::{PATTERNS_MAX, SUBSCRIPTIONS_MAX};
 use crate::pattern;
 
-/// What the name of a subscription is.
+/// Whether a subscription names a single channel or a glob pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Topic {
     Channel,
     Pattern,
 }
 
-/// A connection that takes messages.
+/// A connection that receives published messages.
 pub(crate) trait Subscriber: Debug + Send + Sync {
-    /// Never waits.
+    /// Passes `message` to the subscriber, with the pattern that matched it, if any. Must not
+    /// block.
     fn hear(&self, pattern: Option<&Bytes>, message: &Published);
 }
 
 type ById = BTreeMap<u64, Arc<dyn Subscriber>>;
 
-/// See the module.
+/// The subscribers on this node, by channel and by pattern.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
     channels: BTreeMap<Bytes, ById>,
@@ -64,7 +65,7 @@ impl Subscriptions {
         }
     }
 
-    /// How many subscriptions a message would meet.
+    /// Returns the number of subscriptions that a message on `channel` would be delivered to.
     pub(crate) fn audience(&self, channel: &Bytes) -> usize {
         self.matching(channel).map(|(_, all)| all.len()).sum()
     }
@@ -92,7 +93,7 @@ impl Subscriptions {
         meant.map(told).collect()
     }
 
-    /// How many channels and patterns have subscribers.
+    /// Returns the number of channels and the number of patterns that have subscribers.
     pub(crate) fn names(&self) -> (usize, usize) {
         (self.channels.len(), self.patterns.len())
     }

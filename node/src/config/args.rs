@@ -1,4 +1,4 @@
-//! Flags and environment of `kv-node`.
+//! Command-line flags and environment variables of `kv-node`.
 
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -7,7 +7,7 @@ use clap::Parser;
 
 use super::file::LogFormat;
 
-/// The release, and the commit where the build was told it.
+/// The release version, followed by the commit if `KV_COMMIT` was set at build time.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let release = env!("CARGO_PKG_VERSION");
     match option_env!("KV_COMMIT") {
@@ -25,7 +25,7 @@ configuration file. RUST_LOG sets the log level. For all settings, see docs/refe
 Example:
   kv-node --cluster cluster.toml --node n1 --data /var/lib/meridian/node";
 
-/// As people set a variable; one that is empty is not set.
+/// Parses a boolean environment variable in its common spellings. An empty value is false.
 pub(super) fn is_set(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "1" | "true" | "yes" | "on" => Ok(true),

@@ -1,5 +1,7 @@
-//! The cluster file: zones, nodes, addresses. It seeds the first start of a cluster; afterwards the control group's
-//! record rules, and the core names the differences.
+//! Parses the cluster file, which lists the zones, the nodes and their addresses.
+//!
+//! The file seeds the first start of a cluster. After that the catalog in the control group is
+//! authoritative, and the core reports any differences from the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,7 +13,7 @@ use serde::Deserialize;
 
 use super::error::ConfigError;
 
-/// Longest name of a cluster, zone or node.
+/// Maximum length of a cluster, zone or node name.
 const NAME_BYTES_MAX: usize = 63;
 
 #[derive(Debug, Deserialize)]
@@ -28,7 +30,8 @@ struct ClusterFile {
 #[serde(deny_unknown_fields)]
 struct ZoneEntry {
     name: String,
-    /// Its number, where it is not that of its place: some that came before it have gone.
+    /// The zone's id, if it differs from the zone's position in the file because earlier zones were
+    /// removed.
     id: Option<u16>,
 }
 
@@ -43,19 +46,20 @@ struct NodeEntry {
     metrics_addr: Option<String>,
 }
 
-/// A cluster file that makes sense.
+/// A validated cluster file.
 ///
-/// Invariants: names and ids are unique; every node stands in a listed zone; a zone's id is its 1-based position.
+/// Invariants: names and ids are unique; every node belongs to a listed zone; a zone's id is its
+/// 1-based position unless the file sets it explicitly.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// What the core is told of it.
+    /// The part of the file that is passed to the core.
     pub seed: ClusterSeed,
-    /// Metrics addresses by node id; the core has no use for them.
+    /// Metrics addresses by node id. They are not in `seed` because the core does not need them.
     pub metrics_addrs: BTreeMap<u64, String>,
 }
 
 impl Cluster {
-    /// Reads the file at `path`.
+    /// Reads and validates the cluster file at `path`.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read {
             path: path.to_owned(),
@@ -64,7 +68,7 @@ impl Cluster {
         Self::parse(&text, path)
     }
 
-    /// Judges `text`; `path` is for the message only.
+    /// Parses and validates `text`. `path` is used only in error messages.
     pub fn parse(text: &str, path: &Path) -> Result<Self, ConfigError> {
         let file: ClusterFile =
             toml::from_str(text).map_err(|error| ConfigError::parse(path, text, &error))?;
@@ -91,7 +95,7 @@ impl Cluster {
         })
     }
 
-    /// The node of that name.
+    /// Returns the node called `name`, or an error that lists the known nodes.
     pub fn node_named(&self, name: &str) -> Result<&NodeSeed, ConfigError> {
         self.seed
             .nodes
@@ -109,7 +113,7 @@ impl Cluster {
             })
     }
 
-    /// The name of a zone; empty for one that is not listed.
+    /// Returns the name of `zone`, or an empty string if the zone is not listed.
     pub fn zone_name(&self, zone: ZoneId) -> &str {
         self.seed
             .zones
@@ -183,7 +187,8 @@ fn check_nodes(nodes: &[NodeSeed]) -> Result<(), ConfigError> {
     )
 }
 
-/// Names appear in dots (`zone.3:42`), lists and log lines, where other characters would be ambiguous.
+/// Checks the length and characters of a cluster, zone or node name. Names appear in dots
+/// (`zone.3:42`), lists and log lines, where other characters would be ambiguous.
 fn check_name(what: &'static str, name: &str) -> Result<(), ConfigError> {
     let fits = (1..=NAME_BYTES_MAX).contains(&name.len());
     let plain = name
@@ -199,7 +204,8 @@ fn check_name(what: &'static str, name: &str) -> Result<(), ConfigError> {
     }
 }
 
-/// `host:port`; the host is resolved only when it is used.
+/// Checks that `address` has the form `host:port`. The host is not resolved until the address is
+/// used.
 pub(crate) fn check_address(field: &'static str, address: &str) -> Result<(), ConfigError> {
     let bad = |reason: &str| ConfigError::BadAddress {
         field,

@@ -1,4 +1,4 @@
-//! Why a node does not start with what it was told.
+//! Configuration errors that prevent a node from starting.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -6,138 +6,141 @@ use std::path::{Path, PathBuf};
 use meridian_tls::at_line;
 use thiserror::Error;
 
-/// Why a configuration was refused.
+/// The reason that a configuration was rejected.
 #[derive(Debug, Error)]
 pub enum ConfigError {
     /// A file could not be read.
     #[error("cannot read {}: {source}", path.display())]
     Read {
-        /// The file.
+        /// Path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// A file is not what it should be.
+    /// A file has invalid syntax or contents.
     #[error("{}: {what}", path.display())]
     Parse {
-        /// The file.
+        /// Path of the file.
         path: PathBuf,
-        /// Where and why, without what stands there: it may be a secret.
+        /// The position and cause of the error. The offending text is omitted because it may be a
+        /// secret.
         what: String,
     },
-    /// Something needed was not given.
+    /// A required setting was not specified.
     #[error(
         "no {what} was specified: pass {flag}, set KV_NODE_{}, or set `{}` in the configuration file",
         flag.trim_start_matches('-').to_uppercase(),
         flag.trim_start_matches('-')
     )]
     Missing {
-        /// What is missing.
+        /// Description of the missing setting.
         what: &'static str,
-        /// The flag that would give it.
+        /// The flag that specifies the setting.
         flag: &'static str,
     },
-    /// The node is told to join a cluster, and of which it is.
+    /// The configuration file sets both `join` and `cluster`, which are mutually exclusive.
     #[error(
         "the configuration file sets both `cluster` and `join`: remove one. Use `join` to add this node to a running cluster, or \
          `cluster` if it is an initial member"
     )]
     JoinsWithFile,
-    /// The cluster file does not know the node.
+    /// The node is not listed in the cluster file.
     #[error(
         "node {name} is not in the cluster file: set --node to one of {known}, or use --join to add this node to a running cluster"
     )]
     UnknownNode {
-        /// The name asked for.
+        /// The configured node name.
         name: String,
-        /// The names there are.
+        /// The node names in the cluster file, separated by commas.
         known: String,
     },
-    /// A node stands in a zone that the cluster file does not list.
+    /// A node belongs to a zone that the cluster file does not list.
     #[error(
         "node {node} is in zone {zone}, which the cluster file does not list: correct the name or add a [[zone]] entry for it"
     )]
     UnknownZone {
-        /// The node.
+        /// Name of the node.
         node: String,
-        /// Its zone.
+        /// Name of the unlisted zone.
         zone: String,
     },
-    /// Two things share what only one may have.
+    /// A name, id or address that must be unique appears more than once.
     #[error(
         "{what} {value} appears more than once in the cluster file: each {what} must be unique"
     )]
     Duplicate {
-        /// What must be unique.
+        /// The kind of value that must be unique, such as `node id`.
         what: &'static str,
-        /// The value found twice.
+        /// The duplicated value.
         value: String,
     },
-    /// A list that must hold something is empty.
+    /// The cluster file lists no zones or no nodes.
     #[error("the cluster file lists no {what}s: add at least one [[{what}]] entry")]
     Empty {
-        /// What the list holds.
+        /// The kind of entry that is missing: `zone` or `node`.
         what: &'static str,
     },
-    /// A name holds characters that would make other texts ambiguous.
+    /// A name is empty, is too long, or contains characters that would make dots, lists and log
+    /// lines ambiguous.
     #[error("{what} {value:?} has an invalid name: use 1 to 63 letters, digits, '-' or '_'")]
     BadName {
-        /// What is named.
+        /// The kind of object that has the name: `cluster`, `zone` or `node`.
         what: &'static str,
-        /// The name.
+        /// The invalid name.
         value: String,
     },
     /// An address is not `host:port`, or cannot be resolved.
     #[error("cannot use {address:?} as {field}: {reason}")]
     BadAddress {
-        /// Which address.
+        /// The setting that contains the address.
         field: &'static str,
-        /// Its text.
+        /// The address as configured.
         address: String,
-        /// Why.
+        /// The reason that the address cannot be used.
         reason: String,
     },
-    /// A name of this machine that leads back to it, where other nodes are elsewhere.
+    /// This node's host name resolves only to loopback, although other nodes run on other machines.
     #[error(
         "{field} {address:?} resolves to the loopback address {found} on this machine, so other machines could not connect: \
          set {setting} = \"0.0.0.0:{port}\" in this node's configuration file"
     )]
     OnlyHere {
-        /// Which address.
+        /// The setting that contains the address.
         field: &'static str,
-        /// Its text.
+        /// The address as configured.
         address: String,
-        /// Where it leads.
+        /// The loopback address that the host name resolves to.
         found: IpAddr,
-        /// The setting that says otherwise.
+        /// The setting that overrides the listen address.
         setting: &'static str,
-        /// Its port.
+        /// The port of the configured address.
         port: u16,
     },
-    /// An address that others can reach, by plain text.
+    /// The node would accept plain text on an address that other machines can reach, and `insecure`
+    /// is not set.
     #[error(
         "{address} is not a loopback address, so other machines could connect without encryption: set tls = \"required\" in the \
          configuration file, or pass --insecure to allow unencrypted connections"
     )]
     NotLoopback {
-        /// The address.
+        /// The non-loopback listen address.
         address: SocketAddr,
     },
-    /// Plain text is to be served, and is not.
+    /// `insecure` allows plain text, but the TLS mode `required` forbids it.
     #[error(
         "--insecure (or insecure = true) allows unencrypted connections, but tls = \"required\" forbids them: remove one of the two"
     )]
     InsecureTls,
-    /// A number is out of its range.
+    /// A numeric setting is outside its allowed range.
     #[error("{field} is {found}, but must be between {min} and {max}")]
     OutOfRange {
-        /// Which field.
+        /// Name of the setting.
         field: &'static str,
-        /// What it is.
+        /// The configured value.
         found: u64,
-        /// The least allowed.
+        /// The smallest allowed value.
         min: u64,
-        /// The most allowed.
+        /// The largest allowed value.
         max: u64,
     },
 }

@@ -1,4 +1,5 @@
-//! The configuration file. Every field is optional; unknown fields are refused, since a misspelt one would be silent.
+//! Parses the node's configuration file. Every field is optional. Unknown fields are rejected,
+//! because a misspelled one would otherwise be silently ignored.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +12,8 @@ use super::grants::Grants;
 use super::in_range;
 use super::tls::TlsMode;
 
-/// Who wants to wait longer than 30 days wants to say himself when it is time.
+/// Maximum of `upgrade.wait_ms` (30 days). An operator who needs a longer delay should finish the
+/// upgrade manually.
 const UPGRADE_WAIT_MS_MAX: u64 = 30 * 86_400_000;
 
 /// Form of the log.
@@ -25,67 +27,71 @@ pub enum LogFormat {
     Json,
 }
 
-/// The configuration file as written.
+/// The contents of the configuration file, before validation.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ConfigFile {
-    /// Cluster file, relative to this file.
+    /// Path of the cluster file, relative to this file.
     pub cluster: Option<PathBuf>,
-    /// Join the cluster of which a node is reached by others at this address, instead of taking a cluster file.
+    /// Peer address of a node in the cluster to join. It is an alternative to `cluster`.
     pub join: Option<String>,
-    /// Of a node that joins by its certificate: its zone.
+    /// This node's zone, when it joins a cluster with its certificate.
     pub zone: Option<String>,
-    /// Of a node that joins by its certificate: where clients will reach it.
+    /// The address advertised to clients, when this node joins a cluster with its certificate.
     pub addr: Option<String>,
-    /// Of a node that joins by its certificate: where other nodes will reach it.
+    /// The address advertised to other nodes, when this node joins a cluster with its certificate.
     pub peer_addr: Option<String>,
-    /// Which node this is.
+    /// Name of this node.
     pub node: Option<String>,
     /// Data directory, relative to this file.
     pub data: Option<PathBuf>,
-    /// Serve addresses other than loopback without TLS.
+    /// Allows listening on non-loopback addresses without TLS.
     pub insecure: bool,
-    /// What is spoken on the ports, and to other nodes.
+    /// Whether TLS is used on the node's ports and for its connections to other nodes.
     pub tls: TlsMode,
-    /// This node's certificate, relative to this file; its key and the CA's certificate lie beside it.
+    /// Path of this node's certificate, relative to this file. The private key and the CA
+    /// certificate are in the same directory.
     pub cert: Option<PathBuf>,
-    /// What names that were never created may do: `by-certificate` or `required`, which is nothing.
+    /// The permissions of a client that has a certificate but no user account: those of its
+    /// certificate (`by-certificate`) or none (`required`).
     pub grants: Grants,
-    /// Let link faults be set.
+    /// Allows faults to be injected into the links between zones.
     pub allow_fault_injection: bool,
     /// Number of core threads.
     pub core_threads: Option<u32>,
-    /// Address to listen on for clients, if it differs from the one in the cluster file (containers, NAT).
+    /// Address to listen on for clients, if it differs from the one in the cluster file
+    /// (containers, NAT).
     pub listen: Option<String>,
-    /// Address to listen on for nodes, if it differs.
+    /// Address to listen on for other nodes, if it differs from the one in the cluster file.
     pub listen_peer: Option<String>,
-    /// Address to listen on for metrics, if it differs.
+    /// Address to listen on for metrics, if it differs from the one in the cluster file.
     pub listen_metrics: Option<String>,
-    /// Address to listen on for clients of Redis; without one there is no such door.
+    /// Address to listen on for Redis clients. If unset, the Redis port is disabled.
     pub redis_addr: Option<String>,
-    /// Address of the console; `off`: there is none. Without it, port 7404 of this machine alone.
+    /// Address of the web console, or `off` to disable it. The default is port 7404 on loopback.
     pub console_addr: Option<String>,
-    /// The program, with its arguments, by which the console rehearses the newest backup; without one it has no such button.
+    /// The program and arguments that the web console runs to test the restore of the newest
+    /// backup. If empty, the console does not offer that button.
     pub rehearse_command: Vec<String>,
-    /// The keyspaces that clients of Redis select by number, from 0 on.
+    /// The keyspaces that Redis clients select, indexed by database number from 0.
     pub redis_databases: Vec<String>,
-    /// How long the node tries a command of theirs before it says why not, in milliseconds.
+    /// How long the node retries a Redis command before it returns an error, in milliseconds.
     pub redis_answer_ms: u64,
-    /// What all readers of parts together may take of this node, in bytes a second.
+    /// Combined rate limit for all parallel keyspace reads on this node, in bytes per second.
     pub parts_bytes_per_s: u64,
-    /// Shards of a keyspace that does not say.
+    /// Number of shards of a keyspace that is created without a shard count.
     pub default_shards: Option<u16>,
-    /// How long open requests may take to finish when the node is told to stop, in milliseconds.
+    /// How long open requests may take to finish during shutdown, in milliseconds.
     pub drain_ms: u64,
-    /// Form of the log.
+    /// Format of the log output.
     pub log_format: LogFormat,
-    /// Timing of the cores.
+    /// Tick, heartbeat, election and other intervals of the cores.
     pub timing: TimingFile,
-    /// Bounds of the cores.
+    /// Size and retention limits of the cores.
     pub bounds: BoundsFile,
-    /// How the cluster rises to a new release's features.
+    /// When the cluster raises its feature level after an upgrade.
     pub upgrade: UpgradeFile,
-    /// Set-up of the store.
+    /// Options of the RocksDB store.
     pub store: StoreFile,
 }
 
@@ -126,7 +132,7 @@ impl Default for ConfigFile {
 }
 
 impl ConfigFile {
-    /// Reads the file at `path`.
+    /// Reads and parses the configuration file at `path`.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read {
             path: path.to_owned(),
@@ -136,18 +142,20 @@ impl ConfigFile {
     }
 }
 
-/// The section `[upgrade]`.
+/// The `[upgrade]` section of the configuration file.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct UpgradeFile {
-    /// The cluster rises only when an operator says that the upgrade is finished.
+    /// If true, the feature level is raised only when an operator declares the upgrade finished.
     pub by_hand: bool,
-    /// How long after the last node is new it rises by itself, in milliseconds.
+    /// Delay between the upgrade of the last node and the automatic raise of the feature level, in
+    /// milliseconds.
     wait_ms: Option<u64>,
 }
 
 impl UpgradeFile {
-    /// The time that a cluster waits.
+    /// Returns the validated delay before the feature level is raised automatically, or the default
+    /// if none is set.
     pub fn wait_ms(self) -> Result<u64, ConfigError> {
         let plain = Timing::default().upgrade_wait_ms;
         in_range(
@@ -159,7 +167,7 @@ impl UpgradeFile {
     }
 }
 
-/// The section `[timing]`.
+/// The `[timing]` section of the configuration file.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TimingFile {
@@ -171,7 +179,10 @@ pub struct TimingFile {
 }
 
 impl TimingFile {
-    /// The timing it asks for. An election must take several heartbeats, else every lost one makes a new leader.
+    /// Validates the section and fills in the defaults.
+    ///
+    /// The election timeout must span several heartbeats. Otherwise every lost heartbeat would
+    /// cause a leader change.
     pub fn judged(self) -> Result<Timing, ConfigError> {
         let plain = Timing::default();
         let heartbeat_ticks = self.heartbeat_ticks.unwrap_or(plain.heartbeat_ticks);
@@ -206,7 +217,7 @@ impl TimingFile {
     }
 }
 
-/// The section `[bounds]`.
+/// The `[bounds]` section of the configuration file.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BoundsFile {
@@ -220,7 +231,7 @@ pub struct BoundsFile {
 }
 
 impl BoundsFile {
-    /// The bounds it asks for.
+    /// Validates the section and fills in the defaults.
     pub fn judged(self) -> Result<Bounds, ConfigError> {
         let plain = Bounds::default();
         let mib = 1_u64 << 20;
@@ -264,7 +275,7 @@ impl BoundsFile {
     }
 }
 
-/// The section `[store]`.
+/// The `[store]` section of the configuration file.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StoreFile {
@@ -276,7 +287,7 @@ pub struct StoreFile {
 }
 
 impl StoreFile {
-    /// The set-up it asks for.
+    /// Validates the section and fills in the defaults.
     pub fn judged(self) -> Result<RocksOptions, ConfigError> {
         let plain = RocksOptions::default();
         let mib = 1_u64 << 20;
@@ -301,7 +312,8 @@ impl StoreFile {
                 "store.background_bytes_per_s",
                 self.background_bytes_per_s,
                 plain.background_bytes_per_s,
-                // A twentieth of it must still be something.
+                // The rate limiter starts at a twentieth of this value, which must still be a
+                // usable rate.
                 20 * mib,
             )?,
             reserve_bytes: judge(

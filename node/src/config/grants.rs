@@ -1,14 +1,14 @@
-//! Who may do something without having been granted it.
+//! The policy for clients that have a certificate but no user account.
 
 use serde::Deserialize;
 
-/// What somebody may do whose name was never created.
+/// Determines the permissions of a client whose name was never created as a user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Grants {
-    /// What their certificate gives.
+    /// The client has the permissions of its certificate's kind (user or operator).
     #[default]
     ByCertificate,
-    /// Nothing.
+    /// The client has no permissions until they are granted explicitly.
     Required,
 }

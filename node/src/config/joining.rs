@@ -1,4 +1,5 @@
-//! What a node is told that joins a cluster: whom to ask, and what stands in a cluster file otherwise.
+//! Configuration of a node that joins a running cluster: the peer to contact, and the settings that
+//! would otherwise come from the cluster file.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +7,8 @@ use super::cluster::check_address;
 use super::error::ConfigError;
 use super::{Args, ConfigFile, TlsConfig, data_of};
 
-/// Whom to ask, if anybody: a flag counts before the file, be it this one or the one that names a cluster file.
+/// Returns the address of the peer to join through, or `None` if the node uses a cluster file. Both
+/// `--join` and `--cluster` override the configuration file.
 fn through(args: &Args, file: &ConfigFile) -> Result<Option<String>, ConfigError> {
     if args.join.is_some() || args.cluster.is_some() {
         return Ok(args.join.clone());
@@ -17,28 +19,31 @@ fn through(args: &Args, file: &ConfigFile) -> Result<Option<String>, ConfigError
     Ok(file.join.clone())
 }
 
-/// A node on its way into a cluster.
+/// The settings that a node needs to join a running cluster.
 #[derive(Clone, Debug)]
 pub struct Joining {
-    /// The address at which one of the cluster's nodes is reached by others.
+    /// Peer address of a node that is already in the cluster.
     pub through: String,
-    /// Its name.
+    /// Name of the joining node.
     pub node: String,
-    /// Name of its zone.
+    /// Name of the joining node's zone.
     pub zone: String,
-    /// Where clients will reach it.
+    /// The address advertised to clients.
     pub addr: String,
-    /// Where nodes will reach it.
+    /// The address advertised to other nodes.
     pub peer_addr: String,
-    /// Its data directory.
+    /// The data directory.
     pub data: PathBuf,
-    /// What it speaks, and its certificate.
+    /// The TLS mode and the node's certificate files.
     pub tls: TlsConfig,
 }
 
 impl Joining {
-    /// `None`: the node has a cluster file. Where clients and nodes will reach it is asked only of one that is not in the cluster yet,
-    /// so it may be left out.
+    /// Reads the join settings from the flags and the configuration file. Returns `None` if the
+    /// node uses a cluster file.
+    ///
+    /// The advertised addresses may be omitted, because they are required only if the node is not
+    /// registered in the cluster yet.
     pub fn of(args: &Args) -> Result<Option<Self>, ConfigError> {
         let file = match &args.config {
             Some(path) => ConfigFile::read(path)?,

@@ -1,4 +1,5 @@
-//! Where a node listens: at every address of its names, unless its configuration file says otherwise.
+//! Determines a node's listen addresses. The node listens on every IP address that its configured
+//! host names resolve to, unless the configuration file overrides them.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
@@ -9,15 +10,17 @@ use super::error::ConfigError;
 use super::only_here::{OnlyHere, is_name};
 use super::{Args, Cluster, ConfigFile};
 
-/// What finds the addresses of a `host:port`: the system, or a test.
+/// A function that resolves `host:port` to socket addresses: the system resolver, or a stub in
+/// tests.
 pub(super) type Resolve<'a> = &'a dyn Fn(&str) -> io::Result<Vec<SocketAddr>>;
 
-/// The names that the system knows.
+/// Resolves `address` with the system resolver.
 pub(super) fn system(address: &str) -> io::Result<Vec<SocketAddr>> {
     address.to_socket_addrs().map(Iterator::collect)
 }
 
-/// The addresses of each service. Metrics and the door for Redis' clients may have none.
+/// The listen addresses of each service. The list of an optional service, such as metrics or Redis,
+/// may be empty.
 #[derive(Clone, Debug)]
 pub(super) struct Listening {
     pub(super) clients: Vec<SocketAddr>,
@@ -25,15 +28,17 @@ pub(super) struct Listening {
     pub(super) metrics: Vec<SocketAddr>,
     pub(super) redis: Vec<SocketAddr>,
     pub(super) console: Vec<SocketAddr>,
-    /// What of it no other machine reaches, against its name.
+    /// The configured addresses whose host name unexpectedly resolves only to loopback.
     pub(super) only_here: Vec<OnlyHere>,
 }
 
-/// Port of a console for which nobody has named another.
+/// Default port of the web console.
 const CONSOLE_PORT: u16 = 7404;
 
-/// Where the console is reached from this machine alone: unless somebody says otherwise. Nodes that share a machine have addresses of
-/// their own.
+/// Returns the default address of the web console, which is reachable only from this machine.
+///
+/// The node's own loopback client address is preferred, so that nodes that share a machine use
+/// different console addresses.
 fn own_console(clients: &[SocketAddr]) -> SocketAddr {
     let own = clients.iter().map(SocketAddr::ip).find(IpAddr::is_loopback);
     let own = own.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
@@ -123,7 +128,8 @@ fn all_of(
     Ok(found)
 }
 
-/// Refuses a name that leads back to this machine alone where other nodes are elsewhere.
+/// Rejects a host name that resolves only to loopback if any node of the cluster has a non-loopback
+/// peer address.
 fn check_reached(
     [field, setting]: [&'static str; 2],
     address: &str,

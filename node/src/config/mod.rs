@@ -1,11 +1,14 @@
-//! What a node is told before it starts: flags, environment, configuration file, cluster file.
+//! Loads a node's configuration from flags, environment variables, the configuration file and the
+//! cluster file.
 //!
-//! Everything is read and judged once, here; the rest of the shell holds a [`NodeConfig`] and asks no more questions.
-//! Flags win over the environment, the environment over the configuration file, the file over the defaults.
+//! All settings are read and validated once, in this module. The rest of the server uses the
+//! resulting [`NodeConfig`] without further checks. Flags override environment variables, which
+//! override the configuration file, which overrides the defaults.
 //!
-//! What it is not: it changes nothing on disk and opens no socket.
+//! Loading does not write to disk or open a socket.
 //!
-//! Read `cluster` for the cluster file, `file` for the configuration file, `args` for flags.
+//! `cluster` parses the cluster file, `file` parses the configuration file, and `args` defines the
+//! flags.
 
 mod args;
 mod cluster;
@@ -42,88 +45,95 @@ use listening::{Listening, Resolve};
 pub use only_here::OnlyHere;
 pub use tls::{TlsConfig, TlsMode};
 
-/// Most core threads a node may have: more than any machine it is meant for has processors.
+/// Maximum number of core threads. It exceeds the number of CPUs of any machine that a node is
+/// meant to run on.
 const CORE_THREADS_MAX: u32 = 256;
 
-/// Most keyspaces that clients of Redis select by number: more than a cluster has.
+/// Maximum number of keyspaces that Redis clients can select by database number. It exceeds the
+/// number of keyspaces in a cluster.
 const REDIS_DATABASES_MAX: u64 = 4096;
 
-/// With less, readers would wait for minutes after one page of large values.
+/// Minimum rate limit for parallel keyspace reads. At a lower rate, a reader would wait for minutes
+/// after one page of large values.
 const PARTS_BYTES_PER_S_MIN: u64 = 64 << 10;
 
-/// Longest time a node may take to drain, in milliseconds: longer than the longest request.
+/// Maximum time that a node may wait for open requests at shutdown, in milliseconds. It is longer
+/// than the longest request.
 const DRAIN_MS_MAX: u64 = 120_000;
 
-/// A node's configuration, found to make sense.
+/// A node's validated configuration.
 #[derive(Clone, Debug)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "each is a setting of its own"
 )]
 pub struct NodeConfig {
-    /// The cluster file.
+    /// The contents of the cluster file.
     pub cluster: ClusterSeed,
-    /// The node was added to a cluster that was there.
+    /// Whether the node joins an existing cluster instead of being an initial member.
     pub joins: bool,
-    /// This node, as the cluster file has it.
+    /// This node's entry in the cluster file.
     pub node: NodeSeed,
     /// Name of this node's zone.
     pub zone_name: String,
-    /// Metrics addresses by node, as the cluster file has them.
+    /// Metrics addresses from the cluster file, by node id.
     pub metrics_addrs: std::collections::BTreeMap<u64, String>,
-    /// Where kv.v1, admin.v1, health and reflection listen.
+    /// Listen addresses of the `kv.v1`, `admin.v1`, health and reflection services.
     pub listen: Vec<SocketAddr>,
-    /// Where peer.v1 listens.
+    /// Listen addresses of the `peer.v1` service.
     pub listen_peer: Vec<SocketAddr>,
-    /// Where /metrics listens, if anywhere.
+    /// Listen addresses of the `/metrics` endpoint. Empty if it is disabled.
     pub listen_metrics: Vec<SocketAddr>,
-    /// Where clients of Redis are served, if anywhere.
+    /// Listen addresses for Redis clients. Empty if the Redis port is disabled.
     pub listen_redis: Vec<SocketAddr>,
-    /// Where the console is served, if anywhere; and whether somebody has asked for that.
+    /// Listen addresses of the web console (empty if it is disabled), and whether the operator
+    /// configured the address explicitly.
     pub listen_console: (Vec<SocketAddr>, bool),
-    /// Addresses that no other machine reaches, against their names.
+    /// Listen addresses whose host name unexpectedly resolves only to loopback, so that other
+    /// machines cannot connect.
     pub only_here: Vec<OnlyHere>,
-    /// The keyspaces that clients of Redis select by number.
+    /// The keyspaces that Redis clients select, indexed by database number.
     pub redis_databases: Vec<String>,
-    /// How long a command of theirs is tried.
+    /// How long the node retries a Redis command before it returns an error.
     pub redis_patience: Duration,
-    /// What all readers of parts together may take, in bytes a second.
+    /// Combined rate limit for all parallel keyspace reads on this node, in bytes per second.
     pub parts_bytes_per_s: u64,
-    /// What the console runs to rehearse a backup.
+    /// The command that the web console runs to test the restore of a backup.
     pub rehearse_command: Vec<String>,
     /// The data directory.
     pub data: PathBuf,
     /// Number of core threads.
     pub core_threads: u32,
-    /// Whether link faults may be set.
+    /// Whether faults may be injected into the links between zones.
     pub fault_injection: bool,
-    /// Addresses other than loopback are served by plain text.
+    /// Whether the node accepts plain-text connections on a non-loopback address.
     pub exposed: bool,
-    /// What is spoken, and this node's certificate.
+    /// The TLS mode and this node's certificate files.
     pub tls: TlsConfig,
-    /// Shards of a keyspace that does not say.
+    /// Number of shards of a keyspace that is created without a shard count.
     pub default_shards: u16,
-    /// Timing of the cores.
+    /// Tick, heartbeat, election and other intervals of the cores.
     pub timing: Timing,
-    /// Bounds of the cores.
+    /// Size and retention limits of the cores.
     pub bounds: Bounds,
-    /// Whether the cluster is to rise to a new feature level only when an operator says so.
+    /// Whether the cluster's feature level is raised only on an operator's command, instead of
+    /// automatically.
     pub rise_by_hand: bool,
-    /// How the store is set up.
+    /// Options of the RocksDB store.
     pub store: meridian_storage::RocksOptions,
-    /// How long open requests may take to finish when the node is told to stop.
+    /// How long open requests may take to finish during shutdown.
     pub drain: Duration,
-    /// Who may do something without having been granted it.
+    /// The permissions of a client that has a certificate but no user account.
     pub grants: Grants,
 }
 
 impl NodeConfig {
-    /// Reads the files that `args` names and judges everything together.
+    /// Reads the files named in `args`, merges them with the flags and validates the result.
     pub fn load(args: &Args) -> Result<Self, ConfigError> {
         Self::load_by(args, &listening::system)
     }
 
-    /// The same where names lead elsewhere.
+    /// Like `load`, but resolves host names with `resolver`, which tests replace.
     fn load_by(args: &Args, names: Resolve<'_>) -> Result<Self, ConfigError> {
         let file = match &args.config {
             Some(path) => ConfigFile::read(path)?,
@@ -215,7 +225,8 @@ impl NodeConfig {
     }
 }
 
-/// Each number is a keyspace, which may be made later.
+/// Validates the number of entries in `redis_databases`. The keyspaces are not checked, because
+/// they may be created later.
 fn redis_databases(names: &[String]) -> Result<Vec<String>, ConfigError> {
     let count = u64::try_from(names.len()).unwrap_or(u64::MAX);
     in_range(
@@ -227,7 +238,7 @@ fn redis_databases(names: &[String]) -> Result<Vec<String>, ConfigError> {
     Ok(names.to_vec())
 }
 
-/// Where the node keeps its data.
+/// Returns the node's data directory, taken from the flags or else from the configuration file.
 fn data_of(args: &Args, file: &ConfigFile) -> Result<PathBuf, ConfigError> {
     let beside = args.config.as_deref().and_then(Path::parent);
     let from_file = || file.data.as_ref().map(|path| resolve(beside, path));
@@ -239,7 +250,7 @@ fn data_of(args: &Args, file: &ConfigFile) -> Result<PathBuf, ConfigError> {
 }
 
 impl NodeConfig {
-    /// What the node tells the others of its release.
+    /// Returns the feature level and upgrade policy that this node announces to its peers.
     pub(crate) fn announcement(&self) -> Announcement {
         Announcement {
             by_hand: self.rise_by_hand,
@@ -248,7 +259,7 @@ impl NodeConfig {
     }
 }
 
-/// Paths in the configuration file are relative to the folder it is in.
+/// Resolves a path from the configuration file relative to the directory that contains the file.
 fn resolve(beside: Option<&Path>, path: &Path) -> PathBuf {
     beside.map_or_else(|| path.to_owned(), |folder| folder.join(path))
 }
@@ -269,8 +280,11 @@ fn core_threads(asked: Option<u32>) -> Result<u32, ConfigError> {
     Ok(u32::try_from(judged).unwrap_or(CORE_THREADS_MAX))
 }
 
-/// Two for each core thread, so that their load is even, and four at least, which a larger machine may come to need. Each is a group
-/// with a part in most turns, whatever is in it.
+/// Returns the configured default shard count, or else derives it from the number of core threads.
+///
+/// Two shards per core thread spread the load evenly. The minimum of four allows for a later move
+/// to a larger machine. The default is no higher because each shard is a Raft group that takes part
+/// in most turns, however little data it holds.
 fn default_shards(asked: Option<u16>, core_threads: u32) -> Result<u16, ConfigError> {
     let of_threads = u16::try_from(core_threads.saturating_mul(2)).unwrap_or(SHARDS_MAX);
     let shards = asked.unwrap_or_else(|| of_threads.clamp(4, SHARDS_MAX));
@@ -283,7 +297,7 @@ fn default_shards(asked: Option<u16>, core_threads: u32) -> Result<u16, ConfigEr
     Ok(shards)
 }
 
-/// `found` if it lies in `min..=max`.
+/// Returns `found` if it is within `min..=max`, and otherwise an `OutOfRange` error for `field`.
 fn in_range(field: &'static str, found: u64, min: u64, max: u64) -> Result<u64, ConfigError> {
     if (min..=max).contains(&found) {
         Ok(found)

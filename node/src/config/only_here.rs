@@ -1,22 +1,25 @@
-//! Names by which a node is reached from its own machine alone, though nobody has said that it should be.
+//! Detects host names that unintentionally resolve only to loopback, which makes the node
+//! unreachable from other machines.
 //!
-//! Debian gives a machine's own name the address 127.0.1.1.
+//! For example, Debian maps a machine's own host name to 127.0.1.1.
 
 use std::net::{IpAddr, SocketAddr};
 
-/// An address that no other machine reaches.
+/// A configured address whose host name resolves only to loopback, so that other machines cannot
+/// connect to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OnlyHere {
-    /// The setting that has it.
+    /// The setting that contains the address.
     pub setting: &'static str,
-    /// As it is written there.
+    /// The address as configured.
     pub address: String,
-    /// Where it leads.
+    /// The loopback address that the host name resolves to.
     pub found: IpAddr,
 }
 
 impl OnlyHere {
-    /// If it is so of what a setting says, by the addresses that were found.
+    /// Returns a `LoopbackName` if `address` has an ordinary host name and all of its resolved
+    /// addresses, `found`, are loopback addresses.
     pub(super) fn judge(
         setting: &'static str,
         address: &str,
@@ -46,7 +49,8 @@ impl OnlyHere {
     }
 }
 
-/// Whether a `host:port` has a name that does not itself say that it means this machine.
+/// Returns whether the host in `host:port` is an ordinary host name, as opposed to an IP address or
+/// an explicit loopback name such as `localhost`.
 pub(super) fn is_name(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_matches(['[', ']']).trim_end_matches('.');

@@ -1,4 +1,5 @@
-//! Compares `docs/reference/configuration.md` with the keys, defaults and flags that the code accepts.
+//! Compares `docs/reference/configuration.md` with the keys, defaults and flags that the code
+//! accepts.
 //!
 //! The functions that read a page's tables are shared with the test of the metrics reference.
 
@@ -18,7 +19,8 @@ pub(crate) fn read_file(path: &str) -> String {
     std::fs::read_to_string(root.join(path)).unwrap()
 }
 
-/// Returns the cells of the table rows that begin with code, in the section `## heading` and its subsections.
+/// Returns the cells of the table rows that begin with code, in the section `## heading` and its
+/// subsections.
 fn rows(page: &str, heading: &str) -> Vec<Vec<String>> {
     let (_, rest) = page.split_once(&format!("\n## {heading}\n")).unwrap();
     let section = rest.split("\n## ").next().unwrap();
@@ -48,14 +50,16 @@ pub(crate) fn differences(in_code: &BTreeSet<String>, in_docs: &BTreeSet<String>
         .collect()
 }
 
-/// Returns the field names that serde lists when it rejects the field `zzz`, or nothing for any other error.
+/// Returns the field names that serde lists when it rejects the field `zzz`, or nothing for any
+/// other error.
 fn expected_fields(error: &str) -> Vec<String> {
     let list = error.split_once("unknown field `zzz`, expected");
     let names = list.map_or("", |(_, names)| names).split('`');
     names.skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-/// Returns all keys that a parser accepts, with those of a section as `section.key`. `error_of` returns its error for a file.
+/// Returns all keys that a parser accepts, with those of a section as `section.key`. `error_of`
+/// returns its error for a file.
 fn accepted_keys(error_of: fn(&str) -> String) -> BTreeSet<String> {
     let mut keys = BTreeSet::new();
     for key in expected_fields(&error_of("zzz = 1")) {
@@ -106,7 +110,8 @@ fn effective_settings(text: &str) -> String {
     format!("{config:?} {:?} {}", file.log_format, file.insecure)
 }
 
-/// Lists the documented defaults that change a setting when they are written to the file. Defaults given in words are skipped.
+/// Lists the documented defaults that change a setting when they are written to the file. Defaults
+/// given in words are skipped.
 fn wrong_defaults(page: &str) -> Vec<String> {
     let defaults = effective_settings("");
     let rows = rows(page, NODE_SECTION);

@@ -29,7 +29,8 @@ fn parse(text: &str) -> Result<Cluster, ConfigError> {
     Cluster::parse(text, Path::new("cluster.toml"))
 }
 
-/// The cluster file with one text replaced is refused with a message that holds `expected`.
+/// Asserts that the cluster file, with the first `from` replaced by `to`, is rejected with a
+/// message that contains `expected`.
 fn refused(from: &str, to: &str, expected: &str) {
     let message = parse(&CLUSTER.replacen(from, to, 1))
         .unwrap_err()
@@ -310,7 +311,7 @@ fn a_node_joins_by_its_file_until_a_flag_says_otherwise() {
     );
 }
 
-/// Names that lead to these addresses, whatever the port.
+/// Returns a stub resolver that maps each host name to the given IP addresses and keeps the port.
 fn named(
     names: &'static [(&'static str, &'static [&'static str])],
 ) -> impl Fn(&str) -> std::io::Result<Vec<SocketAddr>> {

@@ -1,4 +1,5 @@
-//! TLS, as a node's own configuration has it: released nodes refuse unknown fields of the cluster file.
+//! A node's TLS settings. They are in the node's own configuration file, because released nodes
+//! reject unknown fields in the cluster file.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -8,21 +9,21 @@ use serde::Deserialize;
 
 use super::error::ConfigError;
 
-/// What a node speaks on its ports, and to other nodes.
+/// Whether a node uses TLS on its ports and for its connections to other nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TlsMode {
-    /// Plain text.
+    /// Plain text only.
     #[default]
     Off,
-    /// Either: for as long as a running cluster moves to TLS.
+    /// Both TLS and plain text. This mode is used while a running cluster migrates to TLS.
     Both,
-    /// TLS alone.
+    /// TLS only.
     Required,
 }
 
 impl TlsMode {
-    /// As it stands in the file.
+    /// Returns the name of the mode as written in the configuration file.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Off => "off",
@@ -31,23 +32,25 @@ impl TlsMode {
         }
     }
 
-    /// Whoever reaches the ports may do anything.
+    /// Returns whether plain-text connections are accepted. If so, any client that can reach the
+    /// ports has full access.
     pub const fn takes_plain_text(self) -> bool {
         !matches!(self, Self::Required)
     }
 }
 
-/// What a node speaks, and its certificate, if it has one.
+/// A node's TLS mode and, if TLS is enabled, its certificate files.
 #[derive(Clone, Debug)]
 pub struct TlsConfig {
-    /// What it speaks.
+    /// Whether TLS is off, optional or required.
     pub mode: TlsMode,
-    /// Certificate, key and CA. None: plain text alone.
+    /// Paths of the certificate, the private key and the CA certificate, or `None` if TLS is off.
     pub files: Option<Files>,
 }
 
 impl TlsConfig {
-    /// `cert` is where the file says, or `certs/NODE.crt` beside the file.
+    /// Creates the TLS settings. `cert` defaults to `certs/NODE.crt`, and is relative to the
+    /// directory of the configuration file.
     pub(super) fn new(
         mode: TlsMode,
         cert: Option<PathBuf>,
@@ -63,7 +66,8 @@ impl TlsConfig {
     }
 }
 
-/// Plain text is served on loopback only, unless the operator says otherwise. True: it is served elsewhere.
+/// Checks that plain text is served only on loopback addresses, unless `insecure` is set. Returns
+/// whether plain text is served on a non-loopback address.
 pub(super) fn check_exposure(
     mode: TlsMode,
     addresses: &[SocketAddr],

@@ -1,4 +1,5 @@
-//! One connection, which ends when nothing is heard of it.
+//! An accepted connection, which closes when it has been idle for too long or a certificate
+//! expires.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -17,42 +18,48 @@ use super::door::Door;
 use super::stream::Stream;
 use crate::access::{Bearers, Caller};
 
-/// A connection silent for this long ends. The server asks the other end every 10 s whether it lives, so only one that is gone, or
-/// never began to speak, is silent.
+/// A connection that receives nothing for this long is closed. The server pings the client every 10
+/// s, so this affects only a client that has disappeared or has never sent anything.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// How long a connection beyond the limit is listened to.
+/// How long a connection that is over the limit is kept open.
 const BEYOND_LIMIT_MAX: Duration = Duration::from_secs(5);
 
-/// The other end, as each request knows it.
+/// Information about the remote end of a connection. It is attached to each request on that
+/// connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Remote {
     pub(crate) address: SocketAddr,
     pub(crate) caller: Caller,
     pub(crate) within_limit: bool,
-    /// When the certificate ends that was shown.
+    /// The time at which the client's certificate or this node's expires, whichever is earlier.
+    /// `None` for plain text.
     pub(crate) certified_until: Option<Instant>,
-    /// The connection is about to end: streams on it take nothing more, and end.
+    /// Becomes `true` when the connection starts to close. Its streams then stop accepting requests
+    /// and finish.
     pub(crate) parts: watch::Receiver<bool>,
-    /// Who has spoken on it, and what they may do.
+    /// The principals that have authenticated on this connection, with their permissions.
     pub(crate) bearers: Arc<Bearers>,
 }
 
-/// A connection that was taken, and its place among those that may be open.
+/// An accepted connection. It holds a permit of its listener's connection limit until it is
+/// dropped.
 #[derive(Debug)]
 pub(crate) struct Connection {
     stream: Stream,
     remote: Remote,
     timeout: Pin<Box<Sleep>>,
-    /// With a certificate, the connection ends.
+    /// A timer that closes the connection when its certificate expires.
     certified: Option<Pin<Box<Sleep>>>,
-    /// Until the first byte came, at a door that asks for nothing.
+    /// The acceptor and the port name, kept until the first read on a port without TLS, to detect a
+    /// client that attempts TLS.
     unheard: Option<(Door, &'static str)>,
-    /// Something was read since `timeout` began.
+    /// Whether anything was read since `timeout` was last reset.
     heard: bool,
-    /// Its protocol has no sign of life: the system asks the other end for one.
+    /// Disables the idle timeout for a protocol that has no pings. TCP keepalive detects a dead
+    /// peer instead.
     may_be_silent: Arc<AtomicBool>,
-    /// Dropped with the connection.
+    /// Dropped with the connection, which signals the receiver that the connection has closed.
     open: Option<oneshot::Sender<()>>,
     _permit: OwnedSemaphorePermit,
 }
@@ -82,12 +89,13 @@ impl Connection {
         }
     }
 
-    /// When a certificate ends, and the connection with it.
+    /// Returns the time at which a certificate expires and the connection therefore closes.
     pub(super) fn certified_until(&self) -> Option<Instant> {
         self.certified.as_ref().map(|ends| ends.deadline())
     }
 
-    /// By which requests on it are told that it parts, and what is done once it is gone.
+    /// Returns a sender that notifies this connection's requests that it is closing, and a future
+    /// that completes once the connection has been dropped.
     pub(super) fn watched(&mut self) -> (watch::Sender<bool>, impl Future<Output = ()> + use<>) {
         let (parting, parts) = watch::channel(false);
         let (open, gone) = oneshot::channel();
@@ -96,7 +104,8 @@ impl Connection {
         (parting, async { drop(gone.await) })
     }
 
-    /// A caller who has had to say nothing yet.
+    /// Passes the first byte that is read to `acceptor`. This is used for connections that were
+    /// accepted without a handshake.
     pub(super) fn unheard_at(self, door: &Door, port: &'static str) -> Self {
         let unheard = Some((door.clone(), port));
         Self { unheard, ..self }
@@ -106,7 +115,8 @@ impl Connection {
         &self.remote
     }
 
-    /// Once this is set, it lasts for as long as the other end does.
+    /// Returns the flag that disables the idle timeout. Once it is set, the connection stays open
+    /// for as long as the peer is alive.
     pub(crate) fn may_be_silent(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.may_be_silent)
     }
@@ -116,7 +126,8 @@ impl Connection {
         certified.is_some_and(|ends| ends.as_mut().poll(cx).is_ready())
     }
 
-    /// Whether its time is over; asked when there is nothing to read, so that a busy connection looks at no clock.
+    /// Returns whether the connection has timed out. It is called only when there is nothing to
+    /// read, so that a busy connection does not check the clock.
     fn is_over(&mut self, cx: &mut Context<'_>) -> bool {
         while self.timeout.as_mut().poll(cx).is_ready() {
             let heard =
@@ -139,7 +150,8 @@ impl Connected for Connection {
 }
 
 impl AsyncRead for Connection {
-    /// When its time is over, or a certificate's, it reads as if the other end had closed it.
+    /// Reads from the stream. After a timeout or the expiry of a certificate, it returns end of
+    /// file, as if the peer had closed the connection.
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

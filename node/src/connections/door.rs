@@ -1,4 +1,4 @@
-//! What a port speaks, and who has come by that.
+//! Detects whether a new connection uses TLS, performs the handshake and identifies the caller.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,21 +13,23 @@ use super::stream::Stream;
 use crate::access::Caller;
 use crate::tls::Tls;
 
-/// How long a caller may take to say what it speaks, and who it is: many round trips.
+/// Time allowed for a client to send its first byte and complete the TLS handshake. It covers many
+/// round trips.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The first byte of TLS; no other protocol of ours begins so.
+/// The first byte of a TLS handshake. No other protocol that a node serves starts with this byte.
 const TLS_BEGINS: u8 = 0x16;
 
-/// A connection whose other end is known.
+/// A connection whose handshake has completed and whose caller is identified.
 pub(super) struct Entered {
     pub(super) stream: Stream,
     pub(super) caller: Caller,
-    /// When a certificate ends.
+    /// The time at which the client's certificate or this node's expires, whichever is earlier.
+    /// `None` for plain text.
     pub(super) ends: Option<Instant>,
 }
 
-/// See the module.
+/// Performs the server side of the handshake for the connections of one port.
 #[derive(Clone, Debug)]
 pub(crate) struct Door {
     tls: Arc<Tls>,
@@ -42,19 +44,22 @@ impl Door {
         }
     }
 
-    /// Nobody has to say anything first.
+    /// Returns whether this node has no TLS credentials, in which case connections need no
+    /// handshake.
     pub(super) fn is_open(&self) -> bool {
         self.tls.credentials().is_none()
     }
 
-    /// Somebody has begun to speak to an open door.
+    /// Checks the first byte received on a port without TLS, and records a failed handshake if the
+    /// client attempted TLS.
     pub(super) fn heard(&self, port: &str, remote: SocketAddr, first: Option<&u8>) {
         if first == Some(&TLS_BEGINS) {
             self.tls.failed(port, remote, Trouble::Tls);
         }
     }
 
-    /// Learns who has come. Nothing for whom it cannot be learned; that is counted.
+    /// Performs the handshake and identifies the caller. Returns `None` if the handshake fails or
+    /// times out, and counts the failure.
     pub(super) async fn enter(
         &self,
         port: &str,
@@ -67,7 +72,8 @@ impl Door {
             Ok(Err(error)) => Trouble::of(&error),
             Err(_elapsed) => Some(Trouble::Late),
         };
-        // Connections that just break are many, and nobody's fault.
+        // Connections that simply break are common and do not indicate a problem, so they are not
+        // reported.
         if let Some(trouble) = trouble {
             self.tls.failed(port, remote, trouble);
         }
@@ -101,7 +107,7 @@ impl Door {
                 Shown::Identity(identity) => Caller::Known(Arc::new(identity)),
                 Shown::Nothing | Shown::Stranger => Caller::Stranger,
             },
-            // One that lasts for ever has no end that a timer takes.
+            // An expiry time too distant for a timer is treated as no expiry.
             ends: Instant::now().checked_add(left),
         })
     }

@@ -1,24 +1,28 @@
-//! How many files the process may have open, and how many of them may be connections.
+//! Raises the process's open file limit and determines how many file descriptors are available for
+//! connections.
 
 use meridian_storage::RocksOptions;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::limits::{CONNECTIONS_BEYOND_MAX, CONNECTIONS_MAX, CONNECTIONS_MIN, SCRAPERS_MAX};
 
-/// Files of the store beside its tables (logs, the manifest, tables being written), and what the process has open for itself.
+/// File descriptors reserved for the store's files other than open tables (logs, the manifest,
+/// tables being written) and for the process itself.
 const OTHERS: usize = 128;
 
-/// Connections from one other node: its link, and earlier ones of which this end does not know yet that they are gone.
+/// Incoming connections allowed per peer: its current link, and earlier ones that this node has not
+/// yet detected as closed.
 const LINKS_PER_NODE: usize = 4;
 
-/// How many connections each port takes.
+/// The maximum numbers of client and peer connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shares {
     pub(crate) clients: usize,
     pub(crate) links: usize,
 }
 
-/// Lets the process have as many files open as it may need, and shares them out; `nodes` are in the cluster.
+/// Raises the open file limit as far as needed, and derives the connection limits for a cluster of
+/// `nodes` nodes.
 pub(crate) fn share(nodes: usize) -> Shares {
     let wanted = kept(nodes) + CONNECTIONS_MAX;
     let limit = raise(u64::try_from(wanted).unwrap_or(u64::MAX));
@@ -40,7 +44,7 @@ pub(crate) fn share(nodes: usize) -> Shares {
     shares
 }
 
-/// Files that are not for clients.
+/// Returns the number of file descriptors that are not available for client connections.
 const fn kept(nodes: usize) -> usize {
     let links = (LINKS_PER_NODE + 1) * nodes;
     RocksOptions::TABLES_OPEN_MAX + OTHERS + links + CONNECTIONS_BEYOND_MAX + SCRAPERS_MAX
@@ -56,7 +60,8 @@ impl Shares {
     }
 }
 
-/// Raises the soft limit to `wanted`, or as far as the hard one allows; what it is then.
+/// Raises the soft limit to `target`, or as far as the hard limit allows. Returns the resulting
+/// soft limit.
 fn raise(wanted: u64) -> u64 {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let (soft, hard) = (current.unwrap_or(u64::MAX), maximum.unwrap_or(u64::MAX));

@@ -1,9 +1,13 @@
-//! Connections: so many at a time on each port, and none that is silent.
+//! Accepts TCP connections, limits their number on each port, and closes idle ones.
 //!
-//! A connection is an open file, and the store must always be able to open its next one: [`files`] says how many there may be.
+//! Each connection uses a file descriptor, and the store must always be able to open its next file.
+//! [`fd_budget`] computes the resulting limits.
 //!
-//! Invariants: a connection counts for as long as it lives; a port at its limit still takes a few more, for a moment, so that they
-//! can be told; any other is closed at once.
+//! Invariants:
+//! * a connection counts toward its port's limit for as long as it is open;
+//! * a port at its limit briefly accepts a few overflow connections, so that their clients can be
+//!   sent an error;
+//! * any further connection is closed immediately.
 
 mod connection;
 mod door;
@@ -37,11 +41,15 @@ pub(crate) use connection::{Connection, Remote};
 pub(crate) use door::Door;
 pub(crate) use serve::{serve, told};
 
-/// After a connection that could not be accepted, as when the whole system is out of files.
+/// Pause after a failed `accept`, for example when the whole system has run out of file
+/// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// A machine that is gone closes nothing: the system asks an idle one whether it lives, and after two minutes without an answer the
-/// connection ends. Protocols that ask by themselves notice sooner.
+/// Enables TCP keepalive, because a machine that has crashed or disappeared does not close its
+/// connections.
+///
+/// The kernel probes an idle peer and closes the connection after two minutes without a response.
+/// Protocols with their own pings detect the failure sooner.
 fn ask_for_life(stream: &TcpStream) -> rustix::io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, Duration::from_mins(1))?;
@@ -49,7 +57,7 @@ fn ask_for_life(stream: &TcpStream) -> rustix::io::Result<()> {
     sockopt::set_tcp_keepcnt(stream, 4)
 }
 
-/// The next caller at any of the addresses.
+/// Accepts the next connection on any of `listeners`.
 async fn accept_any(listeners: &[TcpListener]) -> io::Result<(TcpStream, SocketAddr)> {
     poll_fn(|cx| {
         let mut polled = listeners.iter().map(|listener| listener.poll_accept(cx));
@@ -58,7 +66,7 @@ async fn accept_any(listeners: &[TcpListener]) -> io::Result<(TcpStream, SocketA
     .await
 }
 
-/// A port, at one address or several, and how many may be connected to it.
+/// A listener on one or more addresses that limits the number of open connections.
 #[derive(Debug)]
 pub(crate) struct Port {
     what: &'static str,
@@ -67,12 +75,13 @@ pub(crate) struct Port {
     beyond: Arc<Semaphore>,
     troubles: LogLimit,
     door: Door,
-    /// Callers that have not yet said who they are; each has its place among the connections.
+    /// Connections whose handshake is in progress. Each already counts toward the limit.
     entering: JoinSet<Option<Connection>>,
 }
 
 impl Port {
-    /// A port that takes `limit` connections, and so many more to tell them so.
+    /// Creates a listener that serves `limit` connections, and accepts `overflow` more only to send
+    /// them an error.
     pub(crate) fn new(
         what: &'static str,
         listeners: Vec<TcpListener>,
@@ -90,7 +99,8 @@ impl Port {
         }
     }
 
-    /// The same, counting its connections with those of another port: both are open files.
+    /// Makes this listener share the connection limits of `other`, because both draw on the same
+    /// file descriptor budget.
     pub(crate) fn beside(self, other: &Self) -> Self {
         Self {
             within: Arc::clone(&other.within),
@@ -99,7 +109,7 @@ impl Port {
         }
     }
 
-    /// The next connection that is taken.
+    /// Waits for the next connection that is admitted and has completed its handshake.
     pub(crate) async fn next(&mut self) -> Connection {
         loop {
             let accepted = tokio::select! {
@@ -123,9 +133,10 @@ impl Port {
         }
     }
 
-    /// A connection that may be served at once.
+    /// Applies the connection limit to a new stream. Returns the connection if it can be served
+    /// immediately, or `None` if it was closed or needs a handshake first.
     fn take(&mut self, stream: TcpStream, address: SocketAddr) -> Option<Connection> {
-        // Without it small messages wait for one another, which is slower and no worse.
+        // A failure is harmless: without `TCP_NODELAY`, small messages are only delayed.
         drop(stream.set_nodelay(true));
         if let Err(error) = ask_for_life(&stream) {
             tracing::debug!(%error, "cannot enable TCP keepalive on a connection");
@@ -200,8 +211,10 @@ impl Connected<IncomingStream<'_, Port>> for Remote {
     }
 }
 
-/// Refuses the calls of a connection beyond the limit. A service without it (the topology, health) serves them too: a client
-/// finds other nodes by it, and an operator sees what is the matter.
+/// A gRPC interceptor that rejects the requests of a connection that is over the limit.
+///
+/// The topology and health services do not use it and serve such connections too, so that a client
+/// can find other nodes and an operator can diagnose the problem.
 pub(crate) fn within_limit(request: Request<()>) -> Result<Request<()>, Status> {
     let remote = request.extensions().get::<Remote>();
     if remote.is_some_and(|remote| !remote.within_limit) {

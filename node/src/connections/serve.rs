@@ -1,7 +1,9 @@
-//! Serves each connection by a server of its own, so that each ends in order: with its certificate, as with the node.
+//! Serves each connection with its own gRPC server, so that it can be closed gracefully when its
+//! certificate expires as well as when the node stops.
 //!
-//! In order means: the other end is told to open no more requests here (GOAWAY), those under way are answered, and streams end once
-//! nothing on them is open. What is still open when the certificate ends breaks off.
+//! In a graceful close, the client receives a GOAWAY and starts no more requests on the connection,
+//! requests in flight complete, and streams end once they have no open requests. Anything still
+//! open when the certificate expires is aborted.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -19,13 +21,14 @@ use tower::layer::util::{Identity, Stack};
 use super::{Connection, Port};
 use crate::access::Access;
 
-/// So long before its certificate ends a connection begins to end: longer than nearly all requests take.
+/// A connection starts to close this long before its certificate expires. Nearly all requests take
+/// less time.
 const PARTING: Duration = Duration::from_secs(10);
 
-/// What is served on a port.
+/// The gRPC services of one port.
 pub(crate) type Services = Router<Stack<Access, Identity>>;
 
-/// Takes connections until `end` says so, and waits for the end of those that are open.
+/// Serves connections until `shutdown` is set, and then waits for the open connections to close.
 pub(crate) async fn serve(mut port: Port, services: Services, end: watch::Receiver<bool>) {
     let mut open = JoinSet::new();
     let mut told_to_end = pin!(told(end.clone()));
@@ -38,7 +41,7 @@ pub(crate) async fn serve(mut port: Port, services: Services, end: watch::Receiv
             Some(_) = open.join_next() => {}
         }
     }
-    // Nobody else is taken while the rest ends.
+    // Stop accepting connections while the open ones close.
     drop(port);
     while open.join_next().await.is_some() {}
 }
@@ -60,7 +63,8 @@ async fn serve_one(mut connection: Connection, services: Services, end: watch::R
     }
 }
 
-/// When a connection begins to end whose certificate ends then; one that is made late has half of what is left.
+/// Returns when a connection should start to close, given its certificate's expiry time. A
+/// connection that is opened shortly before the expiry gets half of the remaining time.
 fn parting(ends: Instant) -> Instant {
     let left = ends.saturating_duration_since(Instant::now());
     ends - PARTING.min(left / 2)
@@ -73,7 +77,7 @@ async fn until(time: Option<Instant>) {
     }
 }
 
-/// Done when told to stop, or when nobody is left to tell.
+/// Completes when `shutdown` is set or its sender is dropped.
 pub(crate) async fn told(mut end: watch::Receiver<bool>) {
     drop(end.wait_for(|stop| *stop).await);
 }

@@ -1,4 +1,4 @@
-//! What is read and written: plain text, or TLS.
+//! A byte stream that is either plain TCP or TLS.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -14,7 +14,7 @@ pub(super) enum Stream {
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-/// Does the same to either.
+/// Evaluates the same expression on the inner stream of either variant.
 macro_rules! either {
     ($stream:expr, $inner:ident => $done:expr) => {
         match $stream.get_mut() {

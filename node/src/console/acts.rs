@@ -1,4 +1,5 @@
-//! What operators do from the console: each is one call, as kv makes it.
+//! Operator actions on nodes and keyspaces. Each action makes the same single RPC as the
+//! corresponding `kv` command.
 
 use std::time::{Duration, Instant};
 
@@ -9,12 +10,13 @@ use tonic::{Code, Response, Status};
 use super::text::word;
 use super::visitor::Visitor;
 
-/// How long an act is asked for again that nobody can do at this moment.
+/// How long an action is retried while the cluster is temporarily unable to perform it.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Asks until it is answered, as `kv` does: asking for the same act again changes nothing.
+/// Calls `send` again while it fails with `Unavailable` or `ResourceExhausted` and `deadline` has
+/// not passed, as `kv` does. Retrying is safe because the actions are idempotent.
 pub(super) async fn until_done<T, F>(until: Instant, ask: impl Fn() -> F) -> Result<T, Status>
 where
     F: Future<Output = Result<Response<T>, Status>>,

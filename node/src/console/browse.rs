@@ -1,4 +1,5 @@
-//! Keys as a tree by `/` and `:`, one page of one folder at a time.
+//! The key browser, which presents keys as a directory tree with `/` and `:` as separators. Each
+//! request lists one page of one directory.
 
 use crate::service::CallContext;
 use std::time::Duration;
@@ -13,12 +14,16 @@ use tonic::Status;
 use super::text;
 use super::visitor::Visitor;
 
-/// Names of a page.
+/// Maximum number of entries (keys and directories) in one page.
 const PAGE_NAMES: u32 = 50;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What begins with a prefix, up to the next separator. Where the zone cannot say how it is now, a replica tells what it has.
+/// Lists one page of the keys that start with a prefix. Keys that have another separator after the
+/// prefix are grouped into directories.
+///
+/// If a linearizable scan fails, this falls back to an eventual scan and marks the page as possibly
+/// stale.
 pub(super) async fn keys(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
     let (keyspace, prefix) = (text::word(asked, "keyspace"), text::bytes(asked, "prefix")?);
     let (service, rights) = (&visitor.console.service, visitor.session.bearer.rights());
@@ -70,12 +75,13 @@ fn shown(page: &kv::ScanResponse, may_be_old: bool) -> Value {
     json!({ "names": names, "next": text::whole(&page.next_page_token), "may_be_old": may_be_old })
 }
 
-/// A folder has no versions.
+/// Encodes one entry of a listing. `versions` is 0 for a directory.
 fn name(key: &[u8], versions: usize) -> Value {
     json!({ "id": text::whole(key), "versions": versions })
 }
 
-/// For whoever may read only parts of what they have asked for: those parts, as folders.
+/// Lists, as directories, the prefixes under `requested` that the user may read. Used when the user
+/// may not read the whole directory. Returns `None` if there is no such prefix.
 fn allowed(visitor: &Visitor<'_>, keyspace: &str, asked: &[u8]) -> Option<Value> {
     let lineage = visitor
         .console

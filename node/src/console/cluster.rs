@@ -1,4 +1,5 @@
-//! Zones, links, nodes and keyspaces, as all nodes together tell them.
+//! The cluster overview: zones, links, nodes and keyspaces, assembled from the reports of all
+//! nodes.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +47,8 @@ pub(super) async fn cluster(visitor: &Visitor<'_>) -> Result<Value, Status> {
     }))
 }
 
-/// When the cut of each keyspace's last whole backup was taken, as far as a leader of its shards knows of one.
+/// Returns, by keyspace name, the time of the cut of the last complete backup, as far as the
+/// leaders of the keyspace's shards know it.
 fn backups<'a>(topology: &'a pb::TopologyResponse, told: &ByNode<'_>) -> BTreeMap<&'a str, u64> {
     let mut newest = BTreeMap::new();
     for status in told.values().flat_map(|told| &told.status.keyspaces) {

@@ -1,4 +1,4 @@
-//! Keys in conflict, page by page.
+//! Paginated listing of the keys that are in conflict.
 
 use meridian_proto::kv::v1 as kv;
 use serde_json::{Value, json};
@@ -7,10 +7,11 @@ use tonic::Status;
 use super::text;
 use super::visitor::Visitor;
 
-/// Keys of a page.
+/// Maximum number of keys in one page.
 pub(super) const PAGE_KEYS: u32 = 50;
 
-/// Bytes of the values of one key that a page of many shows: what is longer is settled whole all the same.
+/// Maximum total size of the values displayed for one key in the listing. Longer values are
+/// truncated for display only: resolving the conflict uses the complete value.
 const SHOWN_BYTES_MAX: usize = 32 << 10;
 
 pub(super) async fn page(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {

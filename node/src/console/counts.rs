@@ -1,9 +1,10 @@
-//! Keys of a keyspace, added up from what the leaders of its shards tell.
+//! Key counts per keyspace, summed from the reports of the shard leaders.
 //!
-//! A zone counts once the leaders of all its shards have told; else the last count stands, with its age, or nothing is known. Each zone has
-//! its own number, as all is on its way to all: the largest is shown.
+//! A zone has a count only if the leaders of all its shards have reported. If no zone has one, the
+//! console displays the previous count with its age, or no count if there is none. Zones can differ
+//! while writes are being replicated, so the largest count is displayed.
 //!
-//! Bound: one count for each keyspace that there is.
+//! Memory bound: one cached count per existing keyspace.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::others::{ByNode, Told};
 
-/// What there is of one keyspace.
+/// Totals over some or all shards of one keyspace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Count {
     shards: u32,
@@ -24,12 +25,14 @@ struct Count {
     written: u64,
 }
 
-/// The last counts, by the id of their keyspace.
+/// The most recent complete count of each keyspace and the time when it was computed, by keyspace
+/// id.
 #[derive(Debug, Default)]
 pub(super) struct Counts(Mutex<BTreeMap<u64, (Instant, Count)>>);
 
 impl Counts {
-    /// As the page shows them.
+    /// Updates the cached count of `keyspace` from the nodes' reports, and returns the JSON fields
+    /// that the page displays.
     pub(super) fn of(
         &self,
         keyspace: &pb::Keyspace,
@@ -68,7 +71,8 @@ impl Counts {
     }
 }
 
-/// What was told of each zone that has shards of its own. In `sync` all zones are one place, without a name.
+/// Sums the reports for each zone that has its own Raft groups for the keyspace. The groups of a
+/// `sync` keyspace span all zones, so it has a single entry with an empty name.
 fn by_place<'a>(
     keyspace: &'a pb::Keyspace,
     topology: &'a pb::TopologyResponse,
@@ -115,7 +119,8 @@ fn add(count: &mut Count, keyspace: &pb::Keyspace, told: &Told<'_>) {
     }
 }
 
-/// How many shards a node leads, as one of an earlier release says it.
+/// Returns the number of shards of `keyspace` that a node leads, taken from its status. Nodes of
+/// earlier releases do not include this number with their key counts.
 fn led(keyspace: &pb::Keyspace, status: &pb::StatusResponse) -> u32 {
     let mut all = status.keyspaces.iter();
     let own = all.find(|one| one.keyspace.as_ref().is_some_and(|of| of.id == keyspace.id));
@@ -140,7 +145,8 @@ mod tests {
         }
     }
 
-    /// Two zones of a node each, which tell so many shards, keys and conflicts.
+    /// Returns the counts for a cluster of two zones with one node each. Each element of `reports`
+    /// is `(node id, shards, keys, conflicts)`.
     fn shown(counts: &Counts, mode: &str, tell: &[(u64, u32, u64, u64)]) -> Value {
         let zone = |name: &str| pb::Zone {
             name: name.to_owned(),

@@ -1,4 +1,7 @@
-//! A put or a delete of one key, done only while the key holds what was shown. The answer is the edit that undoes it.
+//! Edits of a single key from the console.
+//!
+//! An edit is a put or a delete that succeeds only if the key still has the versions that the page
+//! displayed. The response is the edit that undoes it.
 
 use std::time::Instant;
 
@@ -13,24 +16,26 @@ use super::visitor::Visitor;
 use super::wish::{Left, dots, fields_of};
 use super::{settling, text};
 
-/// See the module. Bytes are base64.
+/// A requested change to one key. Byte strings are base64-encoded.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct Edit {
     keyspace: String,
     id: String,
-    /// Of the live versions that were shown.
+    /// The dots of the live versions that the page displayed.
     dots: Vec<String>,
-    /// `null` deletes; it has to be said.
+    /// The new value, or `null` to delete the key. The field is required, so omitting it does not
+    /// delete the key.
     #[serde(deserialize_with = "Option::deserialize")]
     value: Option<String>,
-    /// The value is a number that zones add to.
+    /// Whether the value is a counter.
     #[serde(default)]
     count: bool,
-    /// Names and values, where it is a map.
+    /// The field names and values, if the value is a map.
     #[serde(default)]
     fields: Vec<Value>,
-    /// 0: never. Absent: as what it replaces.
+    /// The expiry time, or 0 for no expiry. If absent, the expiry time of the replaced version is
+    /// kept.
     expires_at_ms: Option<u64>,
 }
 
@@ -104,7 +109,8 @@ pub(super) async fn edit(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
     }))
 }
 
-/// The one version that an edit replaces, if there is any.
+/// Returns the live version that an edit replaces, if there is one. Fails if the key's live dots
+/// differ from `displayed`, or if the key is in conflict.
 fn replaced<'a>(
     found: &'a kv::GetResponse,
     shown: &[String],
@@ -133,7 +139,7 @@ fn ttl_ms(visitor: &Visitor<'_>, expires_at_ms: u64) -> Result<u64, Status> {
     Ok(left_ms)
 }
 
-/// Adding nothing makes a count of a number, however often it is asked for.
+/// Converts the number stored at `key` into a counter by adding 0 to it. This is safe to retry.
 async fn make_count(
     visitor: &Visitor<'_>,
     keyspace: &str,

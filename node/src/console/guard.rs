@@ -1,7 +1,10 @@
-//! What stands between the console and other pages in the same browser.
+//! Protects the console from other pages in the same browser: cross-site request forgery and DNS
+//! rebinding.
 //!
-//! A browser sends its cookies along whoever has made it ask. So a request must name this machine by a name that the node knows (else a
-//! foreign name leads here), and whatever is more than a file must come from the console's own page and bring the session's token.
+//! A browser attaches its cookies to a request regardless of which page triggered it. The `Host`
+//! header must therefore be a name that the node knows; any other name is a foreign domain that
+//! resolves to this machine. In addition, every request other than for a static file must come from
+//! the console's own origin and carry the session's token.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,10 +18,12 @@ use super::Console;
 use super::refused::Refused;
 use super::sessions::host_of;
 
-/// Only the console's own files, and nothing from or to elsewhere.
+/// The Content Security Policy. It allows only the console's own files, and no requests to other
+/// origins.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Refuses what must not be looked at, and marks all answers.
+/// Middleware that rejects requests with an invalid `Host` or `Origin` header, and adds security
+/// headers to every response.
 pub(super) async fn look(
     State(console): State<Arc<Console>>,
     request: Request,
@@ -70,7 +75,8 @@ fn judge(method: &Method, headers: &HeaderMap, names: &[String]) -> Result<(), &
     }
 }
 
-/// Names that can only mean this machine, or that the node was given.
+/// Returns whether `host` can only refer to this machine (an IP address or `localhost`), or is one
+/// of the node's configured `names`.
 fn is_known(host: &str, names: &[String]) -> bool {
     let bare = host_of(host);
     let is_address = bare.parse::<IpAddr>().is_ok();

@@ -1,4 +1,4 @@
-//! The last hour of all nodes, zone by zone.
+//! Metrics and events of the last hour, collected from all nodes and grouped by zone.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,10 +16,10 @@ use super::{marks, text};
 use crate::calls::Calls;
 use crate::history::{STEP_MS, STEPS};
 
-/// The hour of a node that takes longer is not known.
+/// Timeout for fetching a peer's history. The history of a slower peer is treated as unknown.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 
-/// So long after its end all nodes have closed a step.
+/// Time after the end of a sampling step by which all nodes have recorded their sample for it.
 const CLOSED_MS: u64 = 1_500;
 
 pub(super) async fn hour(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
@@ -54,7 +54,8 @@ pub(super) async fn hour(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, 
     }))
 }
 
-/// Without a name: all together.
+/// Looks up the keyspace selected by `name`. An empty name selects all keyspaces together, and
+/// returns `None`.
 fn chosen<'a>(
     topology: &'a pb::TopologyResponse,
     name: &str,

@@ -1,6 +1,6 @@
-//! One direction between two zones, as the nodes of the first see it.
+//! The state of the link from one zone to another, as observed by the nodes of the source zone.
 //!
-//! What none of them tells is `null`, never 0: silence is no good news.
+//! A figure that no node reported is `null`, never 0, so that missing data does not look healthy.
 
 use std::time::Duration;
 
@@ -10,16 +10,18 @@ use serde_json::{Value, json};
 
 use super::others::{ByNode, Told};
 
-/// Every node says something about once a second; one that was not heard for so long is cut off or down. `kv status` goes by the same.
+/// A node whose last message is this old is considered partitioned or down, because every node
+/// sends a message about once a second. `kv status` uses the same threshold.
 const SILENT_MS: u64 = 5_000;
 
-/// What there is to know of a direction.
+/// The observations of one direction of a link.
 struct Seen<'a> {
     to: &'a str,
-    /// Who is listened to, and who listens and has told.
+    /// The nodes of the destination zone. `observers` has the reports from the nodes of the source
+    /// zone.
     there: Vec<&'a pb::Node>,
     seers: Vec<&'a Told<'a>>,
-    /// All who listen have told all.
+    /// Whether every node of the source zone sent a complete report.
     is_whole: bool,
 }
 
@@ -63,13 +65,13 @@ pub(super) fn link(
     shown
 }
 
-/// Whether somebody of a zone is heard.
+/// Whether the source zone receives messages from any node of the destination zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hearing {
     Heard,
-    /// For so many milliseconds.
+    /// No message has arrived for this many milliseconds.
     Silent(u64),
-    /// Nobody tells, or has listened for long enough.
+    /// No node has reported, or none has been waiting for messages long enough to decide.
     Unknown,
 }
 
@@ -95,7 +97,8 @@ impl Seen<'_> {
         let heard = self.seers.iter().flat_map(|seer| &seer.look.told.heard);
         let heard = heard.filter(|heard| self.there.iter().any(|node| node.id == heard.node));
         let ago_ms = heard.map(|heard| heard.ago_ms).min();
-        // Of whom nothing was ever heard, a node says since when it listens.
+        // If a node has never received a message from a peer, it reports how long it has been
+        // waiting for one.
         let peers = self.seers.iter().flat_map(|seer| &seer.status.peers);
         let peers = peers.filter(|peer| self.there.iter().any(|node| node.name == peer.node));
         let silences = peers.map(|peer| peer.silent_ms).filter(|ms| *ms > 0);
@@ -106,7 +109,11 @@ impl Seen<'_> {
         }
     }
 
-    /// As this node has just found, if it is one of those that listen, or as others have measured.
+    /// Returns the shortest round-trip time to the destination zone.
+    ///
+    /// If this node is in the source zone, `local` has the times that it measured while fetching
+    /// the status of its peers. Otherwise, the measurements reported by the source zone's nodes are
+    /// used.
     fn round_trip(&self, own: Option<&ByNode<'_>>, zone: Option<u32>) -> Option<Duration> {
         let there = self.there.iter();
         let looks = there.filter_map(|node| own?.get(&NodeId(node.id)));
@@ -122,7 +129,8 @@ impl Seen<'_> {
             .or(measured.min())
     }
 
-    /// What the zone lacks. Where not all is told, it is so much at least, or not known.
+    /// Returns the replication backlog for the destination zone as JSON fields. If some reports are
+    /// missing, the figures are lower bounds, or `null` if no backlog was reported.
     fn waiting(&self) -> Value {
         let waiting = self.seers.iter().flat_map(|seer| &seer.status.waiting);
         let waiting: Vec<_> = waiting.filter(|waiting| waiting.zone == self.to).collect();

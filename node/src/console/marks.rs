@@ -1,4 +1,4 @@
-//! The events of all nodes, each once.
+//! Merges the events that the nodes have recorded into one timeline without duplicates.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +9,14 @@ use serde_json::{Value, json};
 use crate::history::{Events, STEP_MS};
 use crate::limits::HISTORY_EVENTS_MAX;
 
-/// A node, and its hour if it has told it.
+/// A node and its history, if the node returned one.
 type Node<'a> = (&'a pb::Node, Option<&'a HistoryResponse>);
 
-/// An event, and who has seen it.
+/// An event and the nodes that observed it.
 type Seen<'a> = (Event, Vec<&'a pb::Node>);
 
-/// The latest of those that last beyond a time, oldest first.
+/// Returns the most recent events that end at or after `from_ms`, oldest first. An event that
+/// several nodes observed appears once.
 pub(super) fn of(nodes: &[Node<'_>], from_ms: u64) -> Vec<Value> {
     let mut all: Vec<Seen<'_>> = Vec::new();
     for (node, told) in nodes {
@@ -55,7 +56,9 @@ pub(super) fn of(nodes: &[Node<'_>], from_ms: u64) -> Vec<Value> {
     shown.collect()
 }
 
-/// Whoever is cut off hears none of the others: that is the same fault, seen from the smaller side.
+/// Returns whether `one` is the same network partition as `other`, observed from the smaller side.
+/// A partitioned zone reports all other zones as unreachable, which would otherwise appear as
+/// separate faults.
 fn is_echo(nodes: &[Node<'_>], (one, few): &Seen<'_>, (other, many): &Seen<'_>) -> bool {
     let is_back = few.iter().all(|node| node.zone == other.zone)
         && many.iter().any(|node| node.zone == one.zone);
@@ -71,7 +74,8 @@ fn is_echo(nodes: &[Node<'_>], (one, few): &Seen<'_>, (other, many): &Seen<'_>) 
         && named(nodes, few).len() < named(nodes, many).len()
 }
 
-/// A zone stands for all of its nodes that have told.
+/// Returns the names of `observers`. A zone's name replaces the names of its nodes if all its nodes
+/// that returned a history observed the event.
 fn named<'a>(nodes: &[Node<'_>], witnesses: &[&'a pb::Node]) -> BTreeSet<&'a str> {
     let is_whole = |zone: &str| {
         nodes

@@ -1,17 +1,25 @@
-//! The console: what operators see of the cluster in a browser, and from where they act.
+//! The web console, in which operators inspect and administer the cluster from a browser.
 //!
 //! ```text
-//! page       what a browser is given, as it stands     serve     the way in          guard     which requests are looked at at all
-//! sessions   who has come in, and by what              visitor   one of them         others    how all nodes are, asked once a second
-//! questions  what a page may ask for: cluster (link, counts), hour (series, marks), browse, versions, editing, conflicts,
-//!            settling (wish), acts, rehearsal
+//! page/          static HTML, JavaScript and CSS, served unchanged
+//! server         the HTTP server and the login endpoints
+//! csrf           Host and Origin checks that every request must pass
+//! sessions       login sessions and one-time login links
+//! user           the logged-in user of a request
+//! status_cache   the status of all nodes, fetched at most once a second
+//! routes         dispatches API requests to these handlers:
+//!                  cluster (zone_link, key_counts), history (series, events), browse,
+//!                  key_versions, edit_key, conflicts, resolve (resolution), actions,
+//!                  backup_rehearsal
 //! ```
 //!
-//! What it is not: nothing is judged here but who may rehearse. Each question goes to the node's own services as the one who has come in, so that the rights,
-//! limits and lines of log are those of a call by gRPC.
+//! The console itself authorizes only backup rehearsals. It passes other requests to the node's own
+//! services as the logged-in user, so they get the same permission checks, limits and log lines as
+//! gRPC calls.
 //!
-//! Invariants: nothing is told or done without a session; and a page of another site can ask for nothing, though the browser that shows it
-//! has one.
+//! Invariants:
+//! * No data is returned and no action is performed without a session.
+//! * A page from another site cannot call the API, even in a browser that has a session.
 
 mod acts;
 mod browse;
@@ -53,7 +61,7 @@ use rehearsal::Rehearsal;
 pub(crate) use serve::serve;
 pub(crate) use sessions::Sessions;
 
-/// See the module.
+/// The state that all console requests on this node share.
 pub(crate) struct Console {
     access: Access,
     services: Routes,
@@ -61,7 +69,7 @@ pub(crate) struct Console {
     others: Others,
     counts: Counts,
     calls: Arc<Calls>,
-    /// For folders, which gRPC does not offer.
+    /// Used for directory listings of keys, which the gRPC API does not offer.
     service: KvService,
     rehearsal: Arc<Rehearsal>,
 }
@@ -95,7 +103,7 @@ impl Console {
             .collect()
     }
 
-    /// In how many zones a keyspace is.
+    /// Returns the number of zones that store `keyspace`, or 0 if it does not exist.
     fn zones_of(&self, keyspace: &str) -> u32 {
         let catalog = self.calls.shared.catalog();
         let named = catalog.keyspace_named(keyspace);

@@ -1,4 +1,5 @@
-//! How all nodes are: asked at most once a second, whoever looks.
+//! A cache of the status of all nodes. It queries the nodes at most once a second, however many
+//! console pages are open.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,16 +15,16 @@ use tokio::time::timeout;
 use crate::calls::Calls;
 use crate::links::{Look, Telling};
 
-/// How long an answer serves everybody.
+/// How long a fetched status is reused for all requests.
 const KEPT: Duration = Duration::from_secs(1);
 
-/// A node that takes longer is shown as not known.
+/// Timeout for fetching a peer's status. The status of a slower peer is displayed as unknown.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(500);
 
-/// What each node has said, this one included; nothing of those that did not.
+/// The status sample of each node that responded, including this node.
 pub(super) type Seen = BTreeMap<NodeId, Look>;
 
-/// What a node has told, read.
+/// A node's status sample, together with the decoded status that it contains.
 pub(super) struct Told<'a> {
     pub(super) look: &'a Look,
     pub(super) status: pb::StatusResponse,
@@ -39,7 +40,7 @@ pub(super) fn read(seen: &Seen) -> ByNode<'_> {
     read.collect()
 }
 
-/// See the module.
+/// Fetches the status of all nodes and caches the result for one second.
 pub(super) struct Others {
     calls: Arc<Calls>,
     telling: Telling,
@@ -56,7 +57,7 @@ impl Others {
     }
 
     pub(super) async fn seen(&self) -> Arc<Seen> {
-        // Others who look meanwhile wait here for the same answer.
+        // The lock is held during the fetch, so concurrent requests wait here and share its result.
         let mut latest = self.latest.lock().await;
         if let Some((at, seen)) = &*latest
             && at.elapsed() < KEPT

@@ -1,4 +1,4 @@
-//! What a page may ask for, once somebody has come in.
+//! Dispatches the API requests of a logged-in user to their handlers.
 
 use axum::http::StatusCode;
 use meridian_core::catalog::users::Right;
@@ -37,7 +37,7 @@ impl Visitor<'_> {
         answered.map_err(|status| Refused::of(&status))
     }
 
-    /// Who they are, and which buttons are theirs.
+    /// Returns the user's name and permissions, from which the page decides which buttons to offer.
     fn me(&self) -> Value {
         let rights = self.session.bearer.rights();
         let may = |right| rights.by(right, What::Everything).is_some();

@@ -1,4 +1,4 @@
-//! Why something was not done, as a browser is told.
+//! Error responses of the console API.
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-/// See the module.
+/// A failed console request: an HTTP status code, and a JSON body that explains the failure.
 #[derive(Debug)]
 pub(super) struct Refused {
     code: StatusCode,

@@ -1,6 +1,12 @@
-//! Rehearses the newest backup by the command that the node's configuration names: nodes know neither where backups are, nor the keys to it.
+//! Runs a rehearsal (a restore test) of the newest backup.
 //!
-//! Invariants: nothing of a request goes into the command; one runs at a time, for those alone who may change the whole cluster.
+//! Nodes know neither the location of backups nor the keys to it, so the rehearsal runs the
+//! external command that the node's configuration specifies.
+//!
+//! Invariants:
+//! * No data from a request is passed to the command.
+//! * At most one rehearsal runs at a time.
+//! * Only users with admin permission on the whole cluster can start a rehearsal.
 
 use std::io;
 use std::process::Stdio;
@@ -17,17 +23,18 @@ use tonic::Status;
 use crate::access::{Bearer, What};
 use crate::config::NodeConfig;
 
-/// What `kv backup rehearse` itself reckons with.
+/// Time limit of a rehearsal. `kv backup rehearse` itself assumes the same limit.
 const TIME_MAX: Duration = Duration::from_hours(24);
 
-/// So much of the end of what it prints is kept.
+/// Maximum number of bytes kept from the end of the command's output.
 const OUTPUT_BYTES_MAX: usize = 32 << 10;
 
-/// See the module.
+/// The configured rehearsal command and the state of its latest run.
 #[derive(Debug, Default)]
 pub(super) struct Rehearsal {
     command: Vec<String>,
-    /// This node's, unless the environment names others.
+    /// This node's address. It is passed to the command as `KV_ENDPOINTS`, unless that variable is
+    /// already set.
     endpoint: String,
     last: Mutex<Run>,
 }
@@ -36,7 +43,7 @@ pub(super) struct Rehearsal {
 struct Run {
     begun: Option<Instant>,
     output: Vec<u8>,
-    /// Once it is over.
+    /// Whether the rehearsal passed, or `None` if it has not finished.
     passed: Option<bool>,
 }
 
@@ -49,7 +56,8 @@ impl Rehearsal {
         })
     }
 
-    /// How the last one went; with `begin`, another is begun unless one runs.
+    /// Returns the state of the latest run. If the request sets `begin`, first starts a new run
+    /// unless one is in progress.
     pub(super) fn answer(
         self: &Arc<Self>,
         bearer: &Bearer,

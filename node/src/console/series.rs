@@ -1,4 +1,6 @@
-//! The samples of the nodes of one zone, put together step by step. A step of which none has told is `null`, never 0.
+//! Combines the samples of a zone's nodes into time series with one value per sampling step.
+//!
+//! A step for which no node has a sample is `null`, never 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -10,7 +12,7 @@ use crate::history::{STEP_MS, traffic};
 
 type Figures = Vec<Option<f64>>;
 
-/// See the module.
+/// The samples of one zone's nodes, grouped by sampling step.
 pub(super) struct Series<'a>(Vec<Step<'a>>);
 
 struct Step<'a> {
@@ -34,7 +36,8 @@ impl<'a> Series<'a> {
         Self(steps.clone().map(step).collect())
     }
 
-    /// `holders`: the zones that may be behind this one, with their numbers.
+    /// Returns all time series of `zone` as JSON. `replica_zones` maps the names of the zones that
+    /// can lag behind this zone to their ids.
     pub(super) fn shown(&self, zone: &str, holders: &BTreeMap<String, u32>) -> Value {
         let others = holders
             .iter()

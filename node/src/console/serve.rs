@@ -1,4 +1,5 @@
-//! The pages, and the way in: everything that a browser may send.
+//! The console's HTTP server: static files, the login endpoints, and the entry point of all other
+//! API requests.
 
 use std::sync::Arc;
 
@@ -40,7 +41,7 @@ const STYLE: &str = concat!(
     include_str!("page/console.css")
 );
 
-/// Serves until `stop` is done.
+/// Serves the console until the `stop` future completes.
 pub(crate) async fn serve(
     port: Port,
     console: Arc<Console>,
@@ -144,7 +145,10 @@ async fn enter_by_password(
     Ok(console.sessions.begin(bearer, None))
 }
 
-/// Whoever has shown a certificate of this cluster. By itself it does nothing: browsers show it to whatever page asks.
+/// Starts a session for a client that presented a certificate of this cluster.
+///
+/// A certificate alone authorizes no other request, because browsers present it regardless of which
+/// page sends the request.
 fn enter_by_certificate(console: &Console, remote: &Remote) -> Result<Session, Refused> {
     let is_ours = match &remote.caller {
         Caller::Known(identity) => *identity.cluster() == *console.access.cluster,

@@ -1,9 +1,10 @@
-//! Who has come into the console, and links by which somebody may once.
+//! Console login sessions, and the one-time login links that start them.
 //!
-//! A session lasts for as long as whoever began it may do anything: it ends with their password, certificate, roles or name, and after
-//! half a day at the latest. Of what opens one, only hashes are kept.
+//! A session is valid only as long as its user's credentials. It ends when the user's password,
+//! certificate, roles or name are no longer valid, and after 12 hours at the latest. Only hashes of
+//! session ids, tokens and link secrets are stored.
 //!
-//! Bounds: [`SESSIONS_MAX`] of each; the oldest go.
+//! At most [`SESSIONS_MAX`] sessions and as many links are stored. The oldest are evicted first.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -17,24 +18,26 @@ use crate::access::Bearer;
 use crate::config::{NodeConfig, TlsMode};
 use crate::limits::SESSIONS_MAX;
 
-/// Until then a link has to be used.
+/// How long an unused login link stays valid.
 const LINK_LASTS: Duration = Duration::from_mins(10);
 
-/// A session that nobody uses ends.
+/// A session expires after it has been unused for this long.
 const IDLE_MAX: Duration = Duration::from_hours(8);
 
-/// A page that is left open asks every second: no session lasts longer than this.
+/// Maximum lifetime of a session. A page that is left open polls every second, so it never reaches
+/// the idle timeout.
 const LASTS_MAX: Duration = Duration::from_hours(12);
 
-/// Where a page says which session is its own: other pages cannot.
+/// The request header in which the console's page sends its session token. Pages from other sites
+/// cannot send it.
 const TOKEN: &str = "x-console-token";
 
-/// Somebody who has come in.
+/// The session of a logged-in user.
 #[derive(Clone, Debug)]
 pub(super) struct Session {
-    /// What the browser keeps.
+    /// The session id, which the browser stores in a cookie.
     pub(super) id: String,
-    /// What its page keeps.
+    /// The CSRF token, which the page stores and sends in a header.
     pub(super) token: String,
     pub(super) bearer: Bearer,
 }
@@ -61,12 +64,12 @@ struct Inner {
     sessions: VecDeque<Kept>,
 }
 
-/// See the module.
+/// The sessions and unused login links of this node's console.
 #[derive(Debug)]
 pub(crate) struct Sessions {
-    /// As browsers name the console.
+    /// The console's base URL, as used in a browser.
     address: String,
-    /// Names of this machine, beside addresses.
+    /// Host names of this machine that are accepted in addition to IP addresses.
     names: Vec<String>,
     cookie: String,
     inner: Mutex<Inner>,
@@ -100,7 +103,8 @@ impl Sessions {
                 host_of(&config.node.addr).to_owned(),
                 config.node.name.clone(),
             ],
-            // Browsers keep one set of cookies for all ports of a machine.
+            // Browsers share cookies between all ports of a host, so the cookie name includes the
+            // port.
             cookie: format!("meridian-console-{port}"),
             inner: Mutex::default(),
         })
@@ -110,7 +114,8 @@ impl Sessions {
         &self.names
     }
 
-    /// A link that lets in whoever opens it first, as this one. What stands after `#` is sent to nobody by itself.
+    /// Creates a one-time link that logs in the first browser that opens it as `principal`. The
+    /// secret is in the URL fragment, which browsers do not send to any server.
     pub(crate) fn invite(&self, bearer: Bearer, certified_until: Option<Instant>) -> String {
         let session = keep(&mut self.inner().links, bearer, certified_until);
         format!("{}/#open={}", self.address, session.id)
@@ -134,7 +139,8 @@ impl Sessions {
         self.inner().sessions.retain(|kept| kept.id != id);
     }
 
-    /// The session of a request that brings both its parts.
+    /// Returns the session of a request that carries both a valid session cookie and the matching
+    /// token, and resets the session's idle timer.
     pub(super) fn of_request(&self, headers: &HeaderMap) -> Option<Session> {
         let id = self.cookie_in(headers)?;
         let token = headers.get(TOKEN)?.to_str().ok()?;
@@ -161,7 +167,8 @@ impl Sessions {
         })
     }
 
-    /// No script reads it, and no other page has it sent.
+    /// Returns the `Set-Cookie` value for a session. Scripts cannot read the cookie, and requests
+    /// from other sites do not include it.
     pub(super) fn cookie(&self, id: &str) -> String {
         let secure = if self.address.starts_with("https") {
             "; Secure"
@@ -196,17 +203,17 @@ fn keep(among: &mut VecDeque<Kept>, bearer: Bearer, ends: Option<Instant>) -> Se
     Session { id, token, bearer }
 }
 
-/// 128 bits that nobody guesses.
+/// Returns 128 random bits in hexadecimal.
 fn secret() -> String {
     let bytes: [u8; 16] = rand::random();
     bytes.iter().fold(String::new(), |mut text, byte| {
-        // Into memory it cannot fail.
+        // Writing to a `String` cannot fail.
         let _written = write!(text, "{byte:02x}");
         text
     })
 }
 
-/// Without the port.
+/// Returns the host part of `address`, without the port and without IPv6 brackets.
 pub(super) fn host_of(address: &str) -> &str {
     if let Some((inner, _)) = address
         .strip_prefix('[')

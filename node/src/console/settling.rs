@@ -1,4 +1,7 @@
-//! Settles keys in conflict. Only what was shown is replaced: what has come meanwhile stays.
+//! Resolves conflicts from the console.
+//!
+//! A resolution replaces only the versions that the page displayed. Versions written since then are
+//! kept.
 
 use std::time::Instant;
 
@@ -17,7 +20,7 @@ use crate::convert::failure::op_id_to_wire;
 use crate::convert::scope::Scope;
 use crate::service::fresh_id;
 
-/// Settles some keys, each by itself.
+/// Resolves the conflicts of up to one page of keys. Each key succeeds or fails independently.
 pub(super) async fn settle(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
     let keyspace = text::word(asked, "keyspace");
     let items = asked["items"].as_array().cloned().unwrap_or_default();
@@ -78,7 +81,8 @@ pub(super) async fn read(
     .await
 }
 
-/// As it is now: an older state may lack what was shown.
+/// Returns a linearizable read of `key`. A stale replica might be missing versions that the page
+/// displayed.
 pub(super) fn current(key: &Bytes) -> kv::Get {
     kv::Get {
         key: key.clone(),
@@ -99,7 +103,7 @@ fn every_version(key: &Bytes) -> kv::Get {
 }
 
 impl Visitor<'_> {
-    /// What a page was shown of a key.
+    /// Decodes the context token of `key`, which identifies the versions that the page displayed.
     fn context(&self, keyspace: &str, key: &[u8], context: &[u8]) -> Result<CausalContext, Status> {
         let shared = &self.console.calls.shared;
         let catalog = shared.catalog();
@@ -109,7 +113,8 @@ impl Visitor<'_> {
     }
 }
 
-/// Writes once, however often it has to ask.
+/// Writes `resolved` to the key as a map, a delete or a plain value. All retries use the same op
+/// id, so the write takes effect at most once.
 pub(super) async fn write(
     visitor: &Visitor<'_>,
     keyspace: &str,

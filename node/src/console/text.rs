@@ -1,4 +1,4 @@
-//! Bytes as pages show them, and as they come back.
+//! Encodes byte strings for the console's page, and decodes the fields of its requests.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -6,7 +6,8 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use tonic::Status;
 
-/// The beginning as text where it is that, its length, and whether there is more.
+/// Returns a JSON preview of at most `bytes_max` leading bytes: as text if they are valid UTF-8,
+/// otherwise as base64. The preview also has the full length, and whether it is truncated.
 pub(super) fn shown(bytes: &[u8], bytes_max: usize) -> Value {
     let mut end = bytes.len().min(bytes_max);
     while end < bytes.len()
@@ -25,7 +26,7 @@ pub(super) fn shown(bytes: &[u8], bytes_max: usize) -> Value {
     })
 }
 
-/// Bytes that come back as they were sent.
+/// Encodes all of `bytes` as base64, so that the page can send them back unchanged.
 pub(super) fn whole(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }

@@ -1,4 +1,4 @@
-//! One key: its versions, who wrote each, and which zones have it.
+//! The details of one key: its versions, the writer of each, and the zones that store each.
 
 use std::time::Duration;
 
@@ -11,13 +11,14 @@ use super::conflicts::versions as shown;
 use super::visitor::Visitor;
 use super::{editing, text};
 
-/// Bytes of the values that are shown: four of the largest size.
+/// Maximum total size of the displayed values. It fits four values of the maximum size.
 const SHOWN_BYTES_MAX: usize = 4 << 20;
 
-/// Of one level; then a weaker one is tried.
+/// Timeout of a read at one read level, after which the next weaker level is tried.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// As this zone has it, which is quick; with `everywhere`, as many zones as answer.
+/// Returns the versions of a key. By default this reads only the local zone, which is fast. If the
+/// request sets `everywhere`, it reads from as many zones as respond.
 pub(super) async fn versions(visitor: &Visitor<'_>, asked: &Value) -> Result<Value, Status> {
     let (keyspace, key) = (text::word(asked, "keyspace"), text::bytes(asked, "id")?);
     let zones = if asked["everywhere"] == true {

@@ -1,4 +1,5 @@
-//! Somebody who has come in: what the console asks, it asks as them.
+//! The logged-in user of a console request. The console calls the node's services with this user's
+//! identity.
 
 use meridian_proto::admin::v1::admin_client::AdminClient;
 use meridian_proto::admin::v1::nodes_client::NodesClient;
@@ -10,7 +11,7 @@ use crate::access::Inside;
 use crate::connections::Remote;
 use crate::limits::ANSWER_BYTES_MAX;
 
-/// See the module.
+/// A logged-in user, with in-process gRPC clients that act on the user's behalf.
 pub(super) struct Visitor<'a> {
     pub(super) console: &'a Console,
     pub(super) session: Session,
@@ -18,7 +19,7 @@ pub(super) struct Visitor<'a> {
 }
 
 impl Visitor<'_> {
-    /// The node's services, asked as this one.
+    /// Returns an in-process channel to the node's services, authenticated as this user.
     fn inside(&self) -> Inside {
         Inside {
             access: self.console.access.clone(),

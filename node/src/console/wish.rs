@@ -1,6 +1,8 @@
-//! What somebody wants a key in conflict to hold, and what that leaves: the same as by `kv resolve`.
+//! Computes the value that results from a user's resolution of a conflict, by the same rules as
+//! `kv resolve`.
 //!
-//! What is kept keeps its bytes and its time to live. A value of one's own lasts as long as the last of what it replaces.
+//! A version that the user keeps retains its bytes and its TTL. A new value gets the longest TTL of
+//! the versions that it replaces.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Dot, Incarnation};
@@ -8,22 +10,23 @@ use meridian_proto::kv::v1 as kv;
 use serde_json::Value;
 use tonic::Status;
 
-/// What somebody wants of a key.
+/// A user's choice of how to resolve a conflict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wish {
-    /// The version of this dot.
+    /// Keep the version that has this dot.
     Keep(String),
-    /// A value of their own.
+    /// Write a new value.
     Write(Bytes),
 }
 
-/// What the key is to hold; nothing: it is deleted.
+/// The content to write to a key. A `value` of `None` deletes the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Left {
     pub(super) value: Option<Bytes>,
-    /// Names and values, where it is a map: then `value` is only its text.
+    /// The field names and values, if the content is a map. `value` is then only the map's text
+    /// form.
     pub(super) fields: Vec<(Bytes, Bytes)>,
-    /// 0: for ever.
+    /// The TTL, or 0 for no expiry.
     pub(super) ttl_ms: u64,
 }
 
@@ -38,7 +41,11 @@ impl Wish {
         }
     }
 
-    /// What it leaves, where the key holds `found` and `shown` covers what somebody has looked at.
+    /// Returns the content that results from this resolution.
+    ///
+    /// `found` has the key's current versions, and `displayed` covers the versions that the user
+    /// saw. Fails if another write has changed the chosen version, or has replaced all displayed
+    /// versions.
     pub(super) fn left_of(
         &self,
         found: &[kv::Sibling],
@@ -49,7 +56,8 @@ impl Wish {
             Self::Keep(dot) => {
                 let mut found = found.iter();
                 let kept = found.find(|version| dots(version).any(|of| of.text == *dot));
-                // A count that has grown would keep what was added since, and have it beside.
+                // Reject a counter that was incremented after it was displayed. The new increments
+                // would survive the write as a sibling of the resolved value.
                 let kept = kept.filter(|version| dots(version).all(is_shown));
                 let kept = kept
                     .ok_or_else(|| changed("the version that you chose to keep was changed or replaced by another write"))?;
@@ -79,7 +87,7 @@ impl Wish {
     }
 }
 
-/// None unless it is a map.
+/// Returns the field names and values of `version`, or an empty list if it is not a map.
 pub(super) fn fields_of(version: &kv::Sibling) -> Vec<(Bytes, Bytes)> {
     let fields = version.map.iter().flat_map(|map| &map.fields);
     fields
@@ -91,7 +99,8 @@ fn changed(what: &str) -> Status {
     Status::aborted(format!("{what}: reload the key and try again"))
 }
 
-/// A put with it expires as the version does; one that is due expires at once.
+/// Returns the TTL with which a put expires at the same time as `version`. If the version is
+/// already due to expire, this is 1 ms, because 0 means no expiry.
 fn ttl_ms(version: &kv::Sibling) -> u64 {
     if version.expires_at_ms == 0 || version.deleted {
         return 0;
@@ -120,7 +129,7 @@ mod tests {
 
     const ENDS_MS: u64 = 3_600_000;
 
-    /// A version of one zone, which ends in so long; 0: never.
+    /// Returns a version written in `zone` that expires in `ttl_ms`, or never if `ttl_ms` is 0.
     fn version(zone: u16, value: &'static str, ttl_ms: u64) -> kv::Sibling {
         kv::Sibling {
             value: value.into(),
@@ -215,7 +224,7 @@ mod tests {
             ..version(2, "", 0)
         };
         assert_eq!(lasts(&[version(1, "a", 7), deleted]), 7);
-        // Nobody was shown the second.
+        // The page did not display the second version, so its TTL is ignored.
         let came = [version(1, "a", 7), version(2, "b", 0)];
         assert_eq!(
             wish.left_of(&came, &shown(&[(1, 1)])).unwrap(),

@@ -1,4 +1,4 @@
-//! What a core answered, in the words of the contract.
+//! Converts the results of a core to responses of the client API.
 
 use bytes::Bytes;
 use meridian_causal::{Dot, OpId, Sameness, SiblingSet, Version, ZoneId, token};
@@ -11,20 +11,21 @@ use meridian_proto::kv::v1 as kv;
 use super::failure::op_id_to_wire;
 use super::scope::Scope;
 
-/// Who answered, and what the answer passes on.
+/// The metadata of a response: where it was served, and the timestamp and session token for the
+/// client's next requests.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Served {
-    /// Unset where the stream says it.
+    /// The node that served the request. `None` if the stream reports it instead of each response.
     pub(crate) by: Option<kv::ServedBy>,
-    /// Unset (0) where the stream says it.
+    /// The timestamp for new op ids. 0 if the stream reports it instead of each response.
     pub(crate) stamp_ms: u64,
     pub(crate) session: Bytes,
-    /// When a mirror answered.
+    /// The mirror's generation and cut time, if a mirror served the read.
     pub(crate) mirror: Option<MirrorStamp>,
 }
 
 impl Scope<'_> {
-    /// The answer to a read of one key.
+    /// Builds the response to a read of one key, applying the keyspace's conflict policy.
     pub(crate) fn get_response(
         &self,
         key: &[u8],
@@ -36,12 +37,13 @@ impl Scope<'_> {
         self.get_every(key, set, level, served)
     }
 
-    /// What readers are shown of conflicts.
+    /// Returns the keyspace's conflict policy, which determines the siblings that reads return.
     pub(crate) fn shows(&self) -> Conflicts {
         self.catalog.conflicts_of(self.keyspace)
     }
 
-    /// The answer to a read of every version.
+    /// Builds the response to a read of one key with all versions in `set`, regardless of the
+    /// conflict policy.
     pub(crate) fn get_every(
         &self,
         key: &[u8],
@@ -72,7 +74,7 @@ impl Scope<'_> {
         }
     }
 
-    /// The answer to a write.
+    /// Builds the response to a write.
     pub(crate) fn write_response(
         &self,
         key: &[u8],
@@ -94,7 +96,7 @@ impl Scope<'_> {
         }
     }
 
-    /// The acknowledgement of one write.
+    /// Builds the receipt for a write that is on disk in `zones`.
     pub(super) fn receipt(&self, dot: Option<Dot>, zones: Vec<String>, op_id: OpId) -> kv::Receipt {
         kv::Receipt {
             dot: dot.map(|dot| self.dot(dot)),
@@ -107,7 +109,7 @@ impl Scope<'_> {
         }
     }
 
-    /// The write level that so many zones make.
+    /// Returns the write level that a write has reached when it is on disk in `zones` zones.
     fn level_reached(&self, zones: usize) -> kv::WriteLevel {
         use kv::write_level::Kind;
         let count = u32::try_from(zones).unwrap_or(u32::MAX);
@@ -126,7 +128,10 @@ impl Scope<'_> {
         zones.iter().map(|zone| self.zone_name(*zone)).collect()
     }
 
-    /// One key of a scan. Without values, siblings are one version by their operations.
+    /// Builds the scan entry for one key.
+    ///
+    /// `dedup` determines which siblings are merged into one version. In a scan without values,
+    /// siblings are compared by the operation that wrote them.
     pub(crate) fn entry(&self, key: Bytes, set: &SiblingSet, sameness: Sameness) -> kv::Entry {
         let context = self.seal(&key, set);
         kv::Entry {
@@ -152,7 +157,7 @@ impl Scope<'_> {
             .collect()
     }
 
-    /// A version, shown as one sibling. It has at least one dot.
+    /// Converts a version, which has at least one dot, to a single sibling on the wire.
     fn sibling(&self, version: &Version<'_>) -> Option<kv::Sibling> {
         let newest = version.newest()?;
         let dots: Vec<Dot> = version.dots().collect();
@@ -180,7 +185,8 @@ impl Scope<'_> {
         })
     }
 
-    /// A change, as a watcher is shown it; `revision` is where to go on after it.
+    /// Builds the watch event for `change`. `revision` is the token that resumes the watch after
+    /// this event.
     pub(crate) fn event(&self, change: Change, revision: Bytes) -> kv::WatchEvent {
         kv::WatchEvent {
             deleted: !change.content.is_live(),
@@ -210,7 +216,7 @@ impl Scope<'_> {
     }
 }
 
-/// What a mirror says of an answer.
+/// Converts the generation and cut time of the mirror that served a read.
 pub(crate) const fn mirror_to_wire(stamp: MirrorStamp) -> kv::MirrorStamp {
     kv::MirrorStamp {
         generation: stamp.generation,
@@ -218,11 +224,11 @@ pub(crate) const fn mirror_to_wire(stamp: MirrorStamp) -> kv::MirrorStamp {
     }
 }
 
-/// The level that was served.
+/// Converts the level at which a read was served.
 pub(crate) fn read_level(level: ReadLevel) -> kv::ReadLevel {
     use kv::read_level::Kind;
     let (kind, max_age_ms, zones) = match level {
-        // A view shows what was newest when it was opened.
+        // A view contains the latest data as of the time when it was opened.
         ReadLevel::Linearizable | ReadLevel::View { .. } => (Kind::Linearizable, 0, 0),
         ReadLevel::Eventual | ReadLevel::Mirror { .. } => (Kind::Eventual, 0, 0),
         ReadLevel::Session => (Kind::Session, 0, 0),

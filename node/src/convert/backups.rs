@@ -1,4 +1,4 @@
-//! What backups read and restores write, on the wire.
+//! Wire conversions for the pages that backups read and the versions that restores write.
 
 use bytes::Bytes;
 use meridian_causal::{
@@ -15,7 +15,7 @@ use super::Failure;
 use super::operations::{check_key, check_value};
 use super::policy::zone_named;
 
-/// What is asked of a shard.
+/// Converts a request for the keys of `shard` that changed since a log position.
 pub(crate) fn changed_from_wire(
     shard: ShardId,
     request: pb::ChangedRequest,
@@ -35,7 +35,7 @@ pub(crate) fn changed_from_wire(
     })
 }
 
-/// A page as it is told.
+/// Converts a page of changed keys to a response.
 pub(crate) fn page_to_wire(catalog: &Catalog, page: ChangedPage) -> pb::ChangedResponse {
     let (digest, keys) = page.digest;
     let entries = page.keys.into_iter();
@@ -103,7 +103,7 @@ fn field_to_wire(catalog: &Catalog, field: &Field) -> pb::BackupField {
     }
 }
 
-/// Where a shard stood.
+/// Converts a position in a shard's log.
 pub(crate) const fn place_from_wire(place: pb::LogPlace) -> LogPlace {
     LogPlace {
         log: Incarnation::from_raw(place.log),
@@ -111,7 +111,7 @@ pub(crate) const fn place_from_wire(place: pb::LogPlace) -> LogPlace {
     }
 }
 
-/// Versions that are restored.
+/// Validates and converts a batch of versions to restore into one shard.
 pub(crate) fn restored_from_wire(
     catalog: &Catalog,
     request: pb::RestoreWriteRequest,
@@ -152,7 +152,7 @@ pub(crate) fn restored_from_wire(
     })
 }
 
-/// The id by which a keyspace without a name is known.
+/// Converts a keyspace id. A restore target has no name yet, so requests identify it by id.
 pub(crate) fn keyspace_of(id: u64) -> Result<KeyspaceId, Failure> {
     let id = u32::try_from(id).map(KeyspaceId);
     id.map_err(|_large| invalid("the keyspace id is out of range".to_owned()))
@@ -189,7 +189,7 @@ fn effect_from_wire(restored: pb::RestoreVersion) -> Result<Effect, Failure> {
     })
 }
 
-/// Of a key, or of a part of it.
+/// Returns the stored name of `key`, or of its subkey if `part` is set.
 fn name_of(key: Bytes, part: Option<pb::backup_version::Part>) -> Result<Bytes, Failure> {
     use pb::backup_version::Part as Wire;
     let label = match &part {

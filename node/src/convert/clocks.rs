@@ -1,4 +1,4 @@
-//! What nodes tell one another of their clocks.
+//! Wire conversions for the clock reports that nodes exchange.
 
 use meridian_core::time::reading::Telling;
 use meridian_proto::peer::v1 as pb;
@@ -11,7 +11,8 @@ pub(crate) const fn to_wire(clocks: Telling) -> pb::Clocks {
     }
 }
 
-/// A node of a release before says what its wall clock reads and no more.
+/// Converts a peer's clock report. A node of an older release sends only `wall_ms`, so `clocks` may
+/// be absent.
 pub(crate) fn from_wire(wall_ms: u64, clocks: Option<pb::Clocks>) -> Telling {
     let clocks = clocks.unwrap_or_default();
     Telling {

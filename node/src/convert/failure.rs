@@ -1,7 +1,8 @@
-//! Errors as clients see them: the one place where a reason gets its code and its facts.
+//! Errors of the client API. This is the only place that assigns a gRPC code and metadata to an
+//! error reason.
 //!
-//! A [`Failure`] becomes a `Status` with `ErrorInfo` and `RetryInfo` on unary calls, and an `Error` on the stream;
-//! both say the same.
+//! An [`ApiError`] becomes a `Status` with `ErrorInfo` and `RetryInfo` in unary calls, and a
+//! `kv::Error` on the stream. Both forms carry the same information.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, UNIX_EPOCH};
@@ -16,13 +17,13 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 use super::peer::ANSWER;
 
-/// Domain of the reasons, as `ErrorInfo` asks for.
+/// The value of `ErrorInfo.domain` for all error reasons.
 const DOMAIN: &str = "meridian";
 
-/// When nothing better is known, how long a client waits before it tries again.
+/// The default time that a client should wait before it retries.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// Why an operation was not done, in the words of the contract. Small; the facts are behind one pointer.
+/// An error that is returned to a client. The details are boxed to keep the type small.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Failure(Box<Facts>);
 
@@ -38,7 +39,8 @@ struct Facts {
 }
 
 impl Failure {
-    /// A failure that surely had no effect and that trying again does not cure.
+    /// Creates an error for an operation that definitely had no effect, and that a retry would not
+    /// fix.
     fn refused(reason: &'static str, code: Code, message: impl Into<String>) -> Self {
         Self(Box::new(Facts {
             reason,
@@ -51,7 +53,7 @@ impl Failure {
         }))
     }
 
-    /// Stable name of the failure.
+    /// Returns the error's stable, machine-readable name.
     pub(crate) const fn reason(&self) -> &'static str {
         self.0.reason
     }
@@ -71,24 +73,26 @@ impl Failure {
         self
     }
 
-    /// The same failure with a more precise message.
+    /// Replaces the message with a more specific one.
     pub(crate) fn with_message(mut self, message: String) -> Self {
         self.0.message = message;
         self
     }
 
-    /// Names the operation, so that the client may ask again with it.
+    /// Attaches `op_id`, unless the error already has one, so that the client can retry with the
+    /// same op id.
     pub(crate) fn of_operation(mut self, op_id: Option<OpId>) -> Self {
         self.0.op_id = self.0.op_id.or(op_id);
         self
     }
 
-    /// Bad arguments of any kind.
+    /// Creates an error for an invalid argument of any kind.
     pub(crate) fn invalid(reason: &'static str, message: impl Into<String>) -> Self {
         Self::refused(reason, Code::InvalidArgument, message)
     }
 
-    /// A part that says what is asked is not there, or is of a kind that only newer nodes know.
+    /// Creates the error for a required part of a request that is missing, or has a type that only
+    /// newer nodes support.
     pub(crate) fn missing(what: &str) -> Self {
         Self::invalid(
             "INVALID_ARGUMENT",
@@ -98,7 +102,7 @@ impl Failure {
         )
     }
 
-    /// Something is larger than its limit.
+    /// Creates the error for an argument that exceeds its size limit.
     pub(crate) fn too_large(reason: &'static str, what: &str, found: usize, limit: usize) -> Self {
         Self::invalid(
             reason,
@@ -108,7 +112,8 @@ impl Failure {
         .with("limit", limit)
     }
 
-    /// What was asked is done, and its answer is larger than whoever asked takes.
+    /// Creates the error for a request that was executed, but whose response exceeds the client's
+    /// size limit.
     pub(crate) fn answer_too_large<N: ToString>(found: N, limit: N, effect: EffectOf) -> Self {
         let (found, limit) = (found.to_string(), limit.to_string());
         let message = format!(
@@ -121,7 +126,8 @@ impl Failure {
             .having(effect)
     }
 
-    /// The same of a transaction whose results another node could not hand on.
+    /// Creates the error for a transaction whose results were too large for another node to send
+    /// back.
     pub(crate) fn results_too_large(effect: EffectOf) -> Self {
         let message = "the results of the transaction's reads are too large to send between nodes; read less data in one transaction";
         Self::refused("ANSWER_TOO_LARGE", Code::ResourceExhausted, message).having(effect)
@@ -132,12 +138,14 @@ impl Failure {
         self
     }
 
-    /// A context that no node of this cluster issued for this key.
+    /// Creates the error for a token that this cluster did not issue for the request's key or
+    /// keyspace.
     pub(crate) fn bad_token(error: TokenError) -> Self {
         Self::invalid("BAD_TOKEN", error.to_string())
     }
 
-    /// A level that this mode, or this version, does not offer.
+    /// Creates the error for a read or write level that the keyspace's mode or this release does
+    /// not support.
     pub(crate) fn level_unsupported(level: &str) -> Self {
         Self::refused(
             "LEVEL_UNSUPPORTED",
@@ -147,7 +155,7 @@ impl Failure {
         .with("level", level)
     }
 
-    /// A mode that is not built.
+    /// Creates the error for a replication mode that is not implemented.
     pub(crate) fn mode_unsupported(mode: &str) -> Self {
         Self::refused(
             "MODE_UNSUPPORTED",
@@ -157,7 +165,9 @@ impl Failure {
         .with("mode", mode)
     }
 
-    /// A number for which this node has no meaning: the client is newer. Its default must not stand in: it asks for less.
+    /// Creates the error for an unknown write intent, which a newer client may send.
+    ///
+    /// The default intent must not be used instead, because it gives weaker guarantees.
     pub(crate) fn intent_unsupported(intent: i32) -> Self {
         Self::refused(
             "INTENT_UNSUPPORTED",
@@ -167,7 +177,8 @@ impl Failure {
         .with("intent", intent)
     }
 
-    /// The same of what a backup wants.
+    /// Creates the error for an unknown `want` value in a backup request, which a newer client may
+    /// send.
     pub(crate) fn want_unsupported(want: i32) -> Self {
         Self::refused(
             "WANT_UNSUPPORTED",
@@ -196,7 +207,7 @@ impl Failure {
         .with("zone", name)
     }
 
-    /// The node was told to stop.
+    /// Creates the error for a request to a node that is shutting down.
     pub(crate) fn draining() -> Self {
         Self::refused(
             "DRAINING",
@@ -206,26 +217,30 @@ impl Failure {
         .retryable()
     }
 
-    /// The store is not served from, or not yet.
+    /// Creates the error for a node that may not serve requests from its store, or may not do so
+    /// yet.
     pub(crate) fn withheld(reason: String) -> Self {
         Self::refused("NOT_ADMITTED", Code::Unavailable, reason).retryable()
     }
 
-    /// The certificate that made the connection ends.
+    /// Creates the error for a request on a connection that is closing because its certificate is
+    /// expiring.
     pub(crate) fn parting() -> Self {
         let message =
             "the connection is closing because its TLS certificate is expiring; reconnect";
         Self::refused("DRAINING", Code::Unavailable, message).retryable()
     }
 
-    /// Changes after a watcher's revision are not kept any more.
+    /// Creates the error for a watch that cannot resume because the changes after its revision are
+    /// no longer stored.
     pub(crate) fn compacted() -> Self {
         let message = "cannot resume the watch: the changes after the requested revision (resume token) have been compacted; read \
             the keys again and start a new watch";
         Self::refused("COMPACTED", Code::OutOfRange, message)
     }
 
-    /// A watcher takes its messages too slowly. It may go on from the last revision it has taken.
+    /// Creates the error for a watcher that reads its events too slowly. The watcher can resume
+    /// from the last revision that it received.
     pub(crate) fn watch_too_slow(timeout: Duration) -> Self {
         let seconds = timeout.as_secs();
         let message = format!(
@@ -235,20 +250,23 @@ impl Failure {
         Self::refused("WATCH_TOO_SLOW", Code::ResourceExhausted, message).retryable()
     }
 
-    /// Of a connection beyond the limit. Unavailable, as every client of gRPC takes it for a reason to try elsewhere or later.
+    /// Creates the error for a connection beyond the node's limit.
+    ///
+    /// The code is `Unavailable`, which every gRPC client treats as a reason to retry later or on
+    /// another node.
     pub(crate) fn too_many_connections() -> Self {
         let message = "the node has reached its connection limit; retry later or on another node";
         Self::refused("OVERLOADED", Code::Unavailable, message).retryable()
     }
 
-    /// Plain text came to a port that takes TLS alone.
+    /// Creates the error for a plain-text request to a port that requires TLS.
     pub(crate) fn tls_required() -> Self {
         let message =
             "the node accepts only TLS connections; connect with a certificate: kv --cert FILE";
         Self::refused("TLS_REQUIRED", Code::Unauthenticated, message)
     }
 
-    /// A caller without a certificate of this cluster.
+    /// Creates the error for a caller without a certificate of this cluster.
     pub(crate) fn certificate_required(needed: &str) -> Self {
         let message = format!(
             "this request requires {needed}, but the client presented no certificate of this cluster"
@@ -256,30 +274,32 @@ impl Failure {
         Self::refused("CERTIFICATE_REQUIRED", Code::Unauthenticated, message)
     }
 
-    /// A certificate that is for something else.
+    /// Creates the error for a caller whose certificate or roles do not allow the request.
     pub(crate) fn permission_denied(message: String) -> Self {
         Self::refused("PERMISSION_DENIED", Code::PermissionDenied, message)
     }
 
-    /// A name or a password that is not known; which of them is not said.
+    /// Creates the error for a wrong user name or password. The message does not reveal which one
+    /// was wrong.
     pub(crate) fn login_failed() -> Self {
         let message = "wrong user name or password";
         Self::refused("LOGIN_FAILED", Code::Unauthenticated, message)
     }
 
-    /// A password that whoever listens on the way would have heard.
+    /// Creates the error for a password that was sent unencrypted over the network.
     pub(crate) fn password_by_plain_text() -> Self {
         let message = "passwords are accepted only over TLS or from the node's own machine";
         Self::refused("TLS_REQUIRED", Code::Unauthenticated, message)
     }
 
-    /// Passwords wait to be compared, or others of this name and address do.
+    /// Creates the error for a login when the hashing queue is full, or when it has waited too long
+    /// behind other logins with the same user name and address.
     pub(crate) fn too_many_logins() -> Self {
         let message = "too many concurrent login attempts; retry later";
         Self::refused("OVERLOADED", Code::Unavailable, message).retryable()
     }
 
-    /// The node has as many watchers as it takes.
+    /// Creates the error for a new watch on a node that has reached its watcher limit.
     pub(crate) fn too_many_watchers(limit: usize) -> Self {
         let message = format!(
             "the node has reached its limit of {limit} watchers; retry later or on another node"
@@ -287,7 +307,8 @@ impl Failure {
         Self::refused("OVERLOADED", Code::ResourceExhausted, message).retryable()
     }
 
-    /// The node cannot show the changes of a shard; another one of the zone may.
+    /// Creates the error for a shard whose changes this node cannot serve. Another node in the zone
+    /// may be able to serve them.
     pub(crate) fn no_replica(shard: meridian_core::ids::ShardId) -> Self {
         let message = format!(
             "this node has no complete replica of shard {}; retry on another node in the zone",
@@ -298,7 +319,7 @@ impl Failure {
             .with("shard", shard.0)
     }
 
-    /// The point in time at which parts are read cannot be had any more.
+    /// Creates the error for a parallel read whose snapshot is no longer available.
     pub(crate) fn moment_lost(why: &str) -> Self {
         let message = format!(
             "the snapshot for this parallel read (a scan split into parts) is no longer available: {why}. Start the read again"
@@ -306,13 +327,18 @@ impl Failure {
         Self::refused(Error::ViewLost.reason(), code(&Error::ViewLost), message)
     }
 
-    /// A cache is made when its program starts, which an upgrade is not to keep from that: it asks the store meanwhile.
+    /// Creates the error for a cache request while the cluster's feature level does not support
+    /// client-side caches yet.
+    ///
+    /// The error is retryable because a program creates its cache at startup, and an upgrade must
+    /// not prevent that. Until the upgrade is finished, the cache reads from the cluster.
     pub(crate) fn caches_wait() -> Self {
         let message = "client-side caching is disabled until the cluster upgrade is finished: kv upgrade finish";
         Self::refused("NODES_BEHIND", Code::FailedPrecondition, message).retryable()
     }
 
-    /// Readers of parts take all that they may.
+    /// Creates the error for a parallel read when the node's rate limit for such reads has been
+    /// reached.
     pub(crate) fn readers_wait(bytes_per_s: u64) -> Self {
         let message = format!(
             "parallel reads are throttled: they have reached this node's limit of {bytes_per_s} bytes per second (parts_bytes_per_s)"
@@ -326,7 +352,8 @@ impl Failure {
         Self::refused("FAULTS_DISABLED", Code::FailedPrecondition, message)
     }
 
-    /// Nobody is known to hold a lease, and somebody may.
+    /// Creates the error for a lease that has no known holder, but may still be held because the
+    /// zone lost its lease records.
     pub(crate) fn holder_forgotten(keyspace: &str) -> Self {
         let message = format!(
             "a client may still hold this lock: the zone lost its lock records in a disk failure. Run kv status to see when keyspace \
@@ -335,7 +362,8 @@ impl Failure {
         Self::refused("LEASE_HELD", Code::Aborted, message)
     }
 
-    /// A core owes an answer and gave none in time.
+    /// Creates the error for a request that a core did not respond to in time. The outcome is
+    /// unknown.
     pub(crate) fn unanswered(op_id: Option<OpId>) -> Self {
         Self::from_core(match op_id {
             Some(op_id) => Error::OutcomeUnknown { op_id },
@@ -345,7 +373,8 @@ impl Failure {
         })
     }
 
-    /// A core gave an answer of another kind than the question: a fault of this program.
+    /// Creates the error for a core response whose type does not match the request, which indicates
+    /// a bug.
     pub(crate) fn unexpected_answer() -> Self {
         let mut failure = Self::refused(
             "INTERNAL",
@@ -356,7 +385,7 @@ impl Failure {
         failure
     }
 
-    /// The core, in words of the contract.
+    /// Converts a core error to a client error with its gRPC code and metadata.
     #[expect(clippy::too_many_lines, reason = "one arm for each error")]
     pub(crate) fn from_core(error: Error) -> Self {
         if let Error::TooLarge { what, found, limit } = &error
@@ -436,7 +465,7 @@ impl Failure {
         }
     }
 
-    /// As a unary call fails.
+    /// Converts the error to the status of a unary call.
     pub(crate) fn to_status(&self) -> Status {
         let facts = &*self.0;
         let mut metadata: HashMap<String, String> = facts
@@ -455,7 +484,7 @@ impl Failure {
         Status::with_error_details(facts.code, facts.message.clone(), details)
     }
 
-    /// As it travels on the stream.
+    /// Converts the error to the message that is sent on the stream.
     pub(crate) fn into_wire(self) -> kv::Error {
         let facts = *self.0;
         let retry_after_ms = facts.retry_after.map_or(0, |after| after.as_millis());
@@ -476,7 +505,7 @@ impl Failure {
     }
 }
 
-/// An op id as clients write it.
+/// Converts an op id to its protobuf form.
 pub(crate) fn op_id_to_wire(op_id: OpId) -> kv::OpId {
     kv::OpId {
         stamp_ms: op_id.stamp_ms,
@@ -484,12 +513,13 @@ pub(crate) fn op_id_to_wire(op_id: OpId) -> kv::OpId {
     }
 }
 
-/// An op id as clients read it: the stamp in decimal, the id in hexadecimal.
+/// Formats an op id for error metadata: the timestamp in decimal, then the id in hexadecimal.
 fn op_id_text(op_id: OpId) -> String {
     format!("{}-{:032x}", op_id.stamp_ms, op_id.id)
 }
 
-/// Why no lock is given yet, and what ends that.
+/// Formats a message that explains why a keyspace grants no locks yet, and how to end that grace
+/// period.
 fn forgotten(keyspace: &str, until_ms: u64) -> String {
     let until = UNIX_EPOCH + Duration::from_millis(until_ms);
     let until = humantime::format_rfc3339_seconds(until);

@@ -1,4 +1,4 @@
-//! Leases as clients ask for them, and what they are told.
+//! Wire conversions for lease requests and responses.
 
 use meridian_core::api::lease::{Holding, LeaseAcquire, LeaseRecord, LeaseRef};
 use meridian_core::api::request::{Query, Read, ReadLevel, Request};
@@ -12,7 +12,8 @@ use super::scope::{Prepared, Scope};
 use crate::access::{Verdict, What};
 
 impl Scope<'_> {
-    /// A request for a lease, and its shard. `fresh` makes an op id for a client that gave none.
+    /// Validates and authorizes a request to acquire a lease, and returns it with the lease's
+    /// shard. `new_id` generates the op id if the client sent none.
     pub(crate) fn lease_acquire(
         &self,
         asked: kv::LeaseAcquireRequest,
@@ -33,12 +34,13 @@ impl Scope<'_> {
         Ok((shard, acquire, verdict))
     }
 
-    /// The name of a lease counts as a key.
+    /// Checks that the caller has `permission` on the lease `name`. Lease names are authorized like
+    /// keys.
     pub(crate) fn lease(&self, right: Right, name: &[u8]) -> Result<Verdict, Failure> {
         self.rights.judge(right, What::Key(self.keyspace, name))
     }
 
-    /// A read of a lease, and its shard.
+    /// Validates a request to read a lease, and returns it with the lease's shard.
     pub(crate) fn lease_get(
         &self,
         asked: kv::LeaseGetRequest,
@@ -57,7 +59,7 @@ impl Scope<'_> {
 }
 
 impl Prepared {
-    /// The same write, which is to vanish with a lease.
+    /// Attaches the write to `lease`, so that the key is deleted when the lease ends.
     pub(crate) fn attached_to(mut self, lease: LeaseRef) -> Self {
         if let Request::Write(write) = self.request {
             self.request = Request::LeasedWrite { lease, write };
@@ -66,7 +68,7 @@ impl Prepared {
     }
 }
 
-/// A lease that is named.
+/// Validates and converts a reference to a lease.
 pub(crate) fn lease_from_wire(lease: kv::LeaseRef) -> Result<LeaseRef, Failure> {
     check_name(&lease.name)?;
     Ok(LeaseRef {
@@ -75,7 +77,7 @@ pub(crate) fn lease_from_wire(lease: kv::LeaseRef) -> Result<LeaseRef, Failure> 
     })
 }
 
-/// A lease that somebody has, in the words of the contract.
+/// Builds the response for a lease that the client now holds.
 pub(crate) fn held(holding: Holding, served_by: kv::ServedBy, stamp_ms: u64) -> kv::LeaseResponse {
     kv::LeaseResponse {
         lease: Some(kv::LeaseRef {
@@ -88,7 +90,7 @@ pub(crate) fn held(holding: Holding, served_by: kv::ServedBy, stamp_ms: u64) -> 
     }
 }
 
-/// What is known of a lease, in the words of the contract.
+/// Builds the response to a read of a lease. `lease` is `None` if the lease is not held.
 pub(crate) fn shown(
     name: bytes::Bytes,
     lease: Option<LeaseRecord>,
@@ -111,7 +113,8 @@ pub(crate) fn shown(
     }
 }
 
-/// The core knows a lease of no time as something else.
+/// Checks that a lease TTL is within the allowed range. A TTL of 0 must not reach the core, which
+/// treats it as a cancellation.
 fn check_ttl(ttl_ms: u64) -> Result<(), Failure> {
     if (LEASE_TTL_MS_MIN..=LEASE_TTL_MS_MAX).contains(&ttl_ms) {
         return Ok(());

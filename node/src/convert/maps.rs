@@ -1,4 +1,4 @@
-//! Maps on the wire: what is asked of their fields, and what is shown.
+//! Wire conversions for maps: field changes in writes, and fields in responses.
 
 use meridian_causal::{Content, Field, FieldChange, Map, MapChange};
 use meridian_core::api::fields::check_fields;
@@ -7,7 +7,7 @@ use meridian_proto::kv::v1 as kv;
 use super::failure::Failure;
 use super::scope::Scope;
 
-/// What a write asks for.
+/// Validates the field changes of a write and converts them to the write's content.
 pub(super) fn content_of(fields: Vec<kv::FieldChange>, renews: bool) -> Result<Content, Failure> {
     let fields = fields
         .into_iter()
@@ -30,7 +30,7 @@ fn change_of(change: Option<kv::field_change::Change>) -> Result<FieldChange, Fa
 }
 
 impl Scope<'_> {
-    /// The fields, where it is a map.
+    /// Converts the fields of `content`, or returns `None` if it is not a map.
     pub(super) fn map(&self, content: &Content) -> Option<kv::Map> {
         let all = |fields: &[Field]| fields.iter().map(|field| self.field(field)).collect();
         content.map().map(|map: &Map| kv::Map {

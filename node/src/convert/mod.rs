@@ -1,11 +1,15 @@
-//! Where wire types end: everything beyond this module speaks the core's own types.
+//! Conversion between protobuf wire types and the core's types. Code past this boundary uses only
+//! the core's types.
 //!
-//! What it is not: it routes nothing, waits for nothing and keeps nothing. Bytes from the network become typed values
-//! or a typed error here, never a panic.
+//! The conversions are stateless, never wait, and do no routing. Input from the network produces a
+//! typed value or a typed error, and never a panic.
 //!
-//! Read `peer` for links between nodes, `scope` and `operations` for what clients ask, `answers` for what they get, `failure` for
-//! why they do not; `transactions` for transactions both ways, `views` for tokens of views, `revisions`
-//! for those of watchers, `sessions` for those of sessions; `policy` for how a keyspace is replicated.
+//! * `peer`: messages between nodes.
+//! * `scope` and `operations`: client requests.
+//! * `responses` and `failure`: responses and errors for clients.
+//! * `transactions`: transaction requests and responses.
+//! * `views`, `revisions` and `sessions`: the tokens of views, watches and sessions.
+//! * `policy`: the replication policies of keyspaces.
 
 pub(crate) mod answers;
 pub(crate) mod backups;

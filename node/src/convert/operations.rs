@@ -1,4 +1,5 @@
-//! What clients ask, as requests to a core: every limit of the edge is checked here, before anything is begun.
+//! Converts client operations to core requests. All API limits are checked here, before any work
+//! starts.
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
@@ -16,7 +17,7 @@ use super::{leases, maps, views};
 use crate::limits::{OP_ID_AHEAD_MS_MAX, SESSION_SIZE_BYTES_MAX};
 
 impl Scope<'_> {
-    /// A read of one key.
+    /// Validates and authorizes a read of one key.
     pub(crate) fn get(&self, get: kv::Get) -> Result<Prepared, Failure> {
         check_key(&get.key)?;
         let verdict = self.may(Right::Read, &get.key)?;
@@ -47,7 +48,7 @@ impl Scope<'_> {
         })
     }
 
-    /// A stamped read of one key's metadata.
+    /// Prepares a stamped read of one key's metadata.
     pub(crate) fn metadata(&self, get: kv::Get) -> Result<Prepared, Failure> {
         let key = get.key.clone();
         let mut prepared = self.get(get)?;
@@ -57,7 +58,8 @@ impl Scope<'_> {
         Ok(prepared)
     }
 
-    /// The level of a read: the one it names, or else the keyspace's. What is stamped can only be linearizable.
+    /// Returns the level for a read: the requested level, or else the keyspace's default. A stamped
+    /// read can only be linearizable, so that is its default.
     pub(crate) fn read_level(
         &self,
         named: Option<kv::ReadLevel>,
@@ -70,7 +72,8 @@ impl Scope<'_> {
         }
     }
 
-    /// What a read of `shard` is to reflect: a view if one is named.
+    /// Returns the level for a read of `shard`. If the request has a view token, the read uses that
+    /// view.
     fn level_of_get(&self, get: &kv::Get, shard: ShardId) -> Result<ReadLevel, Failure> {
         if get.view.is_empty() {
             let level = self.read_level(get.level, get.stamped)?;
@@ -82,7 +85,7 @@ impl Scope<'_> {
         Ok(level)
     }
 
-    /// A put. `fresh` makes an op id for a client that gave none.
+    /// Validates and authorizes a put. `new_id` generates the op id if the client sent none.
     pub(crate) fn put(
         &self,
         put: kv::Put,
@@ -116,7 +119,7 @@ impl Scope<'_> {
         })
     }
 
-    /// A delete.
+    /// Validates and authorizes a delete.
     pub(crate) fn delete(
         &self,
         delete: kv::Delete,
@@ -138,7 +141,8 @@ impl Scope<'_> {
         )
     }
 
-    /// An add to a number. Its answer tells the sum, so it needs the right to read, too.
+    /// Validates and authorizes a counter increment. The response contains the sum, so the caller
+    /// also needs the read permission.
     pub(crate) fn add(
         &self,
         add: kv::Add,
@@ -157,7 +161,7 @@ impl Scope<'_> {
         self.write(parts, fresh)
     }
 
-    /// Another time to live.
+    /// Validates and authorizes a change of a key's TTL.
     pub(crate) fn expire(
         &self,
         expire: kv::Expire,
@@ -176,7 +180,8 @@ impl Scope<'_> {
         self.write(parts, fresh)
     }
 
-    /// A change of fields. Its answer tells what was there, so it needs the right to read, too.
+    /// Validates and authorizes a change of map fields. The response reveals the map's previous
+    /// state, so the caller also needs the read permission.
     pub(crate) fn change_fields(
         &self,
         change: kv::ChangeFields,
@@ -231,12 +236,14 @@ impl Scope<'_> {
         })
     }
 
-    /// When a version with this time to live expires, by the clock that the nodes agree on; 0: never.
+    /// Returns the expiry time, by the cluster's agreed clock, of a version with the given TTL.
+    /// Returns `None` for a TTL of 0, which means no expiry.
     pub(super) fn expires_at_ms(&self, ttl_ms: u64) -> Option<u64> {
         (ttl_ms > 0).then(|| self.times.wall_ms.saturating_add(ttl_ms))
     }
 
-    /// The same where the moment may be given.
+    /// Returns the absolute expiry time `at_ms` if it is not 0, or else the expiry time for
+    /// `ttl_ms`.
     pub(super) fn end_ms(&self, at_ms: u64, ttl_ms: u64) -> Option<u64> {
         (at_ms > 0).then_some(at_ms).or(self.expires_at_ms(ttl_ms))
     }
@@ -299,7 +306,7 @@ impl Scope<'_> {
     }
 }
 
-/// What an add asks for.
+/// Converts a counter increment to the content of a write.
 pub(super) const fn content_of(add: &kv::Add) -> Content {
     if add.renews {
         Content::AddAndExpire(add.by)
@@ -308,7 +315,7 @@ pub(super) const fn content_of(add: &kv::Add) -> Content {
     }
 }
 
-/// What writes have in common.
+/// The arguments that all kinds of writes have in common.
 struct WriteParts {
     key: Bytes,
     content: Content,
@@ -353,7 +360,7 @@ fn op_id_from_wire(op_id: &kv::OpId) -> Result<OpId, Failure> {
     })
 }
 
-/// A key that may be stored.
+/// Checks that a key is not empty, too large or reserved.
 pub(crate) fn check_key(key: &[u8]) -> Result<(), Failure> {
     match key.len() {
         0 => Err(Failure::invalid("KEY_EMPTY", "the key must not be empty")),
@@ -367,7 +374,7 @@ pub(crate) fn check_key(key: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// A value that may be stored.
+/// Checks that a value is within the size limit.
 pub(crate) fn check_value(value: &[u8]) -> Result<(), Failure> {
     if value.len() > VALUE_SIZE_BYTES_MAX {
         return Err(Failure::too_large(
@@ -380,7 +387,8 @@ pub(crate) fn check_value(value: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Stamps are given for what is newest only: a transaction that compares them could not commit otherwise.
+/// Checks that a stamped read is linearizable. A stamp must identify the latest version, or else a
+/// transaction that compares it could not commit.
 pub(crate) fn check_stamped(stamped: bool, level: ReadLevel) -> Result<(), Failure> {
     match level {
         ReadLevel::Linearizable => Ok(()),
@@ -407,7 +415,7 @@ pub(crate) fn check_stamped(stamped: bool, level: ReadLevel) -> Result<(), Failu
     }
 }
 
-/// A session token that may be handed back.
+/// Checks that a session token from a client is within the size limit.
 pub(crate) fn check_session(session: &[u8]) -> Result<(), Failure> {
     if session.len() > SESSION_SIZE_BYTES_MAX {
         return Err(Failure::too_large(
@@ -420,7 +428,7 @@ pub(crate) fn check_session(session: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The read level asked for, if there is one of that number.
+/// Converts the requested read level. An unknown kind of level is rejected.
 fn read_level(level: kv::ReadLevel) -> Result<ReadLevel, Failure> {
     use kv::read_level::Kind;
     match Kind::try_from(level.kind) {
@@ -437,7 +445,8 @@ fn read_level(level: kv::ReadLevel) -> Result<ReadLevel, Failure> {
     }
 }
 
-/// A number of zones; whether the keyspace has as many is for the core to say.
+/// Converts the number of zones in a level. The core checks whether the keyspace has that many
+/// zones.
 fn zone_count(zones: u32) -> Result<u16, Failure> {
     u16::try_from(zones)
         .ok()
@@ -451,7 +460,8 @@ fn zone_count(zones: u32) -> Result<u16, Failure> {
 }
 
 impl Scope<'_> {
-    /// How many zones a write is to be in before it is acknowledged; `None` when its own is enough.
+    /// Returns the number of zones that must have a write before it is acknowledged, or `None` if
+    /// the local zone is enough.
     fn zones_of(&self, level: Option<kv::WriteLevel>) -> Result<Option<u16>, Failure> {
         use kv::write_level::Kind;
         let level = level.unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The envelope of messages between nodes, with Raft snapshots, forwards and admission.
+//! Wire conversions for messages between nodes: the envelope, Raft snapshots, forwarded requests
+//! and admission messages.
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
@@ -17,10 +18,11 @@ use super::wire::{
 };
 use super::{raft, replication};
 
-/// What is too large when an answer is: by this clients are told apart from an argument that is.
+/// The subject of the `Error::TooLarge` for an oversized response between nodes. It distinguishes
+/// that case from an oversized argument when the error is converted for the client.
 pub(super) const ANSWER: &str = "bytes of an answer between nodes";
 
-/// What goes onto a link.
+/// Converts a message for sending to a peer.
 pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {
     let wire = match message {
         PeerMessage::Raft { group, message } => Wire::Raft(pb::Raft {
@@ -76,8 +78,11 @@ pub(crate) fn to_wire(message: PeerMessage) -> pb::PeerMessage {
     }
 }
 
-/// What is told instead of an answer that is too large for a link: of a transaction, what it wrote; of everything else, that it is too
-/// large. Nothing, where the message is no answer.
+/// Returns a replacement for a response that is too large for a link, or `None` if `message` is not
+/// a response.
+///
+/// A transaction's response keeps only the results of its writes. Any other response is replaced by
+/// `Error::TooLarge`.
 pub(crate) fn without_answer(
     message: pb::PeerMessage,
     found: usize,
@@ -118,7 +123,7 @@ pub(crate) fn without_answer(
     }))
 }
 
-/// What came from a link.
+/// Validates and converts a message received from a peer.
 pub(crate) fn from_wire(message: pb::PeerMessage) -> Result<PeerMessage, WireError> {
     Ok(match kind("message", message.message)? {
         Wire::Raft(raft_message) => PeerMessage::Raft {
@@ -169,7 +174,8 @@ pub(crate) const fn fitness_to_wire(fitness: Fitness) -> pb::Fitness {
     }
 }
 
-/// A node of another version may say what this one does not know: it counts as one that says nothing.
+/// Converts a peer's condition. An unknown value, which a node of another release may send, is
+/// treated like an absent one: the node counts as healthy.
 pub(crate) fn fitness_from_wire(fitness: i32) -> Fitness {
     match pb::Fitness::try_from(fitness) {
         Ok(pb::Fitness::Fit) | Err(_) => Fitness::Fit,
@@ -221,7 +227,8 @@ fn snapshot_from_wire(body: pb::image::Body) -> RaftSnapshot {
 
 fn detour_from_wire(detour: pb::Detour) -> Result<Detour, WireError> {
     let message = *kind("relayed message", detour.message)?;
-    // A hello that is passed on would tell of a link that is not there.
+    // Nested relays are not allowed. Neither are admission messages, because a relayed hello would
+    // suggest a direct link that does not exist.
     if let Some(Wire::Detour(_) | Wire::Admission(_)) = message.message {
         return Err(WireError::Kind {
             what: "relayed message",

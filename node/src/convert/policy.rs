@@ -1,4 +1,5 @@
-//! Policies of keyspaces on the wire, both ways: names become ids, words become choices.
+//! Wire conversions for keyspace policies, in both directions. Zone names map to ids, and option
+//! strings map to enums.
 
 use meridian_causal::ZoneId;
 use meridian_core::api::request::AlterAsk;
@@ -12,7 +13,10 @@ use meridian_proto::admin::v1 as pb;
 
 use super::Failure;
 
-/// What a request asks for. `mode` is the field beside the policy, from before there was one.
+/// Converts the policy in a request.
+///
+/// `mode` is the request's top-level field, which older clients send instead of a policy. If both
+/// specify a mode, they must agree.
 pub(crate) fn from_wire(
     catalog: &Catalog,
     mode: &str,
@@ -50,7 +54,8 @@ pub(crate) fn from_wire(
     })
 }
 
-/// What an alter asks for: what is empty or 0 stays as it is.
+/// Converts the policy changes in an alter request. A field that is empty or 0 leaves its setting
+/// unchanged.
 pub(crate) fn change_from_wire(
     catalog: &Catalog,
     policy: &pb::Policy,
@@ -86,7 +91,8 @@ pub(crate) fn change_from_wire(
     })
 }
 
-/// What is to be shown of conflicts, where a request says so; `now`: what is shown as it is.
+/// Returns the conflict policy that a request specifies, or `None` if it specifies none. `current`
+/// is the keyspace's present conflict policy, which supplies the omitted settings.
 pub(crate) fn conflicts_from_wire(
     now: Conflicts,
     policy: Option<&pb::Policy>,
@@ -115,10 +121,13 @@ pub(crate) fn conflicts_from_wire(
     }
 }
 
-/// How long what has lost is kept where nobody says: a week, in which somebody has looked.
+/// The default retention time for LWW losers: one week, which leaves an operator time to inspect
+/// them.
 const KEEP_LOSERS_MS_DEFAULT: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// What an alter is asked to do. A promotion, and giving up what is to return, name nothing to change.
+/// Converts an alter request, which must specify at most one action.
+///
+/// A cancellation, a promotion or `give_up_return` cannot be combined with changes to settings.
 pub(crate) fn ask_from_wire(
     catalog: &Catalog,
     request: &pb::KeyspaceAlterRequest,
@@ -155,7 +164,7 @@ pub(crate) fn ask_from_wire(
     Ok(AlterAsk::Change(change))
 }
 
-/// The default read level that a policy names, if it names one.
+/// Returns the default read level that `policy` specifies, if any.
 fn default_level(policy: &pb::Policy) -> Result<Option<DefaultLevel>, Failure> {
     let (max_age_ms, zones) = (policy.read_max_age_ms, policy.read_zones);
     let level = match policy.read_level.as_str() {
@@ -187,7 +196,8 @@ fn default_level(policy: &pb::Policy) -> Result<Option<DefaultLevel>, Failure> {
     Ok(level)
 }
 
-/// The word of a default read level, with its age and its zones.
+/// Returns the name of a default read level, its maximum age and its number of zones. Parameters
+/// that do not apply are 0.
 const fn read_level_to_wire(level: DefaultLevel) -> (&'static str, u64, u16) {
     match level {
         DefaultLevel::Linearizable => ("linearizable", 0, 0),
@@ -205,7 +215,7 @@ fn named_choice<T: Copy>(field: &str, word: &str, words: &Words<T>) -> Result<Op
     choice(field, word, words).map(Some)
 }
 
-/// All keyspaces as they are told.
+/// Converts all open keyspaces for a response.
 pub(crate) fn keyspaces_to_wire(catalog: &Catalog) -> Vec<pb::Keyspace> {
     let keyspaces = catalog.open_keyspaces();
     keyspaces
@@ -213,7 +223,8 @@ pub(crate) fn keyspaces_to_wire(catalog: &Catalog) -> Vec<pb::Keyspace> {
         .collect()
 }
 
-/// A keyspace as it is told.
+/// Converts a keyspace for a response, including any alter in progress and any divergence after a
+/// promotion.
 pub(crate) fn keyspace_to_wire(catalog: &Catalog, keyspace: &Keyspace) -> pb::Keyspace {
     pb::Keyspace {
         name: keyspace.name.clone(),
@@ -311,7 +322,8 @@ fn altering(catalog: &Catalog, old: &Keyspace, alter: &Alter) -> Option<pb::Alte
     })
 }
 
-/// Groups named of those an alter waits for: enough to see where it is stuck.
+/// Maximum number of groups listed as blocking an alter. This is enough to show where the alter is
+/// stuck.
 const WAITS_FOR_MAX: usize = 8;
 
 fn to_wire(catalog: &Catalog, policy: &Policy) -> pb::Policy {
@@ -339,7 +351,8 @@ fn to_wire(catalog: &Catalog, policy: &Policy) -> pb::Policy {
     }
 }
 
-/// Choices and their words; the first is what an empty word means.
+/// The two values of an option, with their names on the wire. The first is the default, which an
+/// empty string selects.
 type Words<T> = [(&'static str, T); 2];
 
 const ACKS: Words<Ack> = [("majority", Ack::Majority), ("all", Ack::All)];

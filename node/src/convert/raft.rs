@@ -1,4 +1,4 @@
-//! Raft messages to and from our own schema.
+//! Conversions between raft-rs messages and their form in Meridian's peer protocol.
 
 use meridian_proto::peer::v1 as pb;
 use raft::eraftpb;

@@ -1,4 +1,4 @@
-//! Messages of replication between zones.
+//! Wire conversions for the replication and anti-entropy messages between zones.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
-//! Revisions: up to where a watcher has seen the changes of each shard.
+//! Watch revisions: tokens that record a watcher's position in the changes of each shard.
 //!
-//! Opaque and authenticated. Form: a version byte, 16 bytes of keyed blake3, postcard of [`Revision`].
+//! A token is opaque and authenticated. It consists of a version byte, a 16-byte keyed BLAKE3 MAC,
+//! and the postcard encoding of a [`Revision`].
 
 use bytes::Bytes;
 use meridian_causal::ZoneId;
@@ -16,20 +17,21 @@ const TOKEN_VERSION: u8 = 2;
 const MAC_BYTES: usize = 16;
 const DOMAIN: &[u8] = b"meridian watch revision";
 
-/// Positions of shards, by number.
+/// A watcher's position in each shard.
 pub(crate) type Positions = BTreeMap<ShardId, Position>;
 
-/// What a token says.
+/// The payload of a revision token.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Revision {
     zone: u16,
     keyspace: u32,
     lineage: u32,
-    /// Shard, incarnation of its group, last change seen.
+    /// For each shard: its number, the incarnation of its group, and the last change that the
+    /// watcher received.
     shards: Vec<(u16, u32, u64)>,
 }
 
-/// The token of `positions` in this node's zone.
+/// Creates the revision token for `positions` in `zone`, which is this node's zone.
 pub(crate) fn seal(scope: &Scope<'_>, zone: ZoneId, positions: &Positions) -> Bytes {
     let entry = |(shard, at): (&ShardId, &Position)| (shard.0, at.incarnation, at.change);
     let revision = Revision {
@@ -38,7 +40,8 @@ pub(crate) fn seal(scope: &Scope<'_>, zone: ZoneId, positions: &Positions) -> By
         lineage: scope.keyspace.lineage.0,
         shards: positions.iter().map(entry).collect(),
     };
-    // Serialising our own type into memory does not fail; if it did, nobody could open the token.
+    // Serializing this type into memory cannot fail. If it did, the resulting token would be
+    // rejected by `open`.
     let body = postcard::to_allocvec(&revision).unwrap_or_default();
     let mut token = Vec::with_capacity(1 + MAC_BYTES + body.len());
     token.push(TOKEN_VERSION);
@@ -47,7 +50,8 @@ pub(crate) fn seal(scope: &Scope<'_>, zone: ZoneId, positions: &Positions) -> By
     token.into()
 }
 
-/// The positions that `token` names of `shards`, if it was issued in `zone` for this keyspace and names all of them.
+/// Returns the positions of `shards` in `token`. Fails unless the token was issued in `zone` for
+/// this keyspace and covers all of `shards`.
 pub(crate) fn open(
     scope: &Scope<'_>,
     zone: ZoneId,
@@ -66,7 +70,8 @@ pub(crate) fn open(
         ));
     }
     if KeyspaceId(revision.keyspace) != scope.keyspace.id {
-        // The keyspace was altered since: its groups are others, and count from the beginning.
+        // The keyspace was altered after the token was issued. It has new groups, which number
+        // their changes from the beginning.
         return Err(Failure::compacted());
     }
     let entry = |(shard, incarnation, change)| {
@@ -93,7 +98,7 @@ fn authentic(scope: &Scope<'_>, token: &[u8]) -> Result<Revision, Failure> {
     let foreign = || bad_token("the watch revision (resume token) was not issued by this cluster");
     let (version, rest) = token.split_first().ok_or_else(foreign)?;
     let (claimed, body) = rest.split_first_chunk::<MAC_BYTES>().ok_or_else(foreign)?;
-    // blake3::Hash compares in constant time.
+    // Compare the MACs as `blake3::Hash` values, whose comparison takes constant time.
     let same = blake3::hash(claimed) == blake3::hash(&code(scope, body));
     if *version != TOKEN_VERSION || !same {
         return Err(foreign());

@@ -1,4 +1,5 @@
-//! What each operation is read against: a keyspace, and who asks. What comes of that is [`Prepared`] for a core.
+//! The context in which an operation is validated and authorized: its keyspace and its caller. The
+//! result is a [`Prepared`] request for a core.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Incarnation, OpId, TokenKey, TokenScope, ZoneId, token};
@@ -12,20 +13,21 @@ use super::failure::Failure;
 use crate::access::{Rights, Verdict, What};
 use crate::clock::Times;
 
-/// The keyspace an operation is for, and what its tokens are bound to.
+/// The context of one operation: its keyspace, which its tokens are bound to, and the zone, time
+/// and permissions of the request.
 #[derive(Clone, Copy)]
 pub(crate) struct Scope<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) keyspace: &'a Keyspace,
-    /// The zone that is asked.
+    /// The zone that received the request.
     pub(crate) zone: ZoneId,
-    /// Of its arrival.
+    /// The clock readings at the time when the request arrived.
     pub(crate) times: Times,
-    /// Of whoever asks.
+    /// The caller's permissions.
     pub(crate) rights: &'a Rights,
 }
 
-/// An operation found to make sense, with what is needed to word its answer.
+/// A validated and authorized operation, with the data that is needed to build its response.
 #[derive(Debug)]
 pub(crate) struct Prepared {
     pub(crate) shard: ShardId,
@@ -33,17 +35,17 @@ pub(crate) struct Prepared {
     pub(crate) key: Bytes,
     pub(crate) session: Bytes,
     pub(crate) level: ReadLevel,
-    /// A read of every version, whatever the keyspace shows.
+    /// Whether the read returns all versions, regardless of the keyspace's conflict policy.
     pub(crate) every_version: bool,
     /// The op id of a write.
     pub(crate) op_id: Option<OpId>,
     /// The keys of a transaction's actions.
     pub(crate) action_keys: Option<Box<ActionKeys>>,
-    /// That whoever asks may.
+    /// Proof that the caller is allowed to perform the operation.
     pub(crate) verdict: Verdict,
 }
 
-/// The keys of a transaction's two lists of actions, to word its answer with.
+/// The keys in a transaction's two action lists, which are needed to build its response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ActionKeys {
     pub(super) then: Vec<Bytes>,
@@ -51,7 +53,8 @@ pub(crate) struct ActionKeys {
 }
 
 impl<'a> Scope<'a> {
-    /// For a request of somebody with these rights. Without it a scope only words answers: it allows nothing.
+    /// Sets the caller's permissions. A scope without permissions denies every operation, and can
+    /// only build responses.
     #[must_use]
     pub(crate) const fn by(self, rights: &'a Rights) -> Self {
         Self { rights, ..self }
@@ -61,7 +64,7 @@ impl<'a> Scope<'a> {
         self.rights.judge(right, What::Key(self.keyspace, key))
     }
 
-    /// The keyspace `name` of `catalog`; empty means `default`.
+    /// Returns the scope for the keyspace `name` in `catalog`. An empty name selects `default`.
     pub(crate) fn find(
         catalog: &'a Catalog,
         name: &str,
@@ -84,13 +87,15 @@ impl<'a> Scope<'a> {
         })
     }
 
-    /// Names the log that serves a shard here: that of the group, in its present incarnation.
+    /// Returns the current incarnation of the group that serves `shard` in this zone. The
+    /// incarnation identifies the group's log.
     pub(crate) fn log_of(&self, shard: ShardId) -> Incarnation {
         let group = self.catalog.serving(self.keyspace.id, shard, self.zone);
         group.map_or(Incarnation::from_raw(0), |group| group.incarnation)
     }
 
-    /// The context a client hands back; the empty token is the empty context.
+    /// Verifies and decodes a context token that a client sent for `key`. An empty token is the
+    /// empty context.
     pub(crate) fn open(&self, key: &[u8], context: &[u8]) -> Result<CausalContext, Failure> {
         if context.is_empty() {
             return Ok(CausalContext::new());

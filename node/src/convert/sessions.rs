@@ -1,8 +1,9 @@
-//! Sessions and levels on the wire: tokens opened and sealed, what is said beside an answer, and errors with the names of
-//! zones and nodes.
+//! Wire conversions for sessions and read levels: session tokens, the metadata of read responses,
+//! and errors that name zones and nodes.
 //!
-//! A token is that of one keyspace. Joined into it is what an answer showed (protocol rule 28): the context of a key that
-//! holds anything, and all that had been received where something was found absent, since an absent key has no context.
+//! A session token belongs to one keyspace. Everything that a response revealed is merged into it
+//! (protocol rule 28). For a key that has any version, this is the key's context. An absent key has
+//! no context, so the version vector of all writes that the replica had received is merged instead.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, SessionVector, VersionVector, ZoneId};
@@ -20,13 +21,15 @@ use super::operations::check_session;
 use super::scope::Scope;
 use crate::limits::SESSION_SIZE_BYTES_MAX;
 
-/// What a client sends that has no token yet, and wants one.
+/// The token that a client sends to start a session.
 const BEGIN: [u8; 1] = [0];
 
-/// First byte of a bundle of tokens: a client whose answers came side by side cannot join what they brought.
+/// The first byte of a bundle of session tokens. A client with concurrent requests receives several
+/// tokens and cannot merge them, so it sends them as a bundle.
 const BUNDLE: u8 = 255;
 
-/// The tokens of a bundle, each behind its length in four bytes; or the one token that it is.
+/// Splits a bundle into its tokens, each of which has a four-byte length prefix. Input that is not
+/// a bundle is returned as a single token.
 fn tokens_of(bundle: &[u8]) -> Result<Vec<&[u8]>, Failure> {
     let Some((&BUNDLE, mut rest)) = bundle.split_first() else {
         return Ok(vec![bundle]);
@@ -49,7 +52,8 @@ fn tokens_of(bundle: &[u8]) -> Result<Vec<&[u8]>, Failure> {
 }
 
 impl Scope<'_> {
-    /// The session that a request bears, if it bears one.
+    /// Verifies and decodes a request's session token or bundle. Returns `None` if the request has
+    /// no session.
     pub(crate) fn session(&self, token: &[u8]) -> Result<Option<SessionVector>, Failure> {
         check_session(token)?;
         if token.is_empty() {
@@ -70,8 +74,11 @@ impl Scope<'_> {
         opened.map_err(Failure::bad_token)
     }
 
-    /// The part of a session that a read of `shard` is told of. `named`: the level that the request names, `level`: the one
-    /// it is served at. A request that names another level than `session` has chosen not to wait for its session.
+    /// Returns the part of the session that a read of `shard` needs.
+    ///
+    /// `requested` is the level in the request, and `level` is the level at which the read is
+    /// served. A request that explicitly specifies a level other than `session` does not wait for
+    /// its session.
     pub(crate) fn session_of(
         &self,
         token: &[u8],
@@ -81,7 +88,8 @@ impl Scope<'_> {
     ) -> Result<Option<Box<Session>>, Failure> {
         let behind = on_behind(named.map_or(0, |level| level.on_behind))?;
         let session = self.session(token)?;
-        // What is not linearizable says how old it is.
+        // A read that is not linearizable reports its staleness, so it needs a `Session` even
+        // without a token.
         let asked = !matches!(level, ReadLevel::Linearizable | ReadLevel::View { .. });
         Ok((asked || session.is_some()).then(|| {
             let session = session.filter(|_| named.is_none() || level == ReadLevel::Session);
@@ -90,7 +98,8 @@ impl Scope<'_> {
         }))
     }
 
-    /// The token to go on with. Past its bound it forgets incarnations that no group has any more.
+    /// Encodes the token for the client's next request. If it exceeds the size limit, incarnations
+    /// that no group uses any more are dropped.
     fn seal_session(&self, mut session: SessionVector) -> Bytes {
         let (key, scope) = (self.token_key(), self.token_scope());
         let token = session.seal(&key, scope);
@@ -104,7 +113,7 @@ impl Scope<'_> {
         session.seal(&key, scope)
     }
 
-    /// The token after a write; empty without a session.
+    /// Returns the session token after a write, or an empty token if the request had no session.
     pub(crate) fn session_after_write(
         &self,
         token: &[u8],
@@ -120,7 +129,7 @@ impl Scope<'_> {
         })
     }
 
-    /// The token after a read of one key.
+    /// Returns the session token after a read of one key.
     pub(crate) fn session_after_read(
         &self,
         token: &[u8],
@@ -139,10 +148,12 @@ impl Scope<'_> {
         })
     }
 
-    /// The counters of a context, those of retired zones limited to `received`.
+    /// Converts `context` to a version vector, capping the counters of retired zones at their
+    /// values in `received`.
     ///
-    /// A context can name writes that were lost with their zone, if a client read them there and then wrote elsewhere. A session that
-    /// only meets that context has not observed those writes, and must not get `SESSION_LOST` for them.
+    /// A context can contain writes that were lost with their zone, if a client read them there and
+    /// then wrote in another zone. A session that merely encounters that context has not observed
+    /// those writes, and must not get `SESSION_LOST` because of them.
     fn surviving(&self, context: &CausalContext, received: &VersionVector) -> VersionVector {
         let dots = context.dots().iter();
         let dots = dots.map(|dot| (dot.incarnation, dot.counter));
@@ -156,7 +167,7 @@ impl Scope<'_> {
         surviving
     }
 
-    /// The token after a read of many shards.
+    /// Returns the session token after a read of several shards.
     pub(crate) fn session_after_scan(
         &self,
         token: &[u8],
@@ -170,7 +181,8 @@ impl Scope<'_> {
     }
 
     fn session_after(&self, token: &[u8], join: impl FnOnce(&mut SessionVector)) -> Bytes {
-        // The same token was opened when the request came.
+        // The token was already verified when the request arrived, so an error is not expected
+        // here.
         let Ok(Some(mut session)) = self.session(token) else {
             return Bytes::new();
         };
@@ -178,7 +190,8 @@ impl Scope<'_> {
         self.seal_session(session)
     }
 
-    /// Says of an answer what is known of the state it was read from.
+    /// Adds read metadata to a response: its staleness, the zones and mirrors that responded, and
+    /// the zones that store each sibling.
     pub(crate) fn say_shown(&self, get: &mut kv::GetResponse, shown: &Shown) {
         get.staleness_ms = shown.age_ms.unwrap_or(0);
         get.staleness_unknown = shown.age_ms.is_none();
@@ -218,7 +231,8 @@ fn on_behind(number: i32) -> Result<OnBehind, Failure> {
     }
 }
 
-/// Takes an answer out of what is said of it.
+/// Splits an annotated read response into the plain response and its metadata. Other responses are
+/// returned unchanged.
 pub(crate) fn unwrap(response: Response) -> (Response, Option<Box<Shown>>) {
     if let Response::Read(Answer::Shown(mut shown)) = response {
         let answer = std::mem::replace(&mut shown.answer, Answer::Holds(false));
@@ -229,7 +243,7 @@ pub(crate) fn unwrap(response: Response) -> (Response, Option<Box<Shown>>) {
 }
 
 impl Failure {
-    /// The core's error, with the names of the zones and nodes it speaks of.
+    /// Converts a core error, and adds the names of the zones and nodes that it refers to.
     pub(crate) fn named(error: Error, catalog: &Catalog) -> Self {
         let name = |zone: &ZoneId| {
             let name = catalog.zones.get(zone).cloned();

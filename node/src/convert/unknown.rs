@@ -1,5 +1,8 @@
-//! Numbers for which this program has no meaning, because whoever sent them is newer: each is refused, wherever a request
-//! may bear it. A default in its place would do something else than was asked.
+//! Tests that unknown enum values, which a newer client or node may send, are rejected wherever a
+//! request can contain them.
+//!
+//! Falling back to the default value would execute a different operation from the one that was
+//! requested.
 
 use std::collections::BTreeSet;
 
@@ -26,12 +29,13 @@ const ON_BEHIND: &str = "kv.v1.OnBehind";
 const WRITE_LEVEL: &str = "kv.v1.WriteLevel.Kind";
 const WANT: &str = "admin.v1.Want";
 const STANDING: &str = "peer.v1.Standing";
-/// A newer node's is taken for fit: it only says who should lead.
+/// An unknown value of this enum is accepted and treated as healthy, because it only affects the
+/// choice of leaders.
 const FITNESS: &str = "peer.v1.Fitness";
-/// In answers only.
+/// This enum appears only in responses.
 const EFFECT: &str = "kv.v1.Effect";
 
-/// Every enum of the contracts.
+/// Returns the full names of all enums in the protobuf definitions.
 fn enums() -> BTreeSet<String> {
     fn nested(prefix: &str, message: &DescriptorProto, into: &mut BTreeSet<String>) {
         let prefix = format!("{prefix}.{}", message.name());
@@ -85,7 +89,8 @@ fn together(action: kv::action::Action) -> kv::Transact {
     }
 }
 
-/// What clients may ask that bears such a number, and what becomes of it.
+/// Converts each client request that can contain an unknown enum value, and returns the enum's name
+/// with the result.
 fn asked(scope: &Scope<'_>) -> Vec<(&'static str, Result<Prepared, Failure>)> {
     let intent = NEWER;
     let level = Some(kv::WriteLevel {

@@ -1,4 +1,4 @@
-//! Users, roles and grants on the wire.
+//! Wire conversions for users, roles and grants.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,8 @@ fn right(word: &str) -> Result<Right, Failure> {
     })
 }
 
-/// Nothing stands for everything by being left out: it would be granted by mistake.
+/// Converts the scope of a grant. An omitted scope is an error and does not mean the entire
+/// cluster, so that cluster-wide access cannot be granted by mistake.
 fn place(on: Option<pb::Scope>) -> Result<Where, Failure> {
     let pb::Scope {
         all,
@@ -42,7 +43,7 @@ fn place(on: Option<pb::Scope>) -> Result<Where, Failure> {
     }
 }
 
-/// Rights of a role that are granted or revoked.
+/// Converts the permissions that a request grants to `role` or revokes from it.
 pub(crate) fn rights_from_wire(
     role: String,
     grant: Option<pb::Grant>,
@@ -61,7 +62,7 @@ pub(crate) fn rights_from_wire(
     Ok(RoleRights { role, rights, on })
 }
 
-/// The user that a change is of.
+/// Returns the user that `request` changes, or `None` if it changes a role.
 pub(crate) fn user_of(ask: &UsersAsk) -> Option<&str> {
     match ask {
         UsersAsk::UserCreate { user, .. }
@@ -118,7 +119,7 @@ fn user_to_wire((name, user): (&String, &User)) -> pb::User {
     }
 }
 
-/// Everybody, and every role.
+/// Builds the response that lists all users and all roles, including the built-in roles.
 pub(crate) fn list(users: &Users, catalog: &Catalog) -> pb::UserListResponse {
     let built_in = BUILT_IN.iter().filter_map(|(name, _)| {
         let grants = users.grants_of(name)?;
@@ -143,7 +144,7 @@ fn kept((name, user): (&String, &User)) -> pb::KeptUser {
     }
 }
 
-/// Everybody, and every role that was made, as another cluster takes them.
+/// Builds an export of all users and custom roles, in the form that another cluster imports.
 pub(crate) fn export(users: &Users, catalog: &Catalog) -> pb::UserExportResponse {
     let made = users.roles.iter();
     let made = made.map(|(name, grants)| role_to_wire((name, grants), false, catalog));
@@ -154,7 +155,7 @@ pub(crate) fn export(users: &Users, catalog: &Catalog) -> pb::UserExportResponse
     }
 }
 
-/// Who asks, and what they may do.
+/// Builds the response that describes the caller's identity, roles and permissions.
 pub(crate) fn whoami(bearer: &Bearer, catalog: &Catalog) -> pb::WhoamiResponse {
     let (caller, rights) = (bearer.caller(), bearer.rights());
     let by = match caller {
@@ -176,7 +177,7 @@ pub(crate) fn whoami(bearer: &Bearer, catalog: &Catalog) -> pb::WhoamiResponse {
     }
 }
 
-/// Whether somebody may do something.
+/// Evaluates whether a given user has a permission on a resource, without recording a denial.
 pub(crate) fn check(
     people: &People,
     catalog: &Catalog,

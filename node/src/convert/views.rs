@@ -1,7 +1,8 @@
-//! View tokens: what a client holds of an open view.
+//! View tokens, by which a client refers to an open view.
 //!
-//! Opaque and authenticated: a token names nodes that reads are sent to, and only those that a node of this cluster
-//! named may be. Form: a version byte, 16 bytes of keyed blake3, postcard of the view.
+//! A token is opaque and authenticated, because it lists the nodes that reads are sent to, and only
+//! a node of this cluster may choose them. It consists of a version byte, a 16-byte keyed BLAKE3
+//! MAC, and the postcard encoding of the view.
 
 use bytes::Bytes;
 use meridian_core::api::request::ReadLevel;
@@ -16,9 +17,11 @@ const TOKEN_VERSION: u8 = 1;
 const MAC_BYTES: usize = 16;
 const DOMAIN: &[u8] = b"meridian view token";
 
-/// The token of a view. The keyspace is part of the view, hence of the code.
+/// Creates the token for `view`. The view includes its keyspace, so the MAC covers the keyspace
+/// too.
 pub(crate) fn seal(catalog: &Catalog, view: &OpenView) -> Bytes {
-    // Serialising our own type into memory does not fail; if it did, nobody could open the token.
+    // Serializing this type into memory cannot fail. If it did, the resulting token would be
+    // rejected by `open`.
     let body = postcard::to_allocvec(view).unwrap_or_default();
     let mut token = vec![TOKEN_VERSION];
     token.extend_from_slice(&code(catalog, &body));
@@ -26,13 +29,13 @@ pub(crate) fn seal(catalog: &Catalog, view: &OpenView) -> Bytes {
     token.into()
 }
 
-/// The view that `token` names, if it is one of ours.
+/// Decodes the view in `token`. Fails unless this cluster issued the token.
 pub(crate) fn open(catalog: &Catalog, token: &[u8]) -> Result<OpenView, Failure> {
     let (version, rest) = token.split_first().ok_or_else(bad_token)?;
     let (claimed, body) = rest
         .split_first_chunk::<MAC_BYTES>()
         .ok_or_else(bad_token)?;
-    // blake3::Hash compares in constant time.
+    // Compare the MACs as `blake3::Hash` values, whose comparison takes constant time.
     let same = blake3::hash(claimed) == blake3::hash(&code(catalog, body));
     if *version != TOKEN_VERSION || !same {
         return Err(bad_token());
@@ -44,7 +47,8 @@ pub(crate) fn open(catalog: &Catalog, token: &[u8]) -> Result<OpenView, Failure>
 }
 
 impl Scope<'_> {
-    /// The view of this keyspace that `token` names.
+    /// Decodes the view in `token`, and checks that it belongs to this keyspace and covers all of
+    /// its shards.
     pub(crate) fn view(&self, token: &[u8]) -> Result<OpenView, Failure> {
         let view = open(self.catalog, token)?;
         let whole = view.pins.len() == usize::from(self.keyspace.shards);
@@ -56,7 +60,8 @@ impl Scope<'_> {
     }
 }
 
-/// Where the view holds `shard`.
+/// Returns the read level that directs a read of `shard` to the node on which `view` pins that
+/// shard.
 pub(crate) fn level_of(view: &OpenView, shard: ShardId) -> Result<ReadLevel, Failure> {
     let pin = view.pins.get(usize::from(shard.0));
     let node = *pin.ok_or_else(bad_token)?;

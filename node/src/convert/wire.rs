@@ -1,4 +1,4 @@
-//! Pieces that several conversions share, and why bytes from the network are refused.
+//! Helpers shared by the wire conversions, and the error type for invalid peer messages.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, DecodeError, VersionVector, ZoneId};
@@ -8,40 +8,41 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-/// Why a message from another node makes no sense.
+/// The reason why a message from another node is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum WireError {
-    /// A part that must be there is not.
+    /// A required field is missing.
     #[error("{what} is missing")]
     Missing { what: &'static str },
-    /// A number for which only newer programs have a meaning.
+    /// An enum has a value that only newer releases define.
     #[error("unknown {what} {found}")]
     Unknown { what: &'static str, found: i32 },
-    /// It says no kind, which is what a kind looks like that only newer programs know.
+    /// A `oneof` field is unset, which is how a variant that only newer releases define is decoded.
     #[error("{what} has an unknown type")]
     Kind { what: &'static str },
-    /// A number means nothing here.
+    /// A number is outside its valid range.
     #[error("{what} {found} is out of range")]
     OutOfRange { what: &'static str, found: i64 },
-    /// A fixed-size field has another size.
+    /// A fixed-size field has the wrong size.
     #[error("{what} must be 16 bytes long, not {found}")]
     Size { what: &'static str, found: usize },
-    /// Causal bytes are not what they should be.
+    /// A version vector or causal context cannot be decoded.
     #[error("{what}: {source}")]
     Causal {
         what: &'static str,
         source: DecodeError,
     },
-    /// Packed bytes are not what they should be.
+    /// A postcard-encoded field cannot be decoded, or its content is invalid.
     #[error("cannot decode {what}")]
     Packed { what: &'static str },
-    /// Packed by a program of another version.
+    /// A postcard-encoded field has the format version of another release.
     #[error("{what} has unsupported format {found} (expected {PACKED_FORMAT})")]
     Format { what: &'static str, found: u8 },
 }
 
 impl WireError {
-    /// Whether only the sender's version is at fault: the message is dropped, the link goes on.
+    /// Returns whether the error is due only to the sender running another release. If so, the
+    /// message is dropped, but the link stays open.
     pub(crate) const fn is_other_version(&self) -> bool {
         match self {
             Self::Format { .. } | Self::Unknown { .. } | Self::Kind { .. } => true,
@@ -54,20 +55,20 @@ impl WireError {
     }
 }
 
-/// Version of the fields that hold postcard.
+/// The format version of postcard-encoded fields.
 const PACKED_FORMAT: u8 = 2;
 
-/// A format byte and postcard of `value`.
+/// Encodes `value` as a format byte followed by its postcard encoding.
 pub(crate) fn pack<T: Serialize>(value: &T) -> Bytes {
     let start = vec![PACKED_FORMAT];
-    // Serialising our own types into memory fails only if one of them breaks serde's rules; the receiver then finds
-    // nothing behind the format byte and refuses it.
+    // Serializing these types into memory fails only if one of them violates serde's rules. The
+    // receiver then finds nothing after the format byte and rejects the message.
     postcard::to_extend(value, start)
         .unwrap_or_else(|_broken| vec![PACKED_FORMAT])
         .into()
 }
 
-/// Reads what [`pack`] wrote, and nothing else.
+/// Decodes the output of [`pack`]. Other formats and trailing bytes are rejected.
 pub(crate) fn unpack<T: DeserializeOwned>(
     what: &'static str,
     bytes: &[u8],
@@ -85,17 +86,17 @@ pub(crate) fn unpack<T: DeserializeOwned>(
     }
 }
 
-/// The part, or an error that names it.
+/// Returns the value of a required field, or an error that names the field.
 pub(crate) fn needed<T>(what: &'static str, part: Option<T>) -> Result<T, WireError> {
     part.ok_or(WireError::Missing { what })
 }
 
-/// The part that says of which kind a message is.
+/// Returns the variant of a `oneof` field, or an error if it is unset or unknown.
 pub(crate) fn kind<T>(what: &'static str, kind: Option<T>) -> Result<T, WireError> {
     kind.ok_or(WireError::Kind { what })
 }
 
-/// A number that must fit 16 bits.
+/// Converts a number that must fit in 16 bits.
 pub(crate) fn small(what: &'static str, found: u32) -> Result<u16, WireError> {
     u16::try_from(found).map_err(|_wide| WireError::OutOfRange {
         what,
@@ -103,7 +104,7 @@ pub(crate) fn small(what: &'static str, found: u32) -> Result<u16, WireError> {
     })
 }
 
-/// A 128-bit identity.
+/// Decodes a 128-bit id from 16 big-endian bytes.
 pub(crate) fn wide(what: &'static str, bytes: &[u8]) -> Result<u128, WireError> {
     let exact = <[u8; 16]>::try_from(bytes).map_err(|_size| WireError::Size {
         what,
@@ -112,7 +113,7 @@ pub(crate) fn wide(what: &'static str, bytes: &[u8]) -> Result<u128, WireError> 
     Ok(u128::from_be_bytes(exact))
 }
 
-/// The bytes of a 128-bit identity.
+/// Encodes a 128-bit id as 16 big-endian bytes.
 pub(crate) fn wide_bytes(value: u128) -> Bytes {
     Bytes::copy_from_slice(&value.to_be_bytes())
 }

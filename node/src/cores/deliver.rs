@@ -1,4 +1,5 @@
-//! What comes out of a core goes where it belongs: messages to links, answers to those who wait, reads to the store.
+//! Dispatches a core's outputs: sends messages to links, completes waiting requests, and runs
+//! released reads against the store.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -16,11 +17,12 @@ use super::FailedRead;
 use super::replies::{Done, Replies, Ticket};
 use super::thread::CoreThread;
 
-/// Comparisons that are checked on the core's own thread.
+/// Maximum number of comparisons in a validation that runs on the core's own thread.
 const SHORT_COMPARISONS: usize = 64;
 
 impl CoreThread {
-    /// Hands messages to their links, or to other cores of the node. They may leave before the write they came with.
+    /// Passes outgoing messages to their links, or to other cores of this node. They may be sent
+    /// before the batch of the same turn is written.
     pub(super) fn deliver_messages(&mut self) {
         if self.out.messages.is_empty() {
             return;
@@ -42,10 +44,10 @@ impl CoreThread {
         }
     }
 
-    /// Hands out everything.
+    /// Dispatches all of the core's pending outputs.
     pub(super) fn deliver_all(&mut self) {
         self.deliver_outputs();
-        // A read that failed just now has produced a reply, or a message to another replica.
+        // A read that has just failed has produced a response, or a message to another replica.
         while !self.out.notices.is_empty() {
             self.deliver_outputs();
         }
@@ -100,7 +102,8 @@ impl CoreThread {
         }
     }
 
-    /// Serves a released read: a key at once, whole ranges on the blocking pool from a view.
+    /// Serves a read that the core has released. Point reads run immediately on this thread. Range
+    /// reads run on the blocking pool, from a view.
     fn serve(&mut self, touched: &mut Vec<Arc<Replies>>, released: ReleasedRead) {
         let Some(ticket) = self.waiting.remove(&released.id.0) else {
             return;
@@ -138,7 +141,8 @@ impl CoreThread {
         }
     }
 
-    /// Whole ranges are read on the blocking pool; the core has pinned what they are to see.
+    /// Runs a range read on the blocking pool. The core has already pinned the state that the read
+    /// must see.
     fn serve_apart(&self, ticket: Ticket, released: ReleasedRead, shards: u16) {
         let (engine, shared) = (Arc::clone(&self.engine), Arc::clone(&self.shared));
         let (cores, index) = (Weak::clone(&self.cores), self.index);
@@ -162,7 +166,7 @@ impl CoreThread {
             let by = None;
             Done { ticket, by, result }.deliver();
         };
-        // The pool answers through the ticket; nobody waits for the task itself.
+        // The task responds through the ticket, so its handle is not awaited.
         drop(self.runtime.spawn_blocking(serve));
     }
 
@@ -174,8 +178,9 @@ impl CoreThread {
         }
     }
 
-    /// The node that answered in our place, as far as it is known: the leader, or whoever holds the view. Reads of our
-    /// own are released instead.
+    /// Returns the other node that served a request, if it is known: the shard's leader, or the
+    /// node that holds the view. Reads that this node serves itself are released and do not pass
+    /// through here.
     fn answered_elsewhere(
         &self,
         ticket: &Ticket,
@@ -279,7 +284,7 @@ impl CoreThread {
     }
 }
 
-/// A query that reads a few keys: not worth another thread.
+/// Returns whether `query` reads so few keys that running it on another thread is not worthwhile.
 fn is_short(query: &Query) -> bool {
     match query {
         Query::Get { .. }

@@ -1,13 +1,14 @@
-//! Core threads: each owns one core and is the only one to touch it.
+//! Core threads. Each thread owns one core, which no other thread accesses.
 //!
-//! What it is not: nothing is decided here. Requests and messages of other nodes are brought to the core that owns
-//! their shard, in batches; when a core has too much waiting in front of it, requests are refused at once and messages
-//! are held back, then dropped (links may lose).
+//! This module only routes work; the cores make all decisions. Requests and peer messages are
+//! passed in batches to the core that owns their shard. When a core's inbox is full, requests are
+//! rejected immediately. Peer messages are delayed and then dropped, which is safe because links
+//! may lose messages.
 //!
-//! Invariants: every request that is submitted is answered exactly once; what waits in front of a core is bounded.
+//! Invariants: every submitted request gets exactly one response; each core's inbox is bounded.
 //!
-//! Read `thread` for the loop, `deliver` for what comes out, `replies` for where answers go, `own` for what cores of the
-//! node send each other.
+//! `thread` contains the event loop, `deliver` dispatches a core's outputs, `response_queue`
+//! collects responses, and `local_messages` passes messages between the cores of this node.
 
 mod deliver;
 mod own;
@@ -39,13 +40,13 @@ use crate::shared::Shared;
 pub(crate) use replies::{Done, Kind, Replies, Ticket};
 pub(crate) use thread::{StartError, start};
 
-/// How long messages of another node may wait for room in front of a core before they are dropped.
+/// How long peer messages may wait for capacity in a core's inbox before they are dropped.
 const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How often room is looked for meanwhile.
+/// Interval at which a full inbox is checked for capacity.
 const PEER_RETRY: Duration = Duration::from_millis(1);
 
-/// A request on its way to a core.
+/// A request to submit to a core, with the ticket that routes its response.
 #[derive(Debug)]
 pub(crate) struct Submission {
     pub(crate) request: Request,
@@ -53,13 +54,13 @@ pub(crate) struct Submission {
 }
 
 impl Submission {
-    /// Bytes of the key and the value.
+    /// Returns the combined size of the key and the value, in bytes.
     fn bytes(&self) -> usize {
         self.ticket.key.len() + value_bytes(&self.request)
     }
 }
 
-/// Bytes of the value that a request brings.
+/// Returns the size of the value that `request` carries, in bytes.
 fn value_bytes(request: &Request) -> usize {
     match request {
         Request::Write(write)
@@ -91,7 +92,7 @@ fn value_bytes(request: &Request) -> usize {
     }
 }
 
-/// What a core thread is sent.
+/// An item in a core thread's inbox.
 #[derive(Debug)]
 enum Work {
     Requests(Vec<Submission>),
@@ -106,7 +107,7 @@ enum Work {
     Clearance(Clearance),
     Detours(Arc<Detours>),
     OldCopy,
-    /// A node has said how it is, this one too.
+    /// The condition that a node has reported. The node may be this one.
     Fitness {
         node: NodeId,
         fitness: Fitness,
@@ -118,7 +119,8 @@ enum Work {
     Stop,
 }
 
-/// A released read that the store could not serve. Its core decides whether another replica can.
+/// A released read (one that the core has cleared to run) that failed in the store. The core
+/// decides whether another replica can serve it.
 #[derive(Debug)]
 struct FailedRead {
     ticket: Ticket,
@@ -126,7 +128,7 @@ struct FailedRead {
     error: Error,
 }
 
-/// The way to one core.
+/// The sending end of one core's inbox.
 #[derive(Clone, Debug)]
 struct Inbox {
     sender: Sender<Work>,
@@ -134,20 +136,20 @@ struct Inbox {
 }
 
 impl Inbox {
-    /// Hands something in; back when the thread has ended.
+    /// Sends `work` to the core. Returns it in the error if the thread has exited.
     fn send(&self, work: Work) -> Result<(), SendError<Work>> {
         self.sender.send(work)
     }
 }
 
-/// How much waits in front of a core.
+/// The amount of work that is queued in a core's inbox.
 #[derive(Debug, Default)]
 pub(crate) struct Depth {
     requests: AtomicUsize,
     peer_bytes: AtomicUsize,
 }
 
-/// The way to all cores of the node.
+/// A handle for sending work to the cores of this node.
 #[derive(Debug)]
 pub(crate) struct Cores {
     inboxes: Vec<Inbox>,
@@ -155,17 +157,18 @@ pub(crate) struct Cores {
 }
 
 impl Cores {
-    /// How many cores there are.
+    /// Returns the number of cores.
     pub(crate) fn count(&self) -> usize {
         self.inboxes.len()
     }
 
-    /// The core that owns a shard.
+    /// Returns the index of the core that owns `shard`.
     pub(crate) fn index_of(&self, shard: ShardId) -> usize {
         usize::from(shard.0) % self.inboxes.len().max(1)
     }
 
-    /// Requests that wait in front of each core, and bytes of messages that do.
+    /// Returns, for each core, the number of queued requests and the size of the queued peer
+    /// messages in bytes.
     pub(crate) fn depths(&self) -> Vec<(usize, usize)> {
         let read = |depth: &Depth| {
             (
@@ -179,7 +182,8 @@ impl Cores {
             .collect()
     }
 
-    /// Brings each request to the core of its shard. What finds no room is answered `OVERLOADED` at once.
+    /// Submits each request to the core that owns its shard. Requests that do not fit into the
+    /// inbox fail immediately with `OVERLOADED`.
     pub(crate) fn submit(&self, batch: Vec<Submission>) {
         let mut parts: Vec<Vec<Submission>> = Vec::new();
         parts.resize_with(self.inboxes.len(), Vec::new);
@@ -196,7 +200,7 @@ impl Cores {
         }
     }
 
-    /// Brings requests to one core, whatever their shard.
+    /// Submits requests to the core at `index`, regardless of their shards.
     pub(crate) fn submit_to(&self, index: usize, part: Vec<Submission>) {
         let Some(inbox) = self.inboxes.get(index) else {
             return;
@@ -222,7 +226,7 @@ impl Cores {
             inbox.depth.requests.fetch_sub(count, Ordering::Relaxed);
             self.shared.finished(count);
             for submission in part {
-                // Nothing was begun: the store's failure did not touch this request.
+                // The request was never started, so a failure of the store cannot have affected it.
                 Done {
                     ticket: submission.ticket,
                     by: None,
@@ -233,8 +237,11 @@ impl Cores {
         }
     }
 
-    /// Brings messages of another node to the cores of their shards, waiting for room as long as the sender's stream
-    /// may be held up. `bytes` is what they took on the wire.
+    /// Passes messages from another node to the cores that own their shards. `bytes` is their size
+    /// on the wire.
+    ///
+    /// If an inbox is full, this waits for up to `PEER_TIMEOUT`, which also blocks the sender's
+    /// stream, and then drops the messages for that core.
     pub(crate) async fn deliver(&self, from: NodeId, messages: Vec<PeerMessage>, bytes: usize) {
         let count = messages.len().max(1);
         let mut parts: Vec<Vec<PeerMessage>> = Vec::new();
@@ -283,7 +290,8 @@ impl Cores {
         }
     }
 
-    /// Returns a failed read to the core that released it. Hands it back if that core's thread has ended.
+    /// Returns a failed read to the core that released it. If that core's thread has exited, the
+    /// read is returned to the caller instead.
     fn return_read(&self, index: u64, failed: Box<FailedRead>) -> Option<Box<FailedRead>> {
         let inbox = usize::try_from(index)
             .ok()
@@ -298,38 +306,40 @@ impl Cores {
         Some(failed)
     }
 
-    /// Tells every core how a node is.
+    /// Notifies every core of a node's condition.
     pub(crate) fn tell_fitness(&self, node: NodeId, fitness: Fitness) {
         for inbox in &self.inboxes {
-            // A thread that has ended leads nothing and writes nothing.
+            // A thread that has exited neither leads nor writes, so it does not need the update.
             drop(inbox.send(Work::Fitness { node, fitness }));
         }
     }
 
-    /// Tells the first core, which has the control group, what another node has announced; `None`: its link is gone.
+    /// Passes a peer's version announcement to the first core, which runs the control group. `None`
+    /// means that the peer's link has closed.
     pub(crate) fn announced(&self, node: NodeId, said: Option<Announcement>) {
         if let Some(inbox) = self.inboxes.first() {
             drop(inbox.send(Work::Announced { node, said }));
         }
     }
 
-    /// Tells the first core that nobody is to be served any more; it tells the others.
+    /// Notifies the first core that this node must stop serving clients. The first core notifies
+    /// the others.
     pub(crate) fn deny(&self, denial: Denial) {
         if let Some(inbox) = self.inboxes.first() {
             drop(inbox.send(Work::Clearance(Clearance::Denied(denial))));
         }
     }
 
-    /// Tells every core thread to end.
+    /// Signals every core thread to stop.
     pub(crate) fn stop(&self) {
         for inbox in &self.inboxes {
-            // A thread that has ended needs no telling.
+            // The send fails only if the thread has already exited.
             drop(inbox.send(Work::Stop));
         }
     }
 }
 
-/// The same requests in pieces that each fit a turn.
+/// Splits requests into chunks that each fit into one turn.
 fn pieces(part: Vec<Submission>) -> Vec<Vec<Submission>> {
     let mut pieces = Vec::new();
     let mut piece = Vec::new();
@@ -346,7 +356,7 @@ fn pieces(part: Vec<Submission>) -> Vec<Vec<Submission>> {
     pieces
 }
 
-/// The requests that a failed send hands back.
+/// Extracts the unsent requests from the error of a failed send.
 fn unsent_requests(error: Option<SendError<Work>>) -> Option<Vec<Submission>> {
     match error?.0 {
         Work::Requests(part) => Some(part),

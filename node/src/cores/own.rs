@@ -1,6 +1,7 @@
-//! Messages that cores of this node address to one another: they go from inbox to inbox, never over the network.
+//! Delivers messages between the cores of this node, directly to their inboxes and never over the
+//! network.
 //!
-//! As on a link, what finds no room is dropped: a core thread waits for nobody.
+//! As on a link, messages that do not fit are dropped, because a core thread must never block.
 
 use std::sync::atomic::Ordering;
 
@@ -13,7 +14,7 @@ use crate::limits::CORE_PEER_BYTES_MAX;
 use crate::links::weight;
 
 impl Cores {
-    /// Brings messages of this node to the cores they are for.
+    /// Delivers messages that this node addressed to itself to their destination cores.
     pub(super) fn loop_back(&self, messages: Vec<PeerMessage>) {
         let parts = by_core(messages, &self.shared.catalog(), self.inboxes.len());
         for (inbox, (part, bytes)) in self.inboxes.iter().zip(parts) {
@@ -38,13 +39,14 @@ impl Cores {
             bytes,
         };
         if inbox.send(work).is_err() {
-            // The thread has ended, and so has all that waited for it.
+            // The thread has exited, so nothing is waiting for these messages.
             waiting.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 }
 
-/// The messages for each of `cores`, as that core knows them, and about how many bytes they are.
+/// Groups messages by destination core. Returns, for each of the `cores` cores, its messages with
+/// their ids translated for that core, and their approximate size in bytes.
 fn by_core(
     messages: Vec<PeerMessage>,
     catalog: &Catalog,

@@ -1,5 +1,6 @@
-//! Where answers go: a queue per stream or call, filled by core threads in batches and emptied by the task that words
-//! the answers. Whatever is ready by then leaves in one message.
+//! Response queues, one per stream or call. Core threads fill a queue in batches, and the task that
+//! encodes the responses drains it. All responses that are ready at that point are sent in one
+//! message.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
@@ -14,7 +15,8 @@ use tokio::sync::Notify;
 use crate::access::Verdict;
 use crate::convert::scope::ActionKeys;
 
-/// What a request is, for its answer and for the metrics.
+/// The kind of a request, which determines how its response is encoded and how it is labeled in
+/// metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Kind {
     /// A read of one key.
@@ -23,35 +25,35 @@ pub(crate) enum Kind {
     Put,
     /// A delete.
     Delete,
-    /// An add to a number.
+    /// An increment of a counter.
     Add,
-    /// Another time to live.
+    /// A change of a key's TTL.
     Expire,
-    /// A change of fields.
+    /// An update of a map's fields.
     Fields,
     /// A transaction.
     Transact,
-    /// One shard's part of a validation.
+    /// One shard's part of the validation of a transaction's reads.
     Validate,
     /// Opening or closing a view.
     View,
-    /// Anything about a lease.
+    /// Any lease operation.
     Lease,
     /// One shard's part of a scan.
     Page,
     /// One shard's part of a digest.
     Digest,
-    /// One shard's part of what a cache asks.
+    /// One shard's part of a client cache's request for invalidations.
     Touched,
-    /// Anything of admin.v1.
+    /// Any `admin.v1` request.
     Admin,
 }
 
-/// What is needed to word the answer of one request.
+/// The state that is kept for a pending request in order to route and encode its response.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     pub(crate) replies: Arc<Replies>,
-    /// The client's number for it, or its position in a call.
+    /// The id that the client gave the request, or the request's position within its call.
     pub(crate) slot: u64,
     pub(crate) kind: Kind,
     pub(crate) started: Instant,
@@ -61,26 +63,27 @@ pub(crate) struct Ticket {
     pub(crate) key: Bytes,
     pub(crate) session: Bytes,
     pub(crate) level: ReadLevel,
-    /// A read of every version, whatever the keyspace shows.
+    /// Whether the read returns all versions, including those that the keyspace's conflict policy
+    /// hides.
     pub(crate) every_version: bool,
     pub(crate) op_id: Option<OpId>,
     /// The keys of a transaction's actions.
     pub(crate) action_keys: Option<Box<ActionKeys>>,
-    /// Nothing is asked of a core that was not judged.
+    /// Proof that the request was authorized. No request can be submitted to a core without it.
     #[expect(dead_code, reason = "that there is one says all")]
     pub(crate) verdict: Verdict,
 }
 
-/// A request with its answer.
+/// A completed request: its ticket and its result.
 #[derive(Debug)]
 pub(crate) struct Done {
     pub(crate) ticket: Ticket,
-    /// The node that answered, where it was another one.
+    /// The node that served the request, if it was not this one.
     pub(crate) by: Option<NodeId>,
     pub(crate) result: Result<Response, Error>,
 }
 
-/// Answers that are ready and not yet taken.
+/// A queue of completed requests whose responses have not been sent yet.
 #[derive(Debug, Default)]
 pub(crate) struct Replies {
     ready: Mutex<Vec<Done>>,
@@ -92,19 +95,20 @@ impl Replies {
         Arc::new(Self::default())
     }
 
-    /// Adds an answer. True: it is the first, and [`Replies::wake`] is due once the others are in.
+    /// Adds a completed request. Returns `true` if the queue was empty, in which case the caller
+    /// must call [`ResponseQueue::wake`] after it has added the rest of its batch.
     pub(crate) fn push(&self, done: Done) -> bool {
         let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
         ready.push(done);
         ready.len() == 1
     }
 
-    /// Wakes whoever takes the answers.
+    /// Wakes the task that drains the queue.
     pub(crate) fn wake(&self) {
         self.some.notify_one();
     }
 
-    /// Waits until there is an answer, and takes all there are.
+    /// Waits until the queue is not empty, and then takes all of its entries.
     pub(crate) async fn take(&self) -> Vec<Done> {
         loop {
             let taken = self.take_ready();
@@ -115,19 +119,20 @@ impl Replies {
         }
     }
 
-    /// Waits until somebody calls [`Replies::wake`]; a call that nobody waited for counts.
+    /// Waits for a call to [`ResponseQueue::wake`]. Returns immediately if there was such a call
+    /// while no task was waiting.
     pub(crate) async fn changed(&self) {
         self.some.notified().await;
     }
 
-    /// Takes what there is.
+    /// Takes all entries without waiting.
     pub(crate) fn take_ready(&self) -> Vec<Done> {
         std::mem::take(&mut *self.ready.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl Done {
-    /// Hands the answer to whoever waits, alone.
+    /// Adds this single completion to its queue and wakes the consumer.
     pub(crate) fn deliver(self) {
         let replies = Arc::clone(&self.ticket.replies);
         if replies.push(self) {

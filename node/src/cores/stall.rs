@@ -1,8 +1,10 @@
-//! A full disk: the thread stalls until there is room. Nothing is lost meanwhile: what is being written is tried again,
-//! what asks is refused, what waits past its deadline is answered that its outcome is unknown.
+//! Stalls a core thread while the disk is full.
 //!
-//! The watch over free space (`run/disk`) stops cores from writing before it comes to this, but for what fills a disk within half a
-//! second.
+//! Nothing is lost during the stall. The current write is retried, new requests are rejected, and
+//! pending requests that pass their deadline fail with an unknown outcome.
+//!
+//! The free space monitor (`run/disk`) normally stops the cores from writing before this happens.
+//! It is too late only if the disk fills within half a second.
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::RecvTimeoutError;
@@ -16,11 +18,11 @@ use super::replies::Ticket;
 use super::thread::{CoreThread, Flow};
 use super::{Submission, Work};
 
-/// How often a write that found the disk full is tried again.
+/// Interval between retries of a write that failed because the disk is full.
 const DISK_FULL_RETRY: Duration = Duration::from_millis(200);
 
 impl CoreThread {
-    /// Tries again until there is room, the node is told to stop, or something worse happens.
+    /// Retries the write until it succeeds, it fails with another error, or the node is stopped.
     pub(super) fn wait_for_room(
         &mut self,
         batch: &Batch,
@@ -53,7 +55,8 @@ impl CoreThread {
         }
     }
 
-    /// Answers what comes in for a while: nothing can be begun. What waits past its deadline is answered too.
+    /// Rejects incoming requests for the duration of `timeout`, because no new work can start. Then
+    /// fails the pending requests whose deadline has passed.
     fn refuse_for(&mut self, timeout: Duration) -> Flow {
         let until = Instant::now() + timeout;
         loop {
@@ -86,7 +89,8 @@ impl CoreThread {
         Flow::Go
     }
 
-    /// Other voters lead without this core before long, so that another node may be asked.
+    /// Returns the error for a request that arrives during a stall. If the group has other voters,
+    /// they soon elect a leader without this core, so `NotLeader` sends the client to another node.
     fn refusal(&self, ticket: &Ticket) -> Error {
         let zone = self.shared.zone;
         let group = self.catalog.serving(ticket.keyspace, ticket.shard, zone);

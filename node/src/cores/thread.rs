@@ -1,10 +1,14 @@
-//! The loop of a core thread: inputs in, one write, outputs out.
+//! The event loop of a core thread: it collects inputs, writes one batch and dispatches the
+//! outputs.
 //!
-//! It takes whatever waits (up to a bound), steps the core with each, and lets it write once for all its groups. Then it
-//! looks again what has come, so that work which goes on for long (catching up with another zone) holds up nobody for long;
-//! unless what was written down waits to be applied.
-//! A disk that is full before the watch over it has noticed stalls the thread until there is room again (`stall`). Any other
-//! failed write ends the node, and so does a core that is poisoned or panics.
+//! The thread takes the queued inputs, up to a limit, and steps the core with each. The core then
+//! writes one batch for all of its groups. Unless logged entries are ready to be applied, the
+//! thread checks its inbox again before the next turn, so that long-running work (such as catching
+//! up with another zone) does not delay other requests for long.
+//!
+//! If the disk fills before the free space monitor notices, the thread stalls until space is
+//! available (see `disk_full`). Any other failed write stops the node, and so does a core that is
+//! poisoned or panics.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -29,37 +33,39 @@ use crate::links::Links;
 use crate::links::log_limit::LogLimit;
 use crate::shared::Shared;
 
-/// Why the cores did not start.
+/// The reason that the cores could not be started.
 #[derive(Debug, ThisError)]
 pub enum StartError {
-    /// A core found its store unusable.
+    /// A core could not open its store.
     #[error("cannot open the store for core thread {index}: {source}")]
     Open {
-        /// Which core.
+        /// Index of the core.
         index: u32,
-        /// Why.
+        /// The underlying error.
         source: OpenError,
     },
-    /// The operating system gave no thread.
+    /// The operating system could not create a thread.
     #[error("cannot start core thread {index}: {source}")]
     Thread {
-        /// Which core.
+        /// Index of the core.
         index: u32,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
 }
 
-/// One core and everything its thread touches.
+/// One core and all of the state that its thread uses.
 pub(super) struct CoreThread {
     pub(super) index: u64,
     pub(super) core: Core,
     pub(super) engine: Arc<dyn Engine>,
     pub(super) inbox: Receiver<Work>,
     pub(super) depth: Arc<Depth>,
-    /// The other cores of the node, to be told the catalog; only the first core has them.
+    /// The inboxes of the node's other cores, to which the catalog is broadcast. This is empty
+    /// except on the first core.
     pub(super) others: Vec<Inbox>,
-    /// The way to every core of the node, this one too. Weak, so that the threads end when nobody else holds it.
+    /// The handle to all cores of the node, including this one. It is weak so that the threads exit
+    /// when the last strong reference is dropped.
     pub(super) cores: Weak<Cores>,
     pub(super) shared: Arc<Shared>,
     pub(super) links: Arc<Links>,
@@ -67,15 +73,16 @@ pub(super) struct CoreThread {
     pub(super) catalog: Arc<Catalog>,
     pub(super) out: Outputs,
     pub(super) waiting: BTreeMap<u64, Ticket>,
-    /// What came while the thread was stalled and must not be lost.
+    /// Work that arrived during a disk-full stall and must be processed afterwards.
     pub(super) deferred: Vec<Work>,
-    /// Limits the log lines about damage, which every read of a damaged key would cause.
+    /// Rate-limits log lines about damaged data, which every read of a damaged key would otherwise
+    /// produce.
     pub(super) damage_log: LogLimit,
     next_id: u64,
     tick: Duration,
 }
 
-/// How much a turn has taken in.
+/// The amount of input that has been collected for a turn.
 #[derive(Clone, Copy, Debug, Default)]
 struct Taken {
     inputs: usize,
@@ -99,28 +106,29 @@ impl Taken {
     }
 }
 
-/// Turns after which the core is given what has come meanwhile: one that writes a log down, and one that applies what is
-/// committed thereby, if anything is, so that nobody's answer waits for the disk twice.
+/// Maximum number of consecutive turns before the core receives new inputs. The first turn writes
+/// the log, and the second applies the entries that this committed, if any, so that no response
+/// waits for the disk twice.
 const TURNS_MAX: usize = 2;
 
-/// Whether the loop goes on.
+/// Whether the event loop continues or stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flow {
     Go,
     Stop,
 }
 
-/// What comes after some turns.
+/// The event loop's next action after a series of turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
-    /// Nothing is left to do: wait for work.
+    /// The core has nothing left to do, so the thread waits for work.
     Rest,
-    /// There may be more to do; look what has come meanwhile, and go on.
+    /// The core may have more to do, so the thread checks its inbox without waiting and continues.
     Again,
     Stop,
 }
 
-/// Opens every core and starts its thread. `config` makes each core's configuration from its index.
+/// Opens one core for each entry of `configs` and starts its thread.
 pub(crate) fn start(
     configs: Vec<CoreConfig>,
     engine: &Arc<dyn Engine>,
@@ -184,14 +192,16 @@ fn open(
     })
 }
 
-/// The first core shares the catalog it found on disk with the others.
+/// Gives the first core the inboxes of the others, and publishes the state that it loaded from
+/// disk, including the catalog.
 fn introduce(threads: &mut [CoreThread], inboxes: &[Inbox]) {
     let Some(first) = threads.first_mut() else {
         return;
     };
     first.others = inboxes.iter().skip(1).cloned().collect();
     first.shared.learn_clearance(first.core.clearance());
-    // Before the catalog is there, nobody is served who might have lost a right.
+    // Publish the users before the catalog, so that no client is served with a permission that may
+    // have been revoked.
     first.shared.learn_users(first.core.users());
     let catalog = Arc::clone(&first.catalog);
     if catalog.revision > 0 {
@@ -228,7 +238,8 @@ impl CoreThread {
             };
             let flow = self.gather(until);
             if Instant::now() >= next_tick {
-                // Before it is read: then it is the one that was agreed on.
+                // Check the certainty before reading the clock, so that a clock reported as certain
+                // is the one that the nodes agreed on.
                 self.core.clock_is_certain(self.shared.clock.is_certain());
                 self.core.stamps_are(self.shared.clock.stamp_ms());
                 let now = self.shared.clock.now();
@@ -245,7 +256,7 @@ impl CoreThread {
         }
     }
 
-    /// The next tick, or before it, when the core wants a turn.
+    /// Returns when the thread must wake up: at the next tick, or earlier if the core needs a turn.
     fn wakes_at(&self, next_tick: Instant) -> Instant {
         let Some(at_ns) = self.core.wakes_at_ns() else {
             return next_tick;
@@ -254,7 +265,8 @@ impl CoreThread {
         next_tick.min(Instant::now() + Duration::from_nanos(left))
     }
 
-    /// Waits for work until some time, then steps the core with all that is there, up to a bound.
+    /// Waits for work until `until`, and then steps the core with all queued work, up to the limits
+    /// of one turn.
     fn gather(&mut self, until: Instant) -> Flow {
         for work in std::mem::take(&mut self.deferred) {
             self.step_work(work);
@@ -278,7 +290,8 @@ impl CoreThread {
         Flow::Go
     }
 
-    /// Steps the core with one piece of work, and says how much that was; `None`: the thread is to end.
+    /// Steps the core with one work item and returns the item's size. Returns `None` if the thread
+    /// must stop.
     fn step_work(&mut self, work: Work) -> Option<Taken> {
         let now = self.shared.clock.now();
         match work {
@@ -332,7 +345,7 @@ impl CoreThread {
         }
     }
 
-    /// Lets the core reply to a read that the store could not serve.
+    /// Passes a read that failed in the store back to the core, which decides how to respond.
     pub(super) fn step_failed_read(
         &mut self,
         FailedRead {
@@ -373,7 +386,7 @@ impl CoreThread {
         Taken { inputs, bytes }
     }
 
-    /// Lets the core write what it has to, a few times, and hands out what it says.
+    /// Runs up to `TURNS_MAX` turns. Each turn writes the core's batch and dispatches its outputs.
     fn take_turns(&mut self) -> Next {
         for _ in 0..TURNS_MAX {
             let now = self.shared.clock.now();
@@ -421,7 +434,8 @@ impl CoreThread {
         }
     }
 
-    /// A write failed with unknown outcome: everybody who waits is told, and the node stops serving.
+    /// Handles a write that failed with an unknown outcome: fails all pending requests and stops
+    /// the node.
     fn fail(&mut self, error: &StorageError) -> Flow {
         tracing::error!(core = self.index, %error, "a write to the store failed; stopping the node");
         self.core.failed(self.shared.clock.now(), &mut self.out);
@@ -433,7 +447,8 @@ impl CoreThread {
     fn stop_node(&mut self, reason: String) {
         self.out.messages.clear();
         self.out.reads.clear();
-        // The last error is the cause, so it is logged whatever came before.
+        // The last error is the cause of the stop, so reset the rate limiter to ensure that it is
+        // logged.
         self.damage_log = LogLimit::default();
         self.deliver_all();
         for ticket in std::mem::take(&mut self.waiting).into_values() {
@@ -442,7 +457,7 @@ impl CoreThread {
         self.shared.poison(reason);
     }
 
-    /// Tells the other cores and the services.
+    /// Publishes the store's validity to the other cores and the services.
     pub(super) fn share_clearance(&self, clearance: Clearance) {
         for other in &self.others {
             drop(other.send(Work::Clearance(clearance)));
@@ -450,27 +465,28 @@ impl CoreThread {
         self.shared.learn_clearance(clearance);
     }
 
-    /// Tells the other cores.
+    /// Sends the relay routes to the other cores.
     pub(super) fn share_detours(&self, detours: &Arc<Detours>) {
         for other in &self.others {
             drop(other.send(Work::Detours(Arc::clone(detours))));
         }
     }
 
-    /// Tells the other cores.
+    /// Notifies the other cores that the node's store was rolled back to an old copy.
     pub(super) fn share_old_copy(&self) {
         for other in &self.others {
             drop(other.send(Work::OldCopy));
         }
     }
 
-    /// Tells the other cores, the links and the services.
+    /// Publishes the catalog to the other cores, the links and the services. Only the first core
+    /// does this.
     pub(super) fn share_catalog(&self, catalog: Arc<Catalog>) {
         if self.index > 0 {
             return;
         }
         for other in &self.others {
-            // A core thread that has ended needs no catalog.
+            // A core thread that has exited does not need the catalog.
             drop(other.send(Work::Catalog(Arc::clone(&catalog))));
         }
         self.links.learn(&catalog);

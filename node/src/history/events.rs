@@ -1,4 +1,4 @@
-//! Faults and changes of the cluster, as this node has seen them.
+//! The log of faults and cluster changes that this node has observed.
 
 use std::collections::VecDeque;
 
@@ -7,10 +7,11 @@ use meridian_proto::peer::v1::Event;
 
 use crate::limits::HISTORY_EVENTS_MAX;
 
-/// The same thing after a shorter break, or at another node so much later, is one event.
+/// Two events with the same description are merged if the gap between them is at most this long.
+/// This covers brief interruptions, and nodes that observe an event at slightly different times.
 const TOGETHER_MS: u64 = 2_000;
 
-/// See the module; the oldest go.
+/// A bounded list of events. When it is full, the oldest event is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Events(VecDeque<Event>);
 
@@ -21,8 +22,8 @@ impl Events {
         one.what == other.what && meets(one, other) && meets(other, one)
     }
 
-    /// Returns the text that the console displays for an event. `what` itself must not change between releases, because
-    /// [`Self::are_one`] compares it across nodes.
+    /// Returns the text that the console displays for an event. `Event::what` itself must not
+    /// change between releases, because [`Self::is_same_event`] compares it across nodes.
     pub(crate) fn label(event: &Event) -> String {
         const ENDINGS: [(&str, &str); 7] = [
             ("is not heard", "is not reachable"),
@@ -40,7 +41,8 @@ impl Events {
         label.unwrap_or_else(|| event.what.clone())
     }
 
-    /// What still lasts is noted again and again.
+    /// Records an event. An ongoing event is reported repeatedly, and each report updates the end
+    /// time of the existing entry.
     pub(crate) fn note(&mut self, event: Event) {
         if let Some(known) = self.0.iter_mut().find(|known| Self::are_one(known, &event)) {
             known.to_ms = event.to_ms;

@@ -1,12 +1,15 @@
-//! What this node has seen in the last hour, in memory: for the charts of consoles.
+//! The last hour of this node's metrics and events, kept in memory for the web console's charts.
 //!
 //! ```text
-//! traffic   requests of one step, and how those of several add up     events   faults and changes of the cluster
+//! traffic   request statistics of one step, and their aggregation across nodes
+//! events    faults and cluster changes
 //! ```
 //!
-//! What it is not: kept over a restart, or a source of alerts; `metrics` is. `run/history.rs` takes the samples.
+//! The history is lost on restart. Monitoring and alerts use `metrics` instead. `run/history.rs`
+//! takes the samples, one per step of `STEP_MS`.
 //!
-//! Invariants: steps ascend; they are bounded in number and in bytes.
+//! Invariants: steps are in ascending order, and both their number and their total size are
+//! bounded.
 
 mod events;
 pub(crate) mod traffic;
@@ -25,10 +28,10 @@ pub(crate) use events::Events;
 
 pub(crate) const STEP_MS: u64 = 10_000;
 
-/// An hour.
+/// The number of steps that are kept, which covers one hour.
 pub(crate) const STEPS: u64 = 360;
 
-/// See the module.
+/// The traffic of the current step, the samples of completed steps, and the recent events.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     open: Mutex<BTreeMap<KeyspaceId, Traffic>>,
@@ -38,9 +41,10 @@ pub(crate) struct History {
 
 #[derive(Debug)]
 struct Step {
-    /// Of all keyspaces.
+    /// The sample, with the traffic of all keyspaces combined.
     sample: Sample,
-    /// Of those that had any traffic; encoded, it takes a fifth.
+    /// The traffic of each keyspace that had any. It is stored in protobuf encoding, which takes a
+    /// fifth of the memory.
     each: Vec<(u64, Box<[u8]>)>,
     bytes: usize,
 }
@@ -56,7 +60,7 @@ impl Step {
 }
 
 impl History {
-    /// A client's request was answered; the outcome is `ok` or a reason.
+    /// Records a completed client request. `outcome` is `ok` or an error reason.
     pub(crate) fn answered(&self, keyspace: KeyspaceId, kind: Kind, outcome: &str, took: Duration) {
         let writes = match kind {
             Kind::Get | Kind::Page => false,
@@ -79,12 +83,13 @@ impl History {
         }
     }
 
-    /// What was answered since this was last called.
+    /// Returns the traffic recorded since the previous call, and resets it.
     pub(crate) fn take_open(&self) -> BTreeMap<KeyspaceId, Traffic> {
         std::mem::take(&mut held(&self.open))
     }
 
-    /// Keeps a step. Where the clock has gone back, what seems to come after it goes.
+    /// Stores the sample of a completed step, and evicts samples beyond the age and size limits. If
+    /// the clock has moved backwards, samples of the same or later steps are dropped.
     pub(crate) fn keep(&self, mut sample: Sample, each: &BTreeMap<u64, Traffic>) {
         sample.traffic = Some(traffic::sum(each.values()));
         let each: Vec<(u64, Box<[u8]>)> = each
@@ -110,7 +115,7 @@ impl History {
         held(&self.events)
     }
 
-    /// Of one keyspace, or of all together.
+    /// Returns the history of one keyspace, or of all keyspaces combined if `keyspace` is `None`.
     pub(crate) fn of(&self, keyspace: Option<u64>, uptime_ms: u64) -> HistoryResponse {
         let sample =
             |step: &Step| keyspace.map_or_else(|| step.sample.clone(), |id| step.sample_of(id));

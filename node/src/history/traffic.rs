@@ -1,13 +1,15 @@
-//! Requests of one step. Times are kept as histograms: percentiles of several nodes cannot be put together otherwise.
+//! Request statistics for one step of the history.
+//!
+//! Latencies are stored as histograms, because percentiles from several nodes cannot be combined.
 
 use std::time::Duration;
 
 use meridian_proto::peer::v1::{Behind, Errors, Histogram, Traffic};
 
-/// Buckets to each power of two.
+/// The number of histogram buckets per power of two.
 const FINE: u32 = 4;
 
-/// The last bucket, at more than an hour.
+/// The index of the last bucket, which is for latencies of more than an hour.
 const LAST: u32 = 32 * FINE - 1;
 
 pub(crate) fn observe(histogram: &mut Histogram, took: Duration) {
@@ -46,7 +48,8 @@ pub(crate) fn count(histogram: &Histogram) -> f64 {
     buckets(histogram).map(|(_, count)| f64::from(count)).sum()
 }
 
-/// In milliseconds; times are taken to lie evenly in their bucket.
+/// Returns the latency in milliseconds at `quantile` (0 to 1), or `None` if the histogram is empty.
+/// Latencies are assumed to be evenly distributed within a bucket.
 pub(crate) fn percentile(histogram: &Histogram, share: f64) -> Option<f64> {
     let mut left = share * count(histogram);
     for (bucket, count) in buckets(histogram).filter(|(_, count)| *count > 0) {
@@ -69,7 +72,10 @@ pub(crate) fn fail(traffic: &mut Traffic, reason: &str, count: u64) {
     }
 }
 
-/// The most by which a zone is behind in any part. Not known, where it has not said so of some part and lacks nothing of the others.
+/// Records a zone's replication lag for one shard, keeping the maximum over all shards.
+///
+/// The lag stays unknown only if the zone has not reported its position for some shard, and is not
+/// behind in any other.
 pub(crate) fn lag(traffic: &mut Traffic, behind: Behind) {
     match traffic
         .behind

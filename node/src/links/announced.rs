@@ -1,4 +1,5 @@
-//! What other nodes have announced of their release, for as long as their links stand.
+//! Tracks the feature level and upgrade policy that each peer announced, for as long as its
+//! incoming link is open.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,7 +9,10 @@ use meridian_core::ids::NodeId;
 
 use crate::cores::Cores;
 
-/// See the module. A node that comes back opens a new link before the old one is known to be gone, so each has a number.
+/// The version announcements of the connected peers.
+///
+/// Links are numbered, because a peer that reconnects opens its new link before the old one is
+/// detected as closed.
 #[derive(Debug, Default)]
 pub(crate) struct Announced(Mutex<Standing>);
 
@@ -19,18 +23,19 @@ struct Standing {
 }
 
 impl Announced {
-    /// A link has come to stand. Returns its number.
+    /// Records the announcement on a new link from `node`, and returns the link's number.
     pub(super) fn begin(&self, node: NodeId, said: Announcement, cores: &Cores) -> u64 {
         let mut standing = self.standing();
         standing.last_link += 1;
         let link = standing.last_link;
         standing.links.insert(node, (link, said));
-        // Told under the lock: the core hears of links in their order.
+        // Notify the core while holding the lock, so that it sees link events in order.
         cores.announced(node, Some(said));
         link
     }
 
-    /// A link is gone.
+    /// Records that a link has closed. The announcement is kept if a newer link has replaced that
+    /// link.
     pub(super) fn end(&self, node: NodeId, link: u64, cores: &Cores) {
         let mut standing = self.standing();
         if standing
@@ -43,14 +48,14 @@ impl Announced {
         }
     }
 
-    /// The newest level that each node knows.
+    /// Returns the highest feature level that each connected peer supports.
     pub(crate) fn levels(&self) -> BTreeMap<NodeId, Level> {
         let standing = self.standing();
         let links = standing.links.iter();
         links.map(|(node, (_, said))| (*node, said.level)).collect()
     }
 
-    /// What each has said.
+    /// Returns the announcements of all connected peers.
     pub(crate) fn all(&self) -> Vec<Announcement> {
         let standing = self.standing();
         standing.links.values().map(|(_, said)| *said).collect()

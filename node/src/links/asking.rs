@@ -1,4 +1,5 @@
-//! Questions to other nodes, over connections that are kept. Faults that were set hold for them as they do for messages.
+//! Unary RPCs to other nodes, over cached connections. Injected blocks and delays apply to these
+//! calls as they do to link messages.
 
 use std::collections::BTreeMap;
 use std::sync::{MutexGuard, PoisonError};
@@ -19,7 +20,8 @@ use crate::limits::LINK_MESSAGE_BYTES_MAX;
 pub(crate) type Peer = PeerClient<Channel>;
 
 impl Links {
-    /// The answers of all other nodes that give one in time.
+    /// Calls every connected and reachable peer concurrently, and returns the responses that arrive
+    /// within `time_limit`.
     pub(crate) async fn ask_all<T, F>(
         &self,
         within: Duration,
@@ -41,7 +43,8 @@ impl Links {
         join_all(answers).await.into_iter().flatten().collect()
     }
 
-    /// Nothing: it is not reached, or of a release that does not know the question. The deadline is the caller's.
+    /// Calls one peer. Returns `None` if the peer is unreachable or runs a release that lacks the
+    /// RPC. The caller must apply its own deadline.
     pub(super) async fn ask<T, F>(
         &self,
         node: NodeId,

@@ -1,7 +1,12 @@
-//! Faults set on purpose, per ordered pair of zones: block, delay, loss. Each node applies them to what it sends; for a
-//! block it also swallows what arrives, so that telling either side suffices.
+//! Injects faults into the links between an ordered pair of zones: blocking, delay and message
+//! loss.
 //!
-//! A fault stays, or ends by itself: then what stood there before is back, as the emulated distance under a slow link.
+//! Each node applies the faults to the messages that it sends. It also discards incoming messages
+//! in a blocked direction, so setting a block on either side is sufficient.
+//!
+//! A fault is either permanent or temporary. When a temporary fault expires, the permanent setting
+//! applies again. For example, the delay that emulates distance is restored after a temporary
+//! slowdown.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use meridian_causal::ZoneId;
 
-/// What happens to messages in one direction between two zones.
+/// The faults that apply to messages in one direction between two zones.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Rule {
     pub(crate) blocked: bool,
@@ -19,7 +24,7 @@ pub(crate) struct Rule {
     pub(crate) loss: f64,
 }
 
-/// How long each part of a rule still holds; nothing where it stays.
+/// The remaining duration of each fault in a rule. It is zero for a permanent fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Left {
     pub(crate) block: Duration,
@@ -27,7 +32,7 @@ pub(crate) struct Left {
     pub(crate) loss: Duration,
 }
 
-/// A direction, or a pair.
+/// The zones that a fault applies to, in one direction or in both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Between {
     pub(crate) from: ZoneId,
@@ -35,11 +40,11 @@ pub(crate) struct Between {
     pub(crate) one_way: bool,
 }
 
-/// One thing that may be set for a time.
+/// One fault parameter: a permanent value and an optional temporary override.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Setting<T> {
     stays: T,
-    /// Holds until then, whatever stays.
+    /// A value that overrides the permanent one until the given time.
     passes: Option<(T, Instant)>,
 }
 
@@ -62,7 +67,7 @@ impl<T: Copy> Setting<T> {
     }
 }
 
-/// Everything that was set for a direction.
+/// All fault settings of one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Settings {
     blocked: Setting<bool>,
@@ -87,7 +92,7 @@ impl Settings {
         }
     }
 
-    /// Delays that stay are the emulated distance.
+    /// Clears all faults except permanent delays, which emulate the distance between zones.
     fn heal(&mut self) {
         self.blocked = Setting::default();
         self.loss = Setting::default();
@@ -95,11 +100,12 @@ impl Settings {
     }
 }
 
-/// The rules in force. Where a fault is given a time, it ends by itself then.
+/// The faults that are currently injected. A fault that is set with an expiry time ends
+/// automatically at that time.
 #[derive(Debug, Default)]
 pub(crate) struct Conditioner {
     rules: RwLock<BTreeMap<(ZoneId, ZoneId), Settings>>,
-    /// Most clusters never have a rule: then nothing is looked up.
+    /// Whether any rule exists. Most clusters never have one, so this flag saves the lookup.
     any: AtomicBool,
 }
 
@@ -116,7 +122,7 @@ impl Conditioner {
         self.change(between, |settings| settings.loss.set(probability, until));
     }
 
-    /// Removes blocks, losses, and delays that would end by themselves, of one pair or of all.
+    /// Removes blocks, losses and temporary delays, for one pair of zones or for all.
     pub(crate) fn heal(&self, pair: Option<Between>) {
         if let Some(between) = pair {
             self.change(between, Settings::heal);
@@ -127,7 +133,7 @@ impl Conditioner {
         self.tidy(&mut rules);
     }
 
-    /// The rule of a direction.
+    /// Returns the faults that currently apply to messages from `from` to `to`.
     pub(crate) fn rule(&self, from: ZoneId, to: ZoneId) -> Rule {
         if !self.any.load(Ordering::Acquire) {
             return Rule::default();
@@ -137,7 +143,7 @@ impl Conditioner {
         settings.map_or_else(Rule::default, |settings| settings.at(Instant::now()))
     }
 
-    /// Every rule that does something.
+    /// Returns every rule that currently has an effect, with its zones and remaining durations.
     pub(crate) fn list(&self) -> Vec<(ZoneId, ZoneId, Rule, Left)> {
         let rules = self.rules.read().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();

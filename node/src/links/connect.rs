@@ -1,4 +1,5 @@
-//! A connection to another node: by TLS where this node has a certificate, and by plain text where that is spoken.
+//! Opens a gRPC connection to another node. It uses TLS if this node has a certificate, and falls
+//! back to plain text if the peer has no TLS and the TLS mode allows it.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,7 +21,7 @@ pub(super) async fn connect(place: &PeerPlace, tls: &Tls) -> Result<Channel, Sta
     connect_to(&place.peer_addr, tls.dial(&place.name), tls.mode).await
 }
 
-/// To whoever is at an address, by TLS if there is something to dial with.
+/// Connects to the node at `addr`, using TLS if `dial` is given.
 pub(crate) async fn connect_to(
     addr: &str,
     dial: Option<Dial>,
@@ -51,13 +52,15 @@ fn endpoint(addr: &str) -> Result<Endpoint, Status> {
         .initial_connection_window_size(WINDOW_BYTES))
 }
 
-/// A node without TLS answers its greeting with something else, or hangs up.
+/// Returns whether `error` indicates a peer without TLS. Such a peer replies to the TLS hello with
+/// non-TLS data, or closes the connection.
 fn speaks_plain_text(error: &io::Error) -> bool {
     let hung_up = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
     Trouble::of(error) == Some(Trouble::PlainText) || hung_up.contains(&error.kind())
 }
 
-/// A channel over a connection that stands. When it breaks, so does the channel: the link makes another.
+/// Creates a channel over an established connection. The channel does not reconnect: when the
+/// connection breaks, the link creates a new channel.
 async fn over<S>(endpoint: &Endpoint, stream: S) -> Result<Channel, Status>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
@@ -74,7 +77,7 @@ where
     connected.map_err(|error| Status::unavailable(chain(&error)))
 }
 
-/// An error with its causes: the transport's own text says nothing.
+/// Formats an error with all of its causes, because the transport's own message is uninformative.
 pub(super) fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -1,17 +1,20 @@
-//! What goes into frames, none larger than the other end takes.
+//! Splits outgoing batches into frames that do not exceed the peer's size limit.
 //!
-//! One message too many bytes long would end the link, with everything on it: Raft's messages, and answers that others wait for.
-//! So an answer becomes an error for whoever asked, and what is no answer is left out; its protocol goes on without it.
+//! A single oversized message would close the link and lose everything on it, including Raft
+//! messages and responses that other requests are waiting for. An oversized response is therefore
+//! replaced with an error for the requester. Any other oversized message is dropped, and its
+//! protocol continues without it.
 
 use meridian_proto::peer::v1::{Batch, PeerMessage};
 use prost::Message as _;
 
 use crate::convert::peer;
 
-/// Room for the frame around a batch.
+/// Bytes reserved for the frame that wraps a batch.
 const FRAME_BYTES: usize = 64;
 
-/// Batches for the messages of one, and how many of them found no place in any.
+/// Splits `batch` into batches that each fit within `limit`. Also returns the number of messages
+/// that were dropped because they are too large on their own.
 pub(super) fn batches(mut whole: Batch, limit: usize) -> (Vec<Batch>, usize) {
     let limit = limit.saturating_sub(FRAME_BYTES);
     if whole.encoded_len() <= limit {
@@ -35,7 +38,8 @@ pub(super) fn batches(mut whole: Batch, limit: usize) -> (Vec<Batch>, usize) {
     (batches, left_out)
 }
 
-/// The message, or what stands for an answer that is too large.
+/// Returns `message` if it fits within `limit`, a substitute if it is an oversized response, and
+/// otherwise `None`.
 fn fitting(message: PeerMessage, limit: usize) -> Option<PeerMessage> {
     let bytes = message.encoded_len();
     if bytes <= limit {
@@ -81,7 +85,7 @@ mod tests {
         }
     }
 
-    /// As many siblings as make an answer too large.
+    /// Returns a sibling set that makes a response exceed `LIMIT`.
     fn large() -> SiblingSet {
         let mut set = SiblingSet::new();
         for counter in 1..=4 {
@@ -98,7 +102,8 @@ mod tests {
         set
     }
 
-    /// What arrives of these messages, frame by frame.
+    /// Returns the messages that the peer would receive, frame by frame, and the number of dropped
+    /// messages.
     fn arrives(messages: Vec<Said>) -> (Vec<Vec<Said>>, usize) {
         let whole = Batch {
             published: Vec::new(),

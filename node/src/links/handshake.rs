@@ -1,4 +1,5 @@
-//! The first frame of a link: who speaks, of which cluster, to whom.
+//! Validates the first frame of a link, which identifies the sender, its cluster and the intended
+//! receiver.
 
 use meridian_core::catalog::Catalog;
 use meridian_core::ids::NodeId;
@@ -9,35 +10,35 @@ use tonic::Status;
 
 use super::place::PeerPlace;
 
-/// Version of peer.v1 that this program speaks.
+/// The version of the `peer.v1` protocol that this build implements.
 pub(super) const PROTOCOL: u32 = 1;
 
-/// Why a link was refused.
+/// The reason that an incoming link was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum Refusal {
-    /// The first frame is something else.
+    /// The first frame is not a handshake.
     #[error("the peer's first frame is not a handshake")]
     NoHandshake,
-    /// Another version.
+    /// The peer uses a different protocol version.
     #[error(
         "the connecting node uses peer protocol version {found}, but version {PROTOCOL} is required"
     )]
     Protocol { found: u32 },
-    /// Another cluster.
+    /// The peer belongs to a different cluster.
     #[error("the connecting node belongs to cluster {found:?}, not to cluster {expected:?}")]
     Cluster { found: String, expected: String },
-    /// An address that another node had.
+    /// The peer meant to reach another node, which may have had this address before.
     #[error(
         "the connection was meant for node {meant} but reached node {this}; check the peer addresses"
     )]
     NotMeant { meant: u64, this: NodeId },
-    /// Nobody knows it.
+    /// The peer is not a known member of the cluster.
     #[error("node {node} is not a known member of the cluster")]
     UnknownNode { node: u64 },
-    /// It says it is who it is not.
+    /// The peer's certificate was issued to a different name than the one that it claims.
     #[error("the connecting node claims to be {node}, but its certificate was issued to {found}")]
     Certificate { found: String, node: String },
-    /// It has the id of another node.
+    /// The peer uses the id of a node with a different name.
     #[error(
         "the connecting node {node} reports its name as {found:?} but is registered as {expected:?}; correct its cluster file"
     )]
@@ -46,7 +47,7 @@ pub(super) enum Refusal {
         found: String,
         expected: String,
     },
-    /// It says it is where it is not.
+    /// The peer reports a different zone than the one that it is registered in.
     #[error(
         "the connecting node {node} reports its zone as {found:?} but is registered in zone {expected:?}; correct its cluster file"
     )]
@@ -57,7 +58,8 @@ pub(super) enum Refusal {
     },
 }
 
-/// A node speaks for itself alone. Where plain text is taken, there is no certificate to go by.
+/// Checks that the peer's certificate was issued to `node`, so that no node can impersonate
+/// another. A plain-text connection has no certificate to check.
 pub(super) fn may_speak_as(certified: Option<&Identity>, node: &str) -> Result<(), Refusal> {
     match certified {
         Some(identity) if identity.name() != node => Err(Refusal::Certificate {
@@ -68,7 +70,8 @@ pub(super) fn may_speak_as(certified: Option<&Identity>, node: &str) -> Result<(
     }
 }
 
-/// What the other end is told. A node that was removed learns it by the code, and serves nobody from then on.
+/// Converts a rejection to the status that is sent to the peer. The code `NotFound` notifies a node
+/// that it was removed, after which it stops serving clients.
 pub(super) fn told(refusal: &Refusal, catalog: &Catalog) -> Status {
     if let Refusal::UnknownNode { node } = refusal
         && catalog.has_removed(NodeId(*node))
@@ -78,7 +81,8 @@ pub(super) fn told(refusal: &Refusal, catalog: &Catalog) -> Status {
     Status::failed_precondition(refusal.to_string())
 }
 
-/// Judges a handshake. `place_of` tells where a node is known to be.
+/// Validates a handshake and returns the sender's id and address. `address_of` looks up the address
+/// of a known node.
 pub(super) fn judge(
     handshake: &Handshake,
     cluster: &str,
@@ -112,7 +116,7 @@ pub(super) fn judge(
             expected,
         });
     }
-    // Nodes of early releases do not say it.
+    // Nodes of early releases do not send their name.
     if !handshake.name.is_empty() && place.name != handshake.name {
         let (found, expected) = (handshake.name.clone(), place.name);
         return Err(Refusal::Name {

@@ -1,4 +1,5 @@
-//! Whether the other nodes go by a change of users and roles: whoever takes a right away wants to know where it still counts.
+//! Checks whether all nodes have applied a change to users and roles. An operator who revokes a
+//! permission needs to know on which nodes it is still in effect.
 
 use std::time::Duration;
 
@@ -13,13 +14,16 @@ use super::connect::connect;
 use super::place::PeerPlace;
 use crate::shared::Shared;
 
-/// How long a node may take to hear of it: several round trips between far zones, and an election.
+/// How long a node waits to receive the change. This allows for several round trips between distant
+/// zones, and an election.
 const HEARD_WITHIN: Duration = Duration::from_secs(2);
 
-/// And to say so, or to be found away.
+/// How long to wait for a node's response, including its `APPLY_TIMEOUT`, before treating the node
+/// as unreachable.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 
-/// The revision by which this node goes, once it is the wanted one or a moment has passed.
+/// Waits for up to `APPLY_TIMEOUT` until this node has applied users revision `target`, and returns
+/// the revision that it then has.
 pub(super) async fn known_here(shared: &Shared, wanted: u64) -> u64 {
     let mut users = shared.watch_users();
     let heard = users.wait_for(|users| users.revision >= wanted);
@@ -28,7 +32,8 @@ pub(super) async fn known_here(shared: &Shared, wanted: u64) -> u64 {
 }
 
 impl Links {
-    /// Names of the nodes that do not say in time that they go by this revision, this one included.
+    /// Returns the names of the nodes, including this one, that do not confirm in time that they
+    /// have applied users revision `revision`.
     pub(crate) async fn users_behind(&self, revision: u64, within: Duration) -> Vec<String> {
         let within = within.min(ANSWERED_WITHIN);
         let catalog = self.shared.catalog();
@@ -53,7 +58,7 @@ impl Links {
         };
         match timeout(within, asked).await {
             Ok(Ok(known)) => known,
-            // Nobody has said anything.
+            // Without a response, assume that the node has not applied any revision.
             Ok(Err(_)) | Err(_) => 0,
         }
     }

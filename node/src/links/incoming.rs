@@ -1,4 +1,4 @@
-//! The receiving side of links: peer.v1.
+//! The receiving side of links, which implements the `peer.v1` service.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,10 +33,10 @@ use crate::cores::Cores;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
 use crate::shared::Shared;
 
-/// How long a new stream may take to say who speaks.
+/// How long a new stream may take to send its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The service behind the peer address.
+/// The `peer.v1` gRPC service, which is served on the peer address.
 #[derive(Clone, Debug)]
 pub(crate) struct Incoming {
     pub(crate) shared: Arc<Shared>,
@@ -46,7 +46,7 @@ pub(crate) struct Incoming {
     telling: Telling,
 }
 
-/// Who has opened a link, and what it says of its release.
+/// The peer that opened a link, with its version announcement.
 struct Caller {
     node: NodeId,
     place: PeerPlace,
@@ -125,7 +125,7 @@ impl Incoming {
         Ok(Caller { node, place, said })
     }
 
-    /// Takes frames until the stream ends, breaks or makes no sense.
+    /// Receives frames until the stream ends, breaks or carries a malformed frame.
     async fn receive(
         &self,
         frames: &mut Streaming<Frame>,
@@ -139,7 +139,7 @@ impl Incoming {
                 Some(Body::Handshake(_)) => {
                     return Err(Status::invalid_argument("unexpected second handshake"));
                 }
-                // Of a kind that only newer nodes know.
+                // The frame is of a kind that only newer releases know.
                 None => {
                     self.shared.metrics.dropped_incoming(1);
                     continue;
@@ -154,7 +154,7 @@ impl Incoming {
                 continue;
             }
             if self.shared.catalog().has_removed(from) {
-                // It hears why when it connects again.
+                // The peer learns the reason when it reconnects.
                 return Err(Status::not_found(
                     "the connecting node was removed from the cluster",
                 ));
@@ -297,7 +297,7 @@ impl Peer for Incoming {
             let link = announced.begin(node, said, cores);
             let received = service.receive(&mut frames, node, &place).await;
             announced.end(node, link, cores);
-            // Only a message that makes no sense is worth a line; connections break all the time.
+            // Only a malformed message is logged, because broken connections are routine.
             if let Err(status) = received
                 && status.code() == tonic::Code::InvalidArgument
             {

@@ -1,7 +1,8 @@
-//! A node that joins asks what it has to know: here, where it is answered.
+//! Handles the `Join` RPC, with which a joining node fetches the cluster's zones and members.
 //!
-//! By TLS its certificate is the invitation: the CA has named it. By plain text whoever reaches the port could come, so an operator has
-//! to add the node first.
+//! With TLS, the node's certificate authorizes the join, because the CA issued it for that node
+//! name. With plain text, anyone who can reach the port could join, so an operator must add the
+//! node first.
 
 use std::time::Duration;
 
@@ -18,10 +19,10 @@ use crate::access::Caller;
 use crate::calls::{Ask, Calls};
 use crate::cores::Kind;
 
-/// How long it may take until this node's catalog has the other.
+/// How long to wait for the new node to be added, and for it to appear in this node's catalog.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The cluster as a node has to know it that joins.
+/// Builds the description of the cluster that a joining node needs.
 fn cluster_of(name: &str, catalog: &Catalog) -> JoinResponse {
     let zone = |id| catalog.zones.get(&id).cloned().unwrap_or_default();
     let nodes = catalog.nodes.iter().map(|(id, record)| Member {

@@ -1,14 +1,16 @@
-//! A delay line: what enters leaves later, in the order it entered, whatever the delay was changed to meanwhile.
+//! A FIFO queue that releases each item after a delay. Items keep their order even if the delay
+//! changes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Bytes under way; past it nothing more enters, and the queue in front fills instead.
+/// Capacity of the delay queue in bytes. When it is reached, no more items are added and the link's
+/// send queue fills instead.
 const BYTES_MAX: usize = 64 << 20;
 
-/// Things under way.
+/// Delayed items, each with its due time and size.
 #[derive(Debug)]
 pub(super) struct Line<T> {
     waiting: VecDeque<(Instant, T, usize)>,
@@ -23,7 +25,8 @@ impl<T> Line<T> {
         }
     }
 
-    /// Something of `bytes` enters, to leave after `delay`, and not before what entered earlier.
+    /// Adds an item of size `bytes`. It becomes due after `delay`, but not before any item that was
+    /// added earlier.
     pub(super) fn enter(&mut self, now: Instant, delay: Duration, item: T, bytes: usize) {
         let earliest = self.waiting.back().map_or(now, |(last, ..)| *last);
         self.bytes += bytes;
@@ -31,7 +34,7 @@ impl<T> Line<T> {
             .push_back((earliest.max(now + delay), item, bytes));
     }
 
-    /// What is due, oldest first.
+    /// Removes and returns the oldest item, if it is due.
     pub(super) fn leave(&mut self, now: Instant) -> Option<T> {
         if self.waiting.front().is_none_or(|(due, ..)| *due > now) {
             return None;
@@ -41,7 +44,7 @@ impl<T> Line<T> {
         Some(item)
     }
 
-    /// Waits until something is due; for ever when the line is empty.
+    /// Waits until the oldest item is due. Never completes if the queue is empty.
     pub(super) async fn due(&self) {
         match self.waiting.front() {
             Some((due, ..)) => tokio::time::sleep_until(*due).await,

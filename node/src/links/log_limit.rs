@@ -1,19 +1,20 @@
-//! A line of log that a peer can provoke is written at most once in a while.
+//! Rate-limits log lines that a peer can trigger.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Least time between two lines.
+/// Minimum interval between two log lines.
 const EVERY: Duration = Duration::from_secs(5);
 
-/// Counts what it holds back.
+/// Allows one log line per interval, and counts the lines that it suppresses.
 #[derive(Debug, Default)]
 pub(crate) struct LogLimit {
     state: Mutex<(Option<Instant>, u64)>,
 }
 
 impl LogLimit {
-    /// `Some(held back since the last line)` when a line may be written now.
+    /// If a line may be logged now, returns the number of lines that were suppressed since the last
+    /// one. Otherwise counts this line as suppressed and returns `None`.
     pub(crate) fn allow(&self) -> Option<u64> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let (last, held_back) = &mut *state;

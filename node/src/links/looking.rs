@@ -1,4 +1,5 @@
-//! How the other nodes say they are, for people who look at a console.
+//! Fetches the status of other nodes and measures the round-trip times between zones, for the web
+//! console.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use super::Links;
 use super::asking::Peer;
 
-/// What this node tells others of itself.
+/// A callback that produces this node's status for other nodes.
 #[derive(Clone)]
 pub(crate) struct Telling(
     pub(crate) Arc<dyn Fn() -> BoxFuture<'static, LookResponse> + Send + Sync>,
@@ -26,26 +27,26 @@ impl fmt::Debug for Telling {
     }
 }
 
-/// What a node has told, and how far it is.
+/// The status that a peer reported, and the round-trip time to that peer.
 #[derive(Clone, Debug)]
 pub(crate) struct Look {
     pub(crate) told: LookResponse,
     pub(crate) round_trip: Duration,
 }
 
-/// How old a round trip may be that is told.
+/// Age after which the round-trip times are measured again.
 const MEASURED_FOR: Duration = Duration::from_secs(3);
 
-/// A zone that takes longer is not reached.
+/// A zone that takes longer than this to respond is considered unreachable.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(500);
 
-/// What is kept from one look to the next.
+/// Measurements that are cached between status requests.
 #[derive(Debug, Default)]
 pub(super) struct Looks {
     trips: Mutex<Trips>,
 }
 
-/// Round trips to one node of each other zone.
+/// The round-trip time to one node in each other zone.
 #[derive(Debug, Default)]
 struct Trips {
     begun: Option<Instant>,
@@ -59,7 +60,10 @@ impl Looks {
 }
 
 impl Links {
-    /// The last round trips to other zones. They are measured anew for whoever asks next, and only while somebody does.
+    /// Returns the most recent round-trip times to the other zones.
+    ///
+    /// If they are stale, a new measurement is started in the background for the next caller.
+    /// Nothing is measured while there are no callers.
     pub(super) fn round_trips(self: &Arc<Self>) -> Vec<RoundTrip> {
         let mut trips = self.looks.trips();
         let is_due = trips
@@ -93,7 +97,8 @@ impl Links {
         self.looks.trips().by_zone = measured;
     }
 
-    /// Asks another node. Nothing: it is not reached, or of a release that does not tell.
+    /// Fetches the status of `node`. Returns `None` if the node is unreachable or runs a release
+    /// that lacks the RPC.
     pub(crate) async fn look(&self, node: NodeId) -> Option<Look> {
         self.ask_to_look(node, true).await
     }

@@ -1,13 +1,15 @@
-//! Links to other nodes: one outgoing stream per node, one incoming stream from each.
+//! Links to other nodes: one outgoing stream to each peer, and one incoming stream from each.
 //!
-//! What it is not: reliable. A link may lose messages (full queues, broken connections, faults set on purpose); the
-//! protocols inside the core cope. Nothing here looks into a message beyond its size and its core.
+//! Links are not reliable. They may lose messages because of full queues, broken connections or
+//! injected faults, and the protocols in the core tolerate this. This module inspects a message
+//! only for its size and its destination core.
 //!
-//! Invariants: what waits for a node is bounded in messages and bytes; a core thread never waits for a link; bytes
-//! that make no sense close their stream and nothing else.
+//! Invariants: each peer's send queue is bounded in messages and in bytes; a core thread never
+//! blocks on a link; malformed data closes only the stream that carried it.
 //!
-//! Read `outgoing` for the sending side, `connect` for what it speaks, `incoming` for the receiving one, `fit` for messages that are too large, `conditioner`
-//! for faults.
+//! `outgoing` is the sending side and `incoming` the receiving side. `connect` opens TLS or
+//! plain-text connections, `framing` handles oversized messages, and `fault_injection` holds the
+//! injected faults.
 
 mod announced;
 mod asking;
@@ -50,23 +52,23 @@ pub(crate) use connect::connect_to;
 pub(crate) use incoming::Incoming;
 pub(crate) use looking::{Look, Telling};
 
-/// The links of this node.
+/// This node's links to all of its peers.
 #[derive(Debug)]
 pub(crate) struct Links {
     pub(crate) conditioner: Arc<Conditioner>,
     pub(crate) announced: Announced,
     shared: Arc<Shared>,
-    /// As the cluster file has them.
+    /// Peer addresses from the cluster file.
     file_addrs: BTreeMap<NodeId, String>,
     outgoing: RwLock<BTreeMap<NodeId, Arc<Outgoing>>>,
     looks: looking::Looks,
-    /// Connections for questions, with the address that each leads to.
+    /// Cached channels for peer RPCs, each with the address that it is connected to.
     asked: Mutex<BTreeMap<NodeId, (String, Channel)>>,
     runtime: tokio::runtime::Handle,
 }
 
 impl Links {
-    /// Links to the nodes that the cluster file names. To be called inside the runtime.
+    /// Starts links to the nodes in the cluster file. Must be called within the Tokio runtime.
     pub(crate) fn start(seed: &ClusterSeed, shared: &Arc<Shared>) -> Arc<Self> {
         let links = Arc::new(Self {
             conditioner: Arc::new(Conditioner::default()),
@@ -102,7 +104,8 @@ impl Links {
         links
     }
 
-    /// Follows the catalog: nodes that are new, and nodes that have moved.
+    /// Updates the links to match `catalog`: adds new nodes, updates changed addresses and closes
+    /// the links to removed nodes.
     pub(crate) fn learn(&self, catalog: &Catalog) {
         for (id, node) in &catalog.nodes {
             self.place(
@@ -119,7 +122,7 @@ impl Links {
         self.forget(catalog);
     }
 
-    /// Links to nodes that were removed end.
+    /// Closes the links to nodes that are no longer in `catalog`.
     fn forget(&self, catalog: &Catalog) {
         let mut outgoing = self
             .outgoing
@@ -134,8 +137,10 @@ impl Links {
         });
     }
 
-    /// Where a node is that this one has never heard of, as it says itself. One that joins takes its word, as long as it has no catalog
-    /// of its own: whoever leads may have come after it had asked.
+    /// Returns the address that an unknown peer reports in its handshake.
+    ///
+    /// The report is trusted only while this node is joining and has no catalog of its own. The
+    /// current leader may have been added after this node received the member list.
     fn place_by_word(&self, said: &Handshake, zone: Option<ZoneId>) -> Option<PeerPlace> {
         let joins = self.shared.joins && self.shared.catalog().revision == 0;
         Some(PeerPlace {
@@ -147,7 +152,7 @@ impl Links {
         })
     }
 
-    /// Links to a node that has proven who it is, at once.
+    /// Connects without delay to a peer that has just identified itself on an incoming link.
     fn meet(&self, node: NodeId, place: &PeerPlace) {
         if self.place_of(node).is_none() {
             self.place(node, place.clone());
@@ -175,7 +180,7 @@ impl Links {
         outgoing.insert(node, link);
     }
 
-    /// Queues messages for a node; what finds no room is dropped and counted.
+    /// Queues messages for `node`. Messages that do not fit are dropped and counted.
     pub(crate) fn send(&self, node: NodeId, messages: Vec<PeerMessage>) {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         match outgoing.get(&node) {
@@ -184,7 +189,7 @@ impl Links {
         }
     }
 
-    /// Queues what a client has published for every node whose link stands.
+    /// Queues a client's pub/sub message for every connected peer.
     pub(crate) fn publish(&self, message: &Published) {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         for link in outgoing.values() {
@@ -194,20 +199,23 @@ impl Links {
         }
     }
 
-    /// Whether more is published than some link carries.
+    /// Returns whether pub/sub messages are published faster than some link can send them.
     pub(crate) fn is_crowded(&self) -> bool {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         outgoing.values().any(|link| link.published.is_crowded())
     }
 
-    /// Where `node` is, if it is known.
+    /// Returns the address of `node`, if it is known.
     pub(crate) fn place_of(&self, node: NodeId) -> Option<PeerPlace> {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         outgoing.get(&node).map(|link| link.place())
     }
 
-    /// Whether others say that this node was removed, and none takes a link of it. Nodes of its own zone know as little as it does where
-    /// the whole zone was retired: they count only where there is no other zone.
+    /// Returns whether a peer reports that this node was removed from the cluster, and no peer
+    /// accepts a link from it.
+    ///
+    /// If the whole zone was retired, the other nodes in it are equally unaware of that. Links to
+    /// them therefore count only if there is no other zone.
     pub(crate) fn say_removed(&self) -> bool {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         let mut refusals = outgoing.values().filter_map(|link| link.refusal());
@@ -220,7 +228,7 @@ impl Links {
         is_said && !judges.any(|link| link.is_connected())
     }
 
-    /// What a node waits for that is not a member yet.
+    /// Returns a message that explains what this node is waiting for before it can become a member.
     pub(crate) fn awaited(&self) -> String {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         let links = outgoing.values();
@@ -237,7 +245,7 @@ impl Links {
         format!("{yet}: waiting for a connection to {}", silent.join(", "))
     }
 
-    /// Every other node, and whether the link to it stands.
+    /// Returns every peer with its address and whether its link is connected.
     pub(crate) fn peers(&self) -> Vec<(NodeId, PeerPlace, bool)> {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         outgoing
@@ -246,7 +254,7 @@ impl Links {
             .collect()
     }
 
-    /// Messages that wait for other nodes.
+    /// Returns the total number of messages that are queued for peers.
     pub(crate) fn queued_messages(&self) -> usize {
         let outgoing = self.outgoing.read().unwrap_or_else(PoisonError::into_inner);
         outgoing.values().map(|link| link.queued_messages()).sum()

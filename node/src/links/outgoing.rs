@@ -1,4 +1,5 @@
-//! The sending side of a link: connects, shakes hands, and sends frames until the connection breaks; then again.
+//! The sending side of a link. It connects, performs the handshake and sends frames until the
+//! connection breaks, and then reconnects.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -33,28 +34,30 @@ use crate::shared::Shared;
 const BACKOFF_MS_MIN: u64 = 50;
 const BACKOFF_MS_MAX: u64 = 2_000;
 
-/// How often a blocked link looks whether it still is before it connects.
+/// Interval at which a blocked link checks whether the block was lifted, before it connects.
 const BLOCKED_POLL: Duration = Duration::from_millis(100);
 
-/// How often other nodes are told what the clocks here read, whatever else there is to say.
+/// Interval at which this node sends its clock readings to each peer, regardless of other traffic.
 const CLOCKS_EVERY: Duration = Duration::from_secs(1);
 
-/// Frames handed to the transport ahead of the socket; the queue in front takes the rest.
+/// Number of frames that are buffered in the transport ahead of the socket. Further messages wait
+/// in the send queue.
 const FRAMES_AHEAD: usize = 4;
 
-/// The link to one other node.
+/// The outgoing link to one peer.
 #[derive(Debug)]
 pub(super) struct Outgoing {
     node: NodeId,
     place: Mutex<PeerPlace>,
     queue: Queue,
-    /// Apart from the queue: no flood of these takes the room of what cores send.
+    /// Pub/sub messages. They are queued separately, so that a flood of them cannot displace the
+    /// cores' messages.
     pub(super) published: Mailbox,
     connected: AtomicBool,
     ended: AtomicBool,
-    /// The node has just been heard.
+    /// Notified when the peer opens a link to this node, to cut the reconnect backoff short.
     heard: Notify,
-    /// What it has against this one, if it refused the last link.
+    /// The peer's status code and message, if it rejected the last connection attempt.
     refusal: Mutex<Option<(Code, String)>>,
     shared: Arc<Shared>,
     conditioner: Arc<Conditioner>,
@@ -115,25 +118,26 @@ impl Outgoing {
         *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = refusal;
     }
 
-    /// What the node has against this one, while it takes no link.
+    /// Returns the peer's reason for rejecting the link, for as long as the link is disconnected.
     pub(super) fn refusal(&self) -> Option<(Code, String)> {
         let refusal = self.refusal.lock().unwrap_or_else(PoisonError::into_inner);
         refusal.clone().filter(|_| !self.is_connected())
     }
 
-    /// The node has opened a link itself: it is there again, and waits for answers.
+    /// Ends the reconnect backoff. This is called when the peer has opened a link to this node,
+    /// which shows that it is back and is waiting for responses.
     pub(super) fn is_there(&self) {
         if !self.is_connected() {
             self.heard.notify_one();
         }
     }
 
-    /// The node is not of the cluster any more.
+    /// Stops the link because the peer is no longer a member of the cluster.
     pub(super) fn end(&self) {
         self.ended.store(true, Ordering::Relaxed);
     }
 
-    /// Keeps the link up for as long as the node is of the cluster.
+    /// Keeps the link connected for as long as the peer is a member of the cluster.
     pub(super) async fn run(self: Arc<Self>) {
         let mut rng = seeded();
         let mut backoff_ms = BACKOFF_MS_MIN;
@@ -157,10 +161,12 @@ impl Outgoing {
                     "no connection to peer"
                 );
             }
-            // What waited meanwhile is older than anything its protocol still waits for.
+            // The messages that were queued meanwhile are too old for their protocols to still be
+            // waiting for them.
             self.drop_waiting();
             if began.elapsed() > CONNECT_TIMEOUT {
-                // It stood.
+                // An attempt that lasted this long is assumed to have connected, so reset the
+                // backoff and the address rotation.
                 (backoff_ms, attempt) = (BACKOFF_MS_MIN, 0);
             }
             let jittered = rng.random_range(backoff_ms / 2..=backoff_ms);
@@ -178,7 +184,8 @@ impl Outgoing {
         rng: &mut SmallRng,
     ) -> Result<std::convert::Infallible, Status> {
         while self.rule(place).blocked {
-            // A cut is silent: nobody learns that an address answers behind it.
+            // Emulate a real network partition: make no connection that would reveal that the peer
+            // is up.
             self.drop_waiting();
             tokio::time::sleep(BLOCKED_POLL).await;
         }
@@ -223,7 +230,8 @@ impl Outgoing {
         }
     }
 
-    /// The next frame with its size, if anything of it gets through.
+    /// Takes the next batch from the queues and applies the injected faults. Returns the batch with
+    /// its size, or `None` if no message remains.
     fn take_batch(&self, rule: Rule, rng: &mut SmallRng) -> Option<(Batch, usize)> {
         let (messages, bytes) = self.queue.take_frame();
         let (published, more_bytes) = self.published.take();
@@ -254,7 +262,7 @@ impl Outgoing {
         }
     }
 
-    /// Messages, with how this node is.
+    /// Builds a batch that contains `messages` and this node's condition.
     fn batch(&self, messages: Vec<wire::PeerMessage>) -> Batch {
         Batch {
             messages,
@@ -263,7 +271,7 @@ impl Outgoing {
         }
     }
 
-    /// What this node's clocks read.
+    /// Builds a batch without messages that carries this node's clock readings.
     fn clocks(&self) -> Batch {
         let Said { clocks, stamp_ms } = self.shared.clock.say();
         Batch {
@@ -274,7 +282,8 @@ impl Outgoing {
         }
     }
 
-    /// Whether the node is the one that is meant; the largest message that it takes.
+    /// Checks that the handshake response comes from the expected node and protocol version.
+    /// Returns it with the size of the largest message that the peer accepts.
     fn check(&self, welcome: Option<Welcome>) -> Result<(Welcome, usize), Status> {
         match welcome {
             Some(welcome) if welcome.node == self.node.0 && welcome.protocol == PROTOCOL => {
@@ -317,7 +326,7 @@ impl Outgoing {
         Ok(())
     }
 
-    /// Sends what the queue holds, conditioned, until the connection breaks.
+    /// Sends the queued messages, subject to the injected faults, until the connection breaks.
     async fn pump(
         &self,
         place: &PeerPlace,
@@ -373,10 +382,10 @@ impl Outgoing {
     }
 }
 
-/// The open end of a link.
+/// The sending end of an established link.
 struct Frames {
     sender: mpsc::Sender<Frame>,
-    /// The largest message that the other node takes.
+    /// The size of the largest message that the peer accepts.
     limit: usize,
 }
 
@@ -388,7 +397,7 @@ fn taken_by(welcome: &Welcome) -> usize {
     }
 }
 
-/// What of the messages gets through.
+/// Removes the messages that an injected block or loss drops.
 fn condition<T>(mut messages: Vec<T>, rule: Rule, rng: &mut SmallRng) -> Vec<T> {
     messages
         .retain(|_| !rule.blocked && (rule.loss <= 0.0 || !rng.random_bool(rule.loss.min(1.0))));
@@ -407,7 +416,8 @@ fn late(_elapsed: tokio::time::error::Elapsed) -> Status {
     Status::deadline_exceeded("timed out waiting for the handshake response")
 }
 
-/// Jitter and loss need no secrecy; without entropy they are the same at each start.
+/// Creates the RNG for jitter and message loss, which need no cryptographic strength. If the system
+/// provides no entropy, the sequence is the same at each start.
 fn seeded() -> SmallRng {
     SmallRng::seed_from_u64(getrandom::u64().unwrap_or(0))
 }

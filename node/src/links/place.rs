@@ -1,21 +1,23 @@
-//! Where another node is.
+//! The network address and identity of a peer.
 
 use meridian_causal::ZoneId;
 
-/// See the module.
+/// A peer's name and zone, and the addresses at which it may be reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PeerPlace {
     pub(crate) name: String,
     pub(crate) zone: ZoneId,
     pub(crate) zone_name: String,
     pub(crate) peer_addr: String,
-    /// Where the cluster file has it, if that is elsewhere. A node that was away while the others moved finds them by a file that an
-    /// operator has corrected.
+    /// The peer's address in the cluster file, if it may differ from `peer_addr`. A node that was
+    /// down while its peers moved can find them through a cluster file that an operator has
+    /// corrected.
     pub(crate) file_addr: Option<String>,
 }
 
 impl PeerPlace {
-    /// Where to look for it at the nth attempt: by turns where the catalog has it, and where the cluster file does.
+    /// Selects the address for connection attempt number `attempt`, alternating between the
+    /// catalog's address and the cluster file's.
     pub(super) fn at_attempt(mut self, attempt: u64) -> Self {
         if let Some(addr) = self.file_addr.clone().filter(|_| attempt % 2 == 1) {
             self.peer_addr = addr;
@@ -23,7 +25,7 @@ impl PeerPlace {
         self
     }
 
-    /// Whether it may be at this address.
+    /// Returns whether `addr` is one of the peer's known addresses.
     pub(super) fn is_at(&self, addr: &str) -> bool {
         self.peer_addr == addr || self.file_addr.as_deref() == Some(addr)
     }

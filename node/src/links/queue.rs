@@ -1,5 +1,5 @@
-//! What waits for one other node: bounded in messages and bytes. What finds no room is dropped, newest first, since
-//! the oldest are what the other side waits for.
+//! The send queue for one peer, bounded in messages and in bytes. When it is full, the newest
+//! messages are dropped, because the peer is waiting for the oldest ones.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -16,7 +16,7 @@ struct Waiting {
     bytes: usize,
 }
 
-/// The queue of one link.
+/// The send queue of one link.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     waiting: Mutex<Waiting>,
@@ -24,13 +24,14 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Adds messages; says how many found no room.
+    /// Adds messages, and returns the number that were dropped because the queue was full.
     pub(super) fn push(&self, messages: Vec<PeerMessage>) -> usize {
         let mut dropped = 0;
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         for message in messages {
             let bytes = weight(&message);
-            // One message may pass the bound, whatever it weighs: else a large one would never find room on a busy link.
+            // One message of any size may exceed the byte limit. Otherwise a large message would
+            // never fit on a busy link.
             let full =
                 waiting.messages.len() >= LINK_MESSAGES_MAX || waiting.bytes >= LINK_BYTES_MAX;
             if full {
@@ -45,7 +46,8 @@ impl Queue {
         dropped
     }
 
-    /// Takes what fits one frame, with its size; at least one message if there is any.
+    /// Takes as many messages as fit into one frame, and at least one if the queue is not empty.
+    /// Also returns their total size.
     pub(super) fn take_frame(&self) -> (Vec<PeerMessage>, usize) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let mut taken = Vec::new();
@@ -64,7 +66,7 @@ impl Queue {
         (taken, size)
     }
 
-    /// Waits until there may be a message.
+    /// Waits until the queue is not empty.
     pub(super) async fn ready(&self) {
         while self.len() == 0 {
             self.some.notified().await;
@@ -79,7 +81,7 @@ impl Queue {
             .len()
     }
 
-    /// Forgets what waits: it was meant for a moment that has passed.
+    /// Drops all queued messages, which have become stale, and returns their number.
     pub(super) fn clear(&self) -> usize {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.bytes = 0;

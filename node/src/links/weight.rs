@@ -1,4 +1,5 @@
-//! About how many bytes a message takes on the wire: what bounds of queues and frames are counted in.
+//! Estimates the size of a peer message on the wire. The byte limits of queues and frames are
+//! measured with this estimate.
 
 use bytes::Bytes;
 use meridian_causal::Content;
@@ -11,10 +12,10 @@ use meridian_core::api::write::Effect;
 
 use crate::convert::transactions;
 
-/// What any message takes beside its keys and values.
+/// Estimated size of a message, excluding its keys and values.
 const BASE: usize = 64;
 
-/// What an effect takes beside its key and value.
+/// Estimated size of an effect, excluding its key and value.
 const EFFECT_BASE: usize = 96;
 
 pub(crate) fn weight(message: &PeerMessage) -> usize {

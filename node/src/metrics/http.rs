@@ -1,4 +1,4 @@
-//! `/metrics` over HTTP: one page, read only.
+//! Serves the read-only `/metrics` page over HTTP.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::scrape::Scraper;
 use crate::access::{Access, Caller, What, log_in};
 use crate::connections::{Port, Remote};
 
-/// Serves until `stop` is done.
+/// Serves metrics until `stop` completes.
 pub(crate) async fn serve(
     port: Port,
     scraper: Arc<Scraper>,
@@ -27,7 +27,8 @@ pub(crate) async fn serve(
     axum::serve(port, pages).with_graceful_shutdown(stop).await
 }
 
-/// Whoever may read metrics. By a certificate alone, any of the cluster will do: there is no key or value among them.
+/// Checks that the caller may read metrics. If permissions are determined by certificate alone, any
+/// certificate of this cluster is sufficient, because metrics contain no keys or values.
 async fn judge(
     access: &Access,
     remote: &Remote,

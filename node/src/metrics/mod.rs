@@ -1,7 +1,8 @@
-//! What Prometheus is told. Every name and unit stands in `Metrics::new`.
+//! The node's Prometheus metrics. `Metrics::new` registers every name and unit.
 //!
-//! What changes with each request is counted where it happens; what can be asked of the cores (lag, log size, queue
-//! depths) is asked when somebody scrapes, so that nobody pays for it otherwise.
+//! Per-request metrics are updated where the event occurs. Values that can be queried from the
+//! cores (lag, log size, queue depths) are collected only during a scrape, so they cost nothing
+//! otherwise.
 
 mod http;
 mod refused;
@@ -53,7 +54,9 @@ struct Pair {
     keyspace: String,
 }
 
-/// The node whose clock it is. Prometheus keeps `node` for the node that it asks, and renames what is told under that name.
+/// Labels that identify the node whose clock is measured. Prometheus uses the label `node` for the
+/// scraped node and renames an exported label of that name, so the name is also exported as
+/// `of_node`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Clock {
     of_node: String,
@@ -72,15 +75,18 @@ struct CoreOnly {
     core: String,
 }
 
-/// 50 microseconds to 13 seconds.
+/// Upper bound of the first latency bucket, in seconds. The buckets range from 50 microseconds to
+/// 13 seconds.
 const LATENCY_START: f64 = 50e-6;
 const LATENCY_BUCKETS: u16 = 19;
 
 /// The node's metrics.
 pub(crate) struct Metrics {
     registry: Registry,
-    /// When the cores last told what they know. Held by the one scrape that is under way: what is gone is taken out and the rest set anew,
-    /// which another must not see half done.
+    /// The time at which the cores last responded to a scrape.
+    ///
+    /// The lock also serializes scrapes. A scrape removes obsolete series and sets the others
+    /// again, and a concurrent scrape must not see that half done.
     told: tokio::sync::Mutex<Instant>,
     cores_silent: Gauge<f64, std::sync::atomic::AtomicU64>,
     requests: Family<Outcome, Counter>,
@@ -394,7 +400,7 @@ impl Metrics {
         );
     }
 
-    /// A request was answered.
+    /// Records the outcome and latency of a completed request.
     pub(crate) fn answered(&self, kind: Kind, outcome: &'static str, took: Duration) {
         let name = kind_name(kind);
         self.requests
@@ -416,7 +422,7 @@ impl Metrics {
         }
     }
 
-    /// A read found so many siblings.
+    /// Records the number of siblings that a read found, and whether they conflict.
     pub(crate) fn found(&self, siblings: usize, in_conflict: bool) {
         self.siblings
             .observe(f64::from(u32::try_from(siblings).unwrap_or(u32::MAX)));
@@ -425,7 +431,7 @@ impl Metrics {
         }
     }
 
-    /// The store wrote a turn.
+    /// Records the duration and size of a turn's write to the store.
     pub(crate) fn wrote(&self, took: Duration, bytes: usize, durability: Durability) {
         self.apply.observe(took.as_secs_f64());
         self.written_bytes
@@ -436,7 +442,7 @@ impl Metrics {
         }
     }
 
-    /// The store's file system, in bytes.
+    /// Sets the free space and the total size of the store's file system, in bytes.
     pub(crate) fn has_room(&self, free: u64, total: u64) {
         let signed = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
         self.disk_free_bytes.set(signed(free));

@@ -1,16 +1,17 @@
-//! What the ports refuse, counted where it happens.
+//! Counters of the connections and requests that the node's ports reject.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 
-/// Why a connection was not made, or a call not taken.
+/// The metric label that gives the reason for a failed handshake or a denied request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct Why {
     pub(crate) why: &'static str,
 }
 
-/// Counted at the ports, before anything else is there.
+/// Counters of failed TLS handshakes and denied requests. They are separate from `Metrics` because
+/// the ports use them before the rest of the node exists.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Refused {
     pub(crate) handshakes: Family<Why, Counter>,

@@ -1,4 +1,5 @@
-//! One scrape: asks the cores for what they alone know, then writes everything down.
+//! Handles a scrape: queries the cores for the values that only they have, and then encodes all
+//! metrics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::service::status_others;
 /// How long a scrape waits for the cores.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Writes the metrics down.
+/// Collects and encodes the metrics for each scrape.
 pub(crate) struct Scraper {
     pub(crate) calls: Arc<Calls>,
     pub(crate) engine: Arc<dyn Engine>,
@@ -28,13 +29,13 @@ pub(crate) struct Scraper {
 }
 
 impl Scraper {
-    /// The page.
+    /// Updates the gauges and returns all metrics in the OpenMetrics text format.
     pub(super) async fn text(&self) -> Result<String, std::fmt::Error> {
         let mut told = self.calls.shared.metrics.told.lock().await;
         if self.cores().await.is_some() {
             *told = Instant::now();
         }
-        // A scrape that they have answered is no silence, however long it took.
+        // If the cores responded to this scrape, report no staleness, however long the scrape took.
         let silent = told.elapsed().as_secs_f64();
         let silent = if silent < TIMEOUT.as_secs_f64() {
             0.0
@@ -54,7 +55,8 @@ impl Scraper {
         Ok(text)
     }
 
-    /// What the cores know alone. Where one does not answer in time, what they have told last stands.
+    /// Updates the metrics that only the cores can provide. If a core does not respond in time,
+    /// this returns `None` and the previous values are kept.
     async fn cores(&self) -> Option<()> {
         let groups = self.calls.groups(TIMEOUT).await?;
         let copies = self.calls.copies(TIMEOUT).await?;
@@ -104,7 +106,8 @@ impl Scraper {
         }
     }
 
-    /// Lag of the groups led here only: each is told by one node of the zone.
+    /// Updates the replication lag of the groups that this node leads, so that only one node in the
+    /// zone reports each group.
     async fn lag(&self, groups: &[GroupStatus]) {
         let led = groups
             .iter()
@@ -123,7 +126,8 @@ impl Scraper {
         metrics.lag_entries.clear();
         metrics.lag_untold.clear();
         for ((keyspace, zone), lag) in sums {
-            // One that is gone, or has no name yet, would stand under that of another.
+            // Skip a keyspace or zone that was deleted or has no name yet, because its lag would be
+            // reported under another one's name.
             let open = catalog.keyspaces.get(&keyspace);
             let open = open.filter(|keyspace| keyspace.is_open());
             let Some((keyspace, to)) = open.zip(catalog.zones.get(&zone)) else {
@@ -145,7 +149,7 @@ impl Scraper {
         }
     }
 
-    /// Mirrors of the keyspaces whose cuts are taken here.
+    /// Updates the mirror metrics of the keyspaces whose cuts this node takes.
     async fn mirrors(&self, groups: &[GroupStatus]) {
         let catalog = self.calls.shared.catalog();
         let metrics = &self.calls.shared.metrics;
@@ -178,7 +182,7 @@ impl Scraper {
         }
     }
 
-    /// Of keyspaces that were ever backed up.
+    /// Updates the backup age of the keyspaces that have been backed up at least once.
     fn backups(&self, groups: &[GroupStatus]) {
         let shared = &self.calls.shared;
         let (catalog, now_ms) = (shared.catalog(), shared.clock.now().wall_ms);
@@ -258,14 +262,15 @@ impl Scraper {
     }
 }
 
-/// What a zone lacks of the shards of a keyspace, as far as it has told.
+/// The replication lag of one zone, aggregated over the shards of a keyspace for which that zone
+/// has reported its progress.
 #[derive(Debug, Default)]
 struct Lag {
     oldest_ms: u64,
     entries: u64,
-    /// Of some shard it has.
+    /// Whether the zone has reported its progress for at least one shard.
     is_told: bool,
-    /// Shards of which it has not.
+    /// Number of shards for which the zone has not reported its progress.
     untold: u64,
 }
 

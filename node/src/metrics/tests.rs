@@ -11,7 +11,8 @@ use crate::cores::Kind;
 
 const PAGE: &str = "docs/reference/metrics.md";
 
-/// Returns metrics with one sample in every labeled family, because the encoder omits empty families.
+/// Returns metrics with one sample in every labeled family, because the encoder omits empty
+/// families.
 fn sampled_metrics() -> Metrics {
     let refused = Refused::default();
     refused.handshakes.get_or_create(&Why { why: "a" }).inc();
@@ -48,7 +49,8 @@ fn sampled_metrics() -> Metrics {
     metrics
 }
 
-/// Converts the text after `# TYPE ` to `NAME TYPE LABEL, LABEL`, taking the labels from the first sample.
+/// Converts the text after `# TYPE ` to `NAME TYPE LABEL, LABEL`, taking the labels from the first
+/// sample.
 fn signature(family: &str) -> String {
     let mut lines = family.lines();
     let (name, kind) = lines.next().unwrap().split_once(' ').unwrap();

@@ -1,4 +1,5 @@
-//! What clients ask about the server when they connect.
+//! Replies to `CONFIG GET`, `COMMAND`, `TIME` and `HELLO`, which clients use to query the server
+//! when they connect.
 
 use bytes::Bytes;
 
@@ -7,10 +8,11 @@ use super::commands::{self, Does, Keys};
 use super::reply::Reply;
 use crate::pattern;
 
-/// The version of Redis whose commands these are. Clients decide by it what they send.
+/// The Redis version whose commands Meridian implements. Clients use it to decide which commands
+/// they send.
 pub(super) const REDIS_VERSION: &str = "7.2.0";
 
-/// `CONFIG GET pattern …`: what clients look at, and no more.
+/// Handles `CONFIG GET pattern …`. Only the settings that clients are known to check are reported.
 pub(super) fn config(words: &[Bytes], databases: usize) -> Result<Reply, Reply> {
     let [_, action, patterns @ ..] = words else {
         return Err(super::refusals::arity("config"));
@@ -44,7 +46,7 @@ pub(super) fn config(words: &[Bytes], databases: usize) -> Result<Reply, Reply> 
     Ok(Reply::Map(wanted.collect()))
 }
 
-/// `COMMAND [COUNT | DOCS | INFO name … | LIST]`
+/// Handles `COMMAND [COUNT | DOCS | INFO name … | LIST]`.
 pub(super) fn command(words: &[Bytes]) -> Result<Reply, Reply> {
     let all = || Reply::List(commands::ALL.iter().map(described).collect());
     let Some(action) = words.get(1) else {
@@ -60,7 +62,7 @@ pub(super) fn command(words: &[Bytes]) -> Result<Reply, Reply> {
         return Ok(Reply::List(names.collect()));
     }
     if is(action, "DOCS") {
-        // Who types is helped by it, and goes on without.
+        // The docs only provide hints to interactive clients, which also work without them.
         return Ok(Reply::Map(Vec::new()));
     }
     if is(action, "INFO") {
@@ -74,7 +76,7 @@ pub(super) fn command(words: &[Bytes]) -> Result<Reply, Reply> {
     Err(no_such_part("command", action, &[]))
 }
 
-/// Seconds, and the millionths after them.
+/// Returns the reply to `TIME`: the Unix time in seconds, and the microseconds within that second.
 pub(super) fn time(now_us: u64) -> Reply {
     let (seconds, rest) = (now_us / 1_000_000, now_us % 1_000_000);
     Reply::List(vec![
@@ -83,7 +85,8 @@ pub(super) fn time(now_us: u64) -> Reply {
     ])
 }
 
-/// What is said to a part of a command that is not there, or is there with other words after it.
+/// Returns the error for an unknown subcommand, or the arity error if the subcommand is in `known`
+/// and so must have had the wrong arguments.
 pub(super) fn no_such_part(command: &str, part: &Bytes, known: &[&str]) -> Reply {
     if let Some(known) = known.iter().find(|known| is(part, known)) {
         return super::refusals::arity(&format!("{command}|{known}"));
@@ -95,7 +98,8 @@ pub(super) fn no_such_part(command: &str, part: &Bytes, known: &[&str]) -> Reply
     ))
 }
 
-/// Name, words, flags, and where the keys stand: first, last, step.
+/// Returns the `COMMAND` entry of one command: its name, arity, flags, and key positions (first,
+/// last, step).
 fn described(spec: &commands::Spec) -> Reply {
     let (first, last, step) = match spec.does {
         Does::Data(Keys::First, _) => (1, 1, 1),
@@ -119,7 +123,7 @@ fn described(spec: &commands::Spec) -> Reply {
     ])
 }
 
-/// The answer to `HELLO`.
+/// Returns the reply to `HELLO`.
 pub(super) fn hello(protocol: i64, id: u64) -> Reply {
     Reply::Map(vec![
         ("server", Reply::text("meridian")),

@@ -1,4 +1,5 @@
-//! Commands about the connection, or about a keyspace as a whole: each stands by itself.
+//! Commands that cannot be part of a transaction, because they act on the connection or on an
+//! entire keyspace.
 
 use std::sync::atomic::Ordering;
 
@@ -71,7 +72,8 @@ impl Session {
         Ok(())
     }
 
-    /// Deletes what the zone holds of all databases; nothing where one of them is written elsewhere.
+    /// Deletes this zone's keys in all databases. Fails without deleting anything if one of the
+    /// databases accepts writes only in another zone.
     async fn flush_all(&self) -> Result<(), Reply> {
         let service = &self.door.service;
         let databases = self.door.databases.iter();
@@ -94,7 +96,7 @@ impl Session {
         Ok(())
     }
 
-    /// As when the connection began.
+    /// Handles `RESET`: returns the session to the state of a new connection.
     fn reset(&mut self) -> Reply {
         self.gathered = None;
         self.subscribed = None;

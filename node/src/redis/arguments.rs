@@ -1,4 +1,4 @@
-//! Numbers and options among the arguments of a command.
+//! Parses integers, keywords, glob patterns and expiry times in the arguments of a command.
 
 use bytes::Bytes;
 use meridian_causal::number_of;
@@ -11,7 +11,8 @@ pub(super) fn number(argument: &[u8]) -> Result<i64, Reply> {
     number_of(argument).ok_or_else(refusals::not_a_number)
 }
 
-/// A glob pattern, unless it is so long that matching it would block the thread.
+/// Returns `argument` as a glob pattern, or an error if it is so long that matching it would block
+/// the thread.
 pub(super) fn pattern(argument: &Bytes) -> Result<&Bytes, Reply> {
     if argument.len() > REDIS_PATTERN_BYTES_MAX {
         let message =
@@ -21,16 +22,16 @@ pub(super) fn pattern(argument: &Bytes) -> Result<&Bytes, Reply> {
     Ok(argument)
 }
 
-/// An option as its name, in whatever case.
+/// Returns whether `argument` is the keyword `name`, ignoring ASCII case.
 pub(super) fn is(argument: &Bytes, name: &str) -> bool {
     argument.eq_ignore_ascii_case(name.as_bytes())
 }
 
-/// How a point in time is said.
+/// The unit and the origin of an expiry time argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Unit {
     pub(super) ms: i64,
-    /// Since 1970, not from now on.
+    /// Whether the time is relative to the Unix epoch instead of the current time.
     pub(super) is_absolute: bool,
 }
 
@@ -44,7 +45,7 @@ impl Unit {
         Self { ms, is_absolute }
     }
 
-    /// Of the options that `SET` and `GETEX` have.
+    /// Returns the unit that an option of `SET` or `GETEX` selects: `EX`, `PX`, `EXAT` or `PXAT`.
     pub(super) fn named(argument: &Bytes) -> Option<Self> {
         let units = [
             ("EX", Self::SECONDS),
@@ -56,7 +57,8 @@ impl Unit {
         units.find_map(|(name, unit)| is(argument, name).then_some(unit))
     }
 
-    /// The point in time, which may be past; nothing where it is beyond what can be counted.
+    /// Converts `argument` to a Unix time in milliseconds, which may be in the past. Returns `None`
+    /// on overflow.
     pub(super) fn at_ms(self, argument: &[u8], now_ms: u64) -> Result<Option<i64>, Reply> {
         let ms = number(argument)?.checked_mul(self.ms);
         let now_ms = i64::try_from(now_ms).unwrap_or(i64::MAX);

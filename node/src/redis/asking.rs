@@ -1,7 +1,16 @@
-//! From the door to the service that gRPC has: the same checks, rights, limits and metrics.
+//! Sends the operations of Redis clients to the `KvService` that also serves gRPC, so that the same
+//! validation, permissions, limits and metrics apply.
 //!
-//! What had no effect and will do later is asked again here, and so is a write of which nobody knows whether it had one: with the same op id
-//! it takes effect once. Clients of Redis do less: most send an unanswered command again as a new one.
+//! This module retries an operation that had no effect and may succeed later. It also retries a
+//! write whose outcome is unknown, with the same op id, so that the write takes effect only once.
+//! Redis clients cannot do that: most of them resend a command that got no reply as a new command.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `retries` | tracks the failed attempts of one operation |
+//! | `pipeline` | delivers the results of concurrent operations in request order |
+//! | `scan`, `cursors` | operations on all keys of a keyspace; the cursors of `SCAN` |
+//! | `wait` | `WAIT` |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,10 +27,11 @@ use crate::convert::Failure;
 use crate::service::CallContext;
 use crate::service::{KvService, Single, Worded};
 
-/// What came of one operation.
+/// The result of one operation.
 pub(super) type Answer = Result<Worded, Box<kv::Error>>;
 
-/// Whoever has sent some commands, and until when they wait.
+/// A handle for calling the service on behalf of a client: the keyspace, the client's permissions,
+/// and the deadline of the current commands.
 #[derive(Debug)]
 pub(super) struct Asker<'a> {
     pub(super) service: &'a KvService,
@@ -47,7 +57,8 @@ impl<'a> Asker<'a> {
         }
     }
 
-    /// The same with all its time: each page of many has its own.
+    /// Returns a copy whose timeout starts now. Commands that process many pages use one copy per
+    /// page.
     pub(super) fn anew(&self) -> Self {
         Self::new(
             self.service,
@@ -57,7 +68,8 @@ impl<'a> Asker<'a> {
         )
     }
 
-    /// The level of reads where the keyspace is mirrored: there is no other.
+    /// Returns the `eventual` read level if this zone has only a mirror of the keyspace, because
+    /// mirrors support no other level.
     pub(super) fn level_at_mirror(&self) -> Option<kv::ReadLevel> {
         self.service.mirrors(self.keyspace).then(|| kv::ReadLevel {
             kind: kv::read_level::Kind::Eventual.into(),
@@ -65,7 +77,7 @@ impl<'a> Asker<'a> {
         })
     }
 
-    /// Whether every node of the cluster has the features of `level`.
+    /// Returns whether every node of the cluster supports the feature level `level`.
     pub(super) fn has_level(&self, level: Level) -> bool {
         self.service.calls.shared.catalog().level >= level
     }
@@ -74,14 +86,16 @@ impl<'a> Asker<'a> {
         self.until.saturating_duration_since(Instant::now())
     }
 
-    /// Asks for all at once; operations on one key take effect in their order.
+    /// Executes the operations concurrently and returns their results. Operations on the same key
+    /// take effect in order.
     pub(super) async fn ask(&self, singles: &[Single]) -> Vec<Answer> {
         let mut answers = Vec::with_capacity(singles.len());
         self.ask_each(singles, |answer| answers.push(answer)).await;
         answers
     }
 
-    /// The same. Tells every answer in its turn, as soon as it is final.
+    /// Like `execute_all`, but passes the results to `on_result` in order, each as soon as it is
+    /// final.
     pub(super) async fn ask_each(&self, singles: &[Single], tell: impl FnMut(Answer) + Send) {
         let mut telling = Telling::new(singles.len(), tell);
         let mut places: Vec<usize> = (0..singles.len()).collect();
@@ -111,13 +125,14 @@ impl<'a> Asker<'a> {
         }
     }
 
-    /// Asks for one thing.
+    /// Executes one operation and returns its result.
     pub(super) async fn ask_one(&self, single: Single) -> Answer {
         let answer = self.ask(&[single]).await.pop();
         answer.unwrap_or_else(|| Err(Box::new(Failure::unanswered(None).into_wire())))
     }
 
-    /// Asks for all once, and tells each answer as it comes, by its place.
+    /// Sends the operations once, without retries. Passes each result to `on_result` as it arrives,
+    /// with the index of its operation.
     async fn once(&self, singles: Vec<Single>, mut tell: impl FnMut(usize, Answer) + Send) {
         let count = singles.len();
         let by = CallContext {
@@ -140,14 +155,16 @@ impl<'a> Asker<'a> {
     }
 }
 
-/// Whether something may be asked again, so that its answer is none yet.
+/// Returns whether the result is an error after which the operation may be retried, so that the
+/// result is not final.
 fn is_open(answer: &Answer) -> bool {
     answer
         .as_ref()
         .is_err_and(|error| pause_after(error).is_some())
 }
 
-/// The operations of these places once more, each as the one that it was.
+/// Returns copies of the operations at `indexes` for a retry. Each copy has the op id of its
+/// earlier attempt.
 fn anew<'a>(
     singles: &[Single],
     places: &[usize],
@@ -161,7 +178,10 @@ fn anew<'a>(
     named.collect()
 }
 
-/// What is to be asked again, and after which pause. Not a write that a later one on its key has overtaken: it would undo it.
+/// Returns the indexes of the operations to retry, each with the delay before its retry.
+///
+/// A write is not retried if a later write to the same key has succeeded, because the retry would
+/// undo that write.
 fn again<'a>(
     singles: &'a [Single],
     answers: impl DoubleEndedIterator<Item = (usize, &'a Answer)>,

@@ -1,9 +1,9 @@
-//! Operations that are asked for together.
+//! Batches of pipelined fast-path commands, whose operations are sent to the service together.
 
 use super::simple::Says;
 use crate::service::Single;
 
-/// See the module.
+/// Operations that can be executed concurrently, each with the format of its reply.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) singles: Vec<Single>,
@@ -11,12 +11,15 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Whether an operation must wait for those before it: only writes of one key keep their order by themselves.
+    /// Returns whether `next` has to wait until this batch is complete.
+    ///
+    /// The service preserves order only between writes to the same key. Any other pair of
+    /// operations conflicts if both may access the same key and at least one is a write.
     pub(super) fn precedes(&self, next: &Single) -> bool {
         let is_plain = |single: &Single| single.writes() && single.key().is_some();
         let touches = |single: &Single| match (single.key(), next.key()) {
             (Some(one), Some(other)) => one == other,
-            // A transaction says nothing of its keys here.
+            // The keys of a transaction are not known here, so it may access any key.
             (None, _) | (_, None) => true,
         };
         let waits = |before: &Single| {

@@ -1,7 +1,8 @@
-//! How many keys a database has, for `INFO`.
+//! Caches the number of keys in a database, for `INFO`.
 //!
-//! Libraries send `INFO` with each connection, and tools every second. So it is counted once for all who ask, nobody waits long for it, and
-//! where counting takes time the last figures stand for a while.
+//! Libraries send `INFO` on every new connection, and monitoring tools send it every second.
+//! Concurrent requests therefore share one count and wait for it only briefly. If counting is slow,
+//! the last result is reused for a while.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,19 +10,20 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// How long `INFO` waits for new figures.
+/// The maximum time that `INFO` waits for a count in progress.
 const WAIT: Duration = Duration::from_millis(250);
 
-/// Counting that is over so soon is done whenever somebody asks.
+/// A count that finishes within this time has no cooldown, so every request starts a new one.
 const QUICK: Duration = Duration::from_millis(20);
 
-/// What takes longer is followed by a rest of so many times that.
+/// After a slower count, the next one is delayed by this multiple of the time in excess of
+/// `FAST_COUNT`.
 const REST: u32 = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Figures {
     pub(super) keys: u64,
-    /// Those with a time to live; a mirror does not know.
+    /// The number of keys with a TTL, or `None` at a mirror, which cannot count them.
     pub(super) ending: Option<u64>,
 }
 
@@ -32,12 +34,14 @@ struct Known {
     rests_until: Option<Instant>,
 }
 
-/// See the module.
+/// The cached key counts of one database.
 #[derive(Debug, Default)]
 pub(super) struct Census(watch::Sender<Known>);
 
 impl Census {
-    /// Nothing before the first count is over, and after one that failed.
+    /// Returns the latest counts, and starts `count` to refresh them if a refresh is due.
+    ///
+    /// Returns `None` until the first count has finished, and after a count has failed.
     pub(super) async fn figures(
         self: &Arc<Self>,
         count: impl Future<Output = Option<Figures>> + Send + 'static,

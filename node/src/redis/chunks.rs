@@ -1,17 +1,18 @@
-//! Bytes that wait to be sent. Large values are not copied: a message to a thousand subscribers is in memory once.
+//! A buffer for encoded replies. Large values are shared instead of copied, so a message for a
+//! thousand subscribers is in memory only once.
 
 use std::collections::VecDeque;
 use std::fmt;
 
 use bytes::{Bytes, BytesMut};
 
-/// From this size on a value is worth a write of its own.
+/// A value of at least this size is worth a separate write, so it is shared instead of copied.
 const SHARED_BYTES_MIN: usize = 8 << 10;
 
-/// What is taken at once: room is given back as a client reads.
+/// The maximum size of a chunk. Limiting it frees queue capacity gradually as the client reads.
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 
-/// See the module.
+/// A queue of bytes to send, stored as a sequence of chunks.
 #[derive(Debug, Default)]
 pub(super) struct Chunks {
     closed: VecDeque<Bytes>,
@@ -41,7 +42,7 @@ impl Chunks {
         self.bytes += bytes.len();
     }
 
-    /// The first bytes, if there are any.
+    /// Removes and returns the first chunk, or `None` if the buffer is empty.
     pub(super) fn take(&mut self) -> Option<Bytes> {
         if self.closed.is_empty() {
             self.close();

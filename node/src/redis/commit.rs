@@ -1,4 +1,5 @@
-//! The commit of one attempt: the changes of a view, conditional on the stamps of the keys that have influenced them.
+//! Commits one attempt of a transaction: writes the overlay's changes, on condition that the keys
+//! that they depend on still have the same version stamps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,13 +17,15 @@ use crate::convert::Failure;
 use crate::service::CallContext;
 use crate::service::{Single, Worded};
 
-/// How an attempt ended.
+/// The outcome of a commit.
 pub(super) enum Ended {
-    /// Committed. Holds the value of each incremented counter before the increment.
+    /// The transaction committed. Holds the previous value of each counter that was incremented
+    /// without being read.
     Done(BTreeMap<Bytes, i64>),
-    /// Something else has changed a key.
+    /// Another write has changed a key that the transaction depends on.
     Overtaken,
-    /// A key that was added to holds no number, or too large a one.
+    /// A key that was incremented without being read does not hold an integer, or the sum is out of
+    /// range.
     Uncounted,
 }
 
@@ -43,7 +46,8 @@ impl Asker<'_> {
         for key in compared {
             let stamp = read.version(key).map(|version| version.stamp);
             let Some(stamp) = stamp.filter(|stamp| !stamp.is_empty()) else {
-                // A mirror has returned the key. If this zone has become the home zone since, the next attempt gets stamps.
+                // The key was read from a mirror, which returns no stamps. If this zone has since
+                // become the home zone, the next attempt gets stamps.
                 return if is_mirror {
                     Err(self.read_only())
                 } else {
@@ -89,7 +93,8 @@ impl Asker<'_> {
         }
     }
 
-    /// Whether all that was read held at one time.
+    /// Checks that the keys of a read-only transaction are unchanged, which proves that all values
+    /// that it read were current at the same time.
     async fn validate(&self, compare: Vec<kv::Compare>) -> Result<Ended, Reply> {
         let by = CallContext {
             rights: &self.rights,
@@ -121,7 +126,7 @@ fn looked_up(key: &Bytes) -> kv::Action {
     }
 }
 
-/// Those that were looked up.
+/// Returns the integer values that the transaction's read actions returned, by key.
 fn numbers(done: kv::TransactResponse) -> BTreeMap<Bytes, i64> {
     let results = done.results.into_iter();
     let number = |result: kv::ActionResult| match result.result {

@@ -1,8 +1,15 @@
-//! Scripts on the same keys that come at once, as when everybody logs in: while one is carried out the others gather, and all of them are one
-//! transaction after it. So a busy key costs each of them two commits at most.
+//! Batches concurrent scripts on the same keys, for example when many users log in at the same
+//! time.
 //!
-//! Invariants: whoever has gone with others hears what became of it, and is never told that nothing was done; whoever is in front lets the
-//! next one go, however it ends.
+//! While one script runs, the others queue up, and they then run together as one transaction. A
+//! script on a hot key therefore waits for at most two commits. The request that runs a batch is
+//! called its leader.
+//!
+//! Invariants:
+//! * A request that has joined a batch receives the outcome of that batch. It never times out with
+//!   an error that reports no effect.
+//! * A leader always passes leadership to the next waiter, whether it succeeds, fails or is
+//!   cancelled.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,16 +28,16 @@ use super::transaction::{Done, contended};
 use crate::access::Rights;
 use crate::limits::REDIS_CROWD_MAX;
 
-/// The keyspace, and the keys that are named.
+/// Identifies a queue of scripts: the keyspace, and the keys that the scripts declare.
 type Place = (String, BTreeSet<Bytes>);
 
 type Outcome = Result<Done, Reply>;
 
-/// What somebody hears who waits.
+/// The message that wakes a waiting request.
 enum Word {
-    /// It is their turn.
+    /// The request is now the leader and must run the next batch.
     Front(Front),
-    /// They went with others.
+    /// The request ran in another leader's batch, with this outcome.
     Done(Outcome),
 }
 
@@ -44,11 +51,11 @@ struct Waiting {
 #[derive(Default)]
 struct Table {
     next: u64,
-    /// Who waits behind somebody who is at it.
+    /// The requests that wait behind each leader. A queue exists only while it has a leader.
     places: BTreeMap<Place, VecDeque<Waiting>>,
 }
 
-/// See the module.
+/// The queues of the scripts that wait to be batched on this node.
 #[derive(Default)]
 pub(super) struct Crowds(Mutex<Table>);
 
@@ -57,7 +64,8 @@ impl Crowds {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a place behind whoever is at it. Nobody is: it is one's own turn.
+    /// Makes the caller the leader if the queue has none. Otherwise adds the caller to the queue,
+    /// and returns its waiter id and the receiver for its wakeup.
     fn enter(
         self: &Arc<Self>,
         place: &Place,
@@ -81,7 +89,8 @@ impl Crowds {
         Err((id, heard))
     }
 
-    /// Gives up waiting; not if somebody has taken it along.
+    /// Removes a waiter from its queue. Returns `false` if it is too late, because the waiter has
+    /// already been dequeued.
     fn leave(&self, place: &Place, id: u64) -> bool {
         let mut table = self.table();
         let waiting = table.places.get_mut(place);
@@ -93,7 +102,7 @@ impl Crowds {
     }
 }
 
-/// Being in front at a place, until it is dropped.
+/// The leadership of one queue. Dropping the guard passes leadership to the next waiter.
 struct Front {
     crowds: Arc<Crowds>,
     place: Place,
@@ -109,7 +118,8 @@ impl Front {
         }
     }
 
-    /// Those who wait now, and may do the same.
+    /// Dequeues the waiters that join the leader's batch: a bounded number of those that have the
+    /// same permissions as the leader.
     fn company(&self, rights: &Rights) -> Vec<Waiting> {
         let mut table = self.crowds.table();
         let Some(waiting) = table.places.get_mut(&self.place) else {
@@ -141,7 +151,7 @@ impl Drop for Front {
             let front = Self::new(&self.crowds, &self.place);
             match next.word.send(Word::Front(front)) {
                 Ok(()) => return,
-                // Nobody listens there any more.
+                // This waiter has been dropped, so try the next one.
                 Err(Word::Front(mut front)) => front.is_over = true,
                 Err(Word::Done(_)) => {}
             }
@@ -151,7 +161,8 @@ impl Drop for Front {
 }
 
 impl Asker<'_> {
-    /// A transaction with scripts in it.
+    /// Runs a transaction that contains scripts, in a batch with concurrent transactions on the
+    /// same keys if possible.
     pub(super) async fn in_company(&self, steps: Vec<Step>, door: &Redis) -> Outcome {
         let keys: BTreeSet<Bytes> = steps.iter().flat_map(Step::keys).cloned().collect();
         if keys.is_empty() || steps.iter().all(Step::reads_only) {
@@ -181,7 +192,8 @@ impl Asker<'_> {
         self.anew().lead(steps, company, door).await
     }
 
-    /// Carries out one's own and those of others as one.
+    /// Runs the leader's steps and those of its followers as one transaction, and sends each
+    /// follower its replies.
     async fn lead(&self, own: Vec<Step>, company: Vec<Waiting>, door: &Redis) -> Outcome {
         if company.is_empty() {
             return self.transact(own, &Watched::new(), door).await;
@@ -210,7 +222,8 @@ impl Asker<'_> {
         Ok(done)
     }
 
-    /// One of them is at fault, which the others do not share.
+    /// Runs each member of a failed batch as a separate transaction, so that an error caused by one
+    /// member does not affect the others.
     async fn one_by_one(&self, own: Vec<Step>, company: Vec<Waiting>, door: &Redis) -> Outcome {
         let alone = |steps| async {
             let asker = self.anew();
@@ -227,7 +240,7 @@ impl Asker<'_> {
 
 impl Waiting {
     fn tell(self, outcome: Outcome) {
-        // Whoever has left does not hear it.
+        // The send fails only if the waiter has been dropped and no longer needs the outcome.
         let _unheard = self.word.send(Word::Done(outcome)).is_err();
     }
 }

@@ -1,7 +1,8 @@
-//! Where scans stand: a number for each, as clients of Redis know them, good on any connection of this node.
+//! Maps the numeric `SCAN` cursors that Redis clients expect to scan positions. A cursor is valid
+//! on any connection to this node.
 //!
-//! Invariant: a number that is not known is refused, never taken for the beginning. Whoever goes on from a number may do so again, as the one
-//! before it goes only then.
+//! Invariant: an unknown cursor is rejected, and is never treated as the start of a scan. A client
+//! can repeat its last request, because using a cursor removes only the cursor before it.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -10,19 +11,20 @@ use meridian_proto::kv::v1 as kv;
 
 use crate::limits::REDIS_CURSORS_MAX;
 
-/// Bits of the first number: some clients take no more than 53 in all.
+/// The number of random bits in the first cursor. Some clients cannot handle cursors of more than
+/// 53 bits.
 const FIRST_BITS: u32 = 48;
 
-/// A scan, and its next page.
+/// The position of a scan: the request that returns its next page.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Place {
     pub(super) keyspace: String,
     pub(super) scan: kv::Scan,
-    /// The number from which this page was reached.
+    /// The cursor of the previous page, if that page had one.
     pub(super) before: Option<u64>,
 }
 
-/// See the module.
+/// The positions of the recent scans on this node, by cursor.
 #[derive(Debug)]
 pub(super) struct Cursors(Mutex<Table>);
 
@@ -33,7 +35,8 @@ struct Table {
 }
 
 impl Cursors {
-    /// Numbers of two nodes, or of a node before and after it was started anew, are hardly ever the same.
+    /// Creates an empty table whose cursors start at a random number. Two nodes, or one node before
+    /// and after a restart, are therefore very unlikely to issue the same cursor.
     pub(super) fn new(entropy: u64) -> Self {
         Self(Mutex::new(Table {
             next: (entropy >> (u64::BITS - FIRST_BITS)) + 1,

@@ -1,44 +1,52 @@
-//! Commands as clients write them: an array of bulk strings, or a line of words.
+//! Parses the two forms in which clients send commands: a RESP array of bulk strings, or an inline
+//! command (one line of text).
 //!
-//! Read by hand: nothing else is ever a command, and a reader of all that the protocol has must bound how deeply arrays nest.
+//! The parser is hand-written, because no other RESP value is a valid command, and a parser for all
+//! of RESP would have to limit the nesting depth of arrays.
 //!
-//! Invariant: a length is judged before room is made for it. An argument past its limit is passed over, not kept, and the command is
-//! refused by itself; what cannot be read at all ends the connection, as nobody knows where the next command begins.
+//! Invariant: a length is validated before memory is allocated for it. An oversized argument is
+//! skipped without being stored, and only its command is rejected. Malformed input closes the
+//! connection, because the start of the next command cannot be found.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
 use super::inline;
 
-/// Bytes of a line that says a length: more than any number has.
+/// The maximum size of a line that contains a length. It is larger than any valid number needs.
 const LENGTH_LINE_BYTES_MAX: usize = 64;
 
-/// Bytes of a command that is a line of words.
+/// The maximum size of an inline command.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
-/// What one command may have.
+/// The size limits for one command.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
-    /// More end the connection.
+    /// The maximum number of arguments. Exceeding it closes the connection.
     pub(super) arguments: usize,
-    /// A longer argument ends the connection.
+    /// The maximum declared length of an argument. Exceeding it closes the connection.
     pub(super) announced_bytes: usize,
-    /// A longer argument is passed over, and its command refused.
+    /// The maximum size of a stored argument. A longer argument is skipped, and its command is
+    /// rejected.
     pub(super) argument_bytes: usize,
-    /// The same of all arguments together.
+    /// Like `argument_bytes`, but for the total size of all arguments.
     pub(super) command_bytes: usize,
 }
 
-/// A command: its name, and what follows.
+/// A parsed command: its name, followed by its arguments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Command {
     pub(super) words: Vec<Bytes>,
-    /// Bytes of what was too large to be kept.
+    /// The size of the largest argument that was skipped because of a limit, or 0 if none was
+    /// skipped.
     pub(super) passed_over: usize,
 }
 
 impl Command {
-    /// A browser speaks HTTP here, for a page that somebody has open: what follows are lines of that page's choice. `POST` and `Host:` come
-    /// before any of them, whoever asks how.
+    /// Returns whether this command is really a line of an HTTP request.
+    ///
+    /// A web page can make a browser send a request to this port, with lines of the page's choice
+    /// in it. However the page makes the request, `POST` or `Host:` comes before any of those
+    /// lines.
     pub(super) fn is_http(&self) -> bool {
         let is = |word: &Bytes, name: &[u8]| word.eq_ignore_ascii_case(name);
         let first = self.words.first();
@@ -46,25 +54,26 @@ impl Command {
     }
 }
 
-/// Why nothing more can be read.
+/// Malformed input, after which nothing more can be parsed on the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Broken(pub(super) String);
 
-/// Takes commands from what has arrived.
+/// An incremental parser that extracts commands from the bytes received on a connection.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
     pub(super) buffer: BytesMut,
-    /// The command that is being read.
+    /// The command that is being parsed.
     begun: Command,
     bytes: usize,
-    /// Arguments that it lacks.
+    /// The number of arguments of `partial` that have not been parsed yet.
     missing: usize,
-    /// What is left of the argument that is being read, its end of line with it, and whether it is kept.
+    /// For the argument that is being parsed: the number of bytes still to consume, including the
+    /// CRLF, and whether the argument is stored or skipped.
     argument: Option<(usize, bool)>,
 }
 
 impl Reader {
-    /// The next command, if all of it is there.
+    /// Returns the next command, or `None` if it has not been received completely.
     pub(super) fn next(&mut self, bounds: &Bounds) -> Result<Option<Command>, Broken> {
         loop {
             if self.missing == 0 {
@@ -94,7 +103,7 @@ impl Reader {
     }
 
     fn begin(&mut self, count: i64, bounds: &Bounds) -> Result<(), Broken> {
-        // An empty command is none, as in Redis.
+        // An empty array is ignored, as in Redis.
         let count = usize::try_from(count).unwrap_or(0);
         if count > bounds.arguments {
             return Err(Broken("invalid multibulk length".to_owned()));
@@ -103,7 +112,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads on at an argument; whether it is complete.
+    /// Continues parsing the current argument, and returns whether it is complete.
     fn argument(&mut self, bounds: &Bounds) -> Result<bool, Broken> {
         let (left, is_kept) = match self.argument {
             Some(begun) => begun,
@@ -135,7 +144,8 @@ impl Reader {
         Ok(true)
     }
 
-    /// How much is to be read of an argument of this length, and whether it is kept.
+    /// Checks the declared length of an argument against the limits. Returns the number of bytes to
+    /// consume, and whether the argument is stored or skipped.
     fn judge(&mut self, length: i64, bounds: &Bounds) -> Result<(usize, bool), Broken> {
         let length = usize::try_from(length).ok();
         let length = length.filter(|length| *length <= bounds.announced_bytes);
@@ -150,7 +160,8 @@ impl Reader {
         Ok((length + 2, is_kept))
     }
 
-    /// The number on a line that begins with `mark`.
+    /// Parses a line that consists of `prefix` and a number. Returns `None` if the line is
+    /// incomplete.
     fn length(&mut self, mark: u8) -> Result<Option<i64>, Broken> {
         let Some(first) = self.buffer.first() else {
             return Ok(None);
@@ -213,7 +224,7 @@ mod tests {
         command.words.iter().map(|word| &word[..]).collect()
     }
 
-    /// All commands of a stream that arrives in pieces of this size.
+    /// Parses all commands in `text`, which is fed to the parser in pieces of `piece` bytes.
     fn read(text: &[u8], piece: usize) -> Result<Vec<Command>, Broken> {
         let mut reader = Reader::default();
         let mut commands = Vec::new();

@@ -1,4 +1,5 @@
-//! `MULTI`, `EXEC` and what belongs to them: commands are gathered, and carried out as one.
+//! Handles `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`. The commands after `MULTI` are
+//! queued, and `EXEC` runs them as one transaction.
 
 use bytes::Bytes;
 
@@ -34,9 +35,9 @@ impl Session {
                 self.watched.clear();
                 Ok(Reply::OK)
             }
-            // Watched keys are let go by `EXEC`.
+            // Inside `MULTI`, `UNWATCH` has no effect: `EXEC` releases the watched keys.
             Gathers::Unwatch => gathered.take(Step::Said(Reply::OK)),
-            // The transaction goes on, as in Redis.
+            // As in Redis, these errors do not abort the transaction, so they are returned as `Ok`.
             Gathers::Multi => Ok(Reply::error("ERR MULTI calls can not be nested")),
             Gathers::Watch => Ok(Reply::error("ERR WATCH inside MULTI is not allowed")),
         }

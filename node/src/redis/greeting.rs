@@ -1,4 +1,5 @@
-//! What a client says of itself: its name and password, its version of the protocol.
+//! Handles `AUTH`, `HELLO` and `CLIENT`, with which a client sends its credentials, its protocol
+//! version and its name.
 
 use bytes::Bytes;
 
@@ -8,11 +9,11 @@ use super::session::Session;
 use super::{about, refusals};
 use crate::access::by_password;
 
-/// Who logs in by a password alone.
+/// The user that `AUTH` logs in as if the client sends only a password.
 const DEFAULT_USER: &str = "default";
 
 impl Session {
-    /// `AUTH [user] password`
+    /// Handles `AUTH [user] password`.
     pub(super) async fn log_in(&mut self, words: &[Bytes]) -> Result<(), Reply> {
         let text = |word: &Bytes| String::from_utf8(word.to_vec());
         let said = match words {
@@ -35,7 +36,7 @@ impl Session {
         Ok(())
     }
 
-    /// `HELLO [version [AUTH user password] [SETNAME name]]`
+    /// Handles `HELLO [version [AUTH user password] [SETNAME name]]`.
     pub(super) async fn hello(&mut self, words: &[Bytes]) -> Result<Reply, Reply> {
         let mut rest = words.get(1..).unwrap_or_default();
         let mut protocol = self.protocol;
@@ -86,7 +87,7 @@ impl Session {
         }
     }
 
-    /// `CLIENT ID | GETNAME | SETNAME name | SETINFO attribute value | INFO`
+    /// Handles `CLIENT ID | GETNAME | SETNAME name | SETINFO attribute value | INFO`.
     pub(super) fn client(&mut self, words: &[Bytes]) -> Result<Reply, Reply> {
         match words {
             [_, part] if is(part, "ID") => {
@@ -98,7 +99,8 @@ impl Session {
                 let renamed = self.rename(name).map(|()| Reply::OK);
                 Ok(renamed.unwrap_or_else(|refused| refused))
             }
-            // For people who look at a server's clients; nobody does here.
+            // The value is discarded. It is only useful in a list of the server's clients, which
+            // Meridian does not provide.
             [_, part, what, _] if is(part, "SETINFO") => {
                 if is(what, "LIB-NAME") || is(what, "LIB-VER") {
                     return Ok(Reply::OK);

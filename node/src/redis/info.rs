@@ -1,4 +1,5 @@
-//! `INFO`: what libraries and tools read of a server. What is not known is left out.
+//! Handles `INFO`. The reply has the fields that libraries and tools read, except those for which
+//! Meridian has no value.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -32,7 +33,7 @@ const SECTIONS: [(&str, Lines); 7] = [
 ];
 
 impl Session {
-    /// `INFO [section …]`
+    /// Handles `INFO [section …]`.
     pub(super) async fn info(&self, words: &[Bytes]) -> Reply {
         let wanted = words.get(1..).unwrap_or_default();
         let is_wanted = |name: &str| {
@@ -54,7 +55,9 @@ impl Session {
         Reply::Text(sections.join("\r\n"))
     }
 
-    /// Of a database that holds something, for whoever may read it or its metrics.
+    /// Returns a database's line in the `Keyspace` section. Returns `None` if the database is
+    /// empty, if it has not been counted, or if the client may read neither its keys nor its
+    /// metrics.
     async fn keys_of(&self, database: usize) -> Option<String> {
         let (catalog, rights) = (
             self.door.service.calls.shared.catalog(),
@@ -66,7 +69,7 @@ impl Session {
             .or_else(|| rights.by(Right::Metrics, whole))?;
         let count = Box::pin(count(Arc::clone(&self.door), database));
         let Figures { keys, ending } = self.door.censuses.get(database)?.figures(count).await?;
-        // To Redis, too, an average of 0 is one that it has not taken.
+        // Redis also reports `avg_ttl=0` when it has not measured the average.
         let ending = ending.map(|ending| format!(",expires={},avg_ttl=0", ending.min(keys)));
         (keys > 0).then(|| format!("db{database}:keys={keys}{}", ending.unwrap_or_default()))
     }

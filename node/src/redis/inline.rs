@@ -1,8 +1,10 @@
-//! A line of words, as people type it: words may stand in quotes.
+//! Parses inline commands, the form that a person types: one line of arguments that are separated
+//! by whitespace and may be quoted.
 
 use bytes::Bytes;
 
-/// The words of a line; nothing where a quote is open, or where something follows a closing one at once.
+/// Splits a line into arguments. Returns `None` if a quote is not closed, or if a closing quote is
+/// followed by anything other than whitespace.
 pub(super) fn words(line: &[u8]) -> Option<Vec<Bytes>> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();
@@ -46,7 +48,8 @@ fn quoted(mut rest: &[u8], quote: u8) -> Option<(Vec<u8>, &[u8])> {
     }
 }
 
-/// What a backslash stands for, and what follows it. In single quotes it only protects the quote.
+/// Decodes the escape sequence after a backslash, and returns its byte and the remaining input. In
+/// single quotes, a backslash escapes only the quote.
 fn escape(rest: &[u8], quote: u8) -> Option<(u8, &[u8])> {
     let (byte, after) = rest.split_first()?;
     if quote == b'\'' {

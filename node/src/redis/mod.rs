@@ -1,18 +1,24 @@
-//! The door for clients of Redis: their protocol, in front of the service that gRPC has.
+//! The Redis front end: serves the Redis protocol on top of the same `KvService` that serves gRPC.
 //!
 //! ```text
-//! framing   bytes to commands            reply       replies to bytes
-//! session   who speaks, to what          simple      commands that are one operation, asked for together
-//! commands  what each does to its keys   transaction the others, and MULTI: read, carry out, write if nothing changed
-//! scripts   Lua that clients send        turns       who changes the same keys waits for each other; crowds: or goes with them
-//! messages  publishing, subscribing      outlet      what waits for a client to read it
+//! protocol       parses commands and encodes replies
+//! connection     per-connection state, command dispatch, pipelining and the reply queue
+//! commands       the command table, and the effect of each data command on its keys
+//! overlay        the keys as a transaction sees them, including its buffered changes
+//! transactions   reads keys, runs commands, and commits if the keys have not changed
+//! backend        sends operations to the service and retries them
+//! scripts        runs the Lua scripts that clients send
+//! pubsub         publishing and subscribing
+//! introspection  INFO, CONFIG, COMMAND and TIME
 //! ```
 //!
-//! What it is not: nothing is stored, judged or forwarded here. Rights, limits, metrics and the way to a leader are the service's, and a
-//! number of `SELECT` is only another name for a keyspace.
+//! Storage, authorization, limits, metrics and forwarding to a leader are all the responsibility of
+//! the service. A database number in `SELECT` is only an alias for a keyspace.
 //!
-//! Invariants: replies come in the order of the commands, each as soon as it and those before it are there, and commands on the same keys
-//! take effect in it; what is not offered is refused by its name.
+//! Invariants:
+//! * Replies are sent in command order, each as soon as it and all earlier replies are ready.
+//! * Commands on the same keys take effect in command order.
+//! * An unsupported feature is rejected with an error that names it.
 
 mod about;
 mod alone;
@@ -70,12 +76,12 @@ use scripts::Scripts;
 use time::UniqueTimes;
 use turns::Turns;
 
-/// See the module.
+/// The state that all Redis connections of this node share.
 pub(crate) struct Redis {
     service: KvService,
     people: People,
     passwords: Arc<Passwords>,
-    /// The keyspaces of `SELECT`, by number.
+    /// The keyspace names, indexed by the database number that `SELECT` takes.
     databases: Vec<String>,
     cursors: Cursors,
     scripts: Scripts,
@@ -85,14 +91,14 @@ pub(crate) struct Redis {
     ids: AtomicU64,
     open: AtomicUsize,
     commands: AtomicUsize,
-    /// Connections in a `WAIT`.
+    /// The number of connections that are blocked in `WAIT`.
     blocked: AtomicUsize,
-    /// Bytes that wait for all clients.
+    /// The total size of the reply queues of all clients.
     unread: Arc<AtomicUsize>,
-    /// Of each database.
+    /// The cached key counts, indexed by database number.
     censuses: Vec<Arc<Census>>,
     started: Instant,
-    /// How long a command is tried.
+    /// The maximum time that a command may take, including retries.
     patience: Duration,
     browsers: LogLimit,
 }
@@ -128,7 +134,8 @@ impl Redis {
         })
     }
 
-    /// Takes connections until `end` says so, and waits for the end of those that are open.
+    /// Accepts connections until `shutdown` is signalled, then waits for the open connections to
+    /// close.
     pub(crate) async fn serve(self: Arc<Self>, mut port: Port, end: watch::Receiver<bool>) {
         let _migration = AbortOnDrop(tokio::spawn(Arc::clone(&self).migrate_script_keys()));
         let mut open = JoinSet::new();
@@ -147,7 +154,8 @@ impl Redis {
         while open.join_next().await.is_some() {}
     }
 
-    /// Somebody should hear of it: the page that did this may try other doors.
+    /// Logs a rate-limited warning that a client sent HTTP. The operator should know, because the
+    /// web page that caused the request may also try other ports.
     fn met_a_browser(&self, address: SocketAddr) {
         if let Some(suppressed) = self.browsers.allow() {
             tracing::warn!(%address, suppressed, "closed a connection that sent HTTP to the Redis port");
@@ -162,14 +170,15 @@ impl Redis {
         self.ids.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Reserves a distinct microsecond for each of `count` steps, and returns the first.
+    /// Reserves a distinct microsecond timestamp for each of `count` steps, and returns the first.
     fn reserve_times(&self, count: usize) -> u64 {
         let now_us = self.service.calls.shared.clock.wall_us();
         self.times
             .reserve(now_us, u64::try_from(count).unwrap_or(1))
     }
 
-    /// By the clock that the nodes agree on, as expiries are.
+    /// Returns the current time on the cluster clock, which is the clock that expiry times refer
+    /// to.
     fn now_ms(&self) -> u64 {
         self.service.calls.shared.clock.times().wall_ms
     }

@@ -1,7 +1,11 @@
-//! Replies and messages on their way to one client: each leaves as soon as it is there, as all before it are.
+//! Queues the replies and pub/sub messages for one client. Each is sent as soon as all earlier ones
+//! have been sent.
 //!
-//! Bounds: whoever carries out commands waits for room; a subscriber that is too far behind is given up, and so is a client that reads
-//! nothing, the sooner when much waits for all together.
+//! Memory use is bounded in three ways:
+//! * The task that executes commands waits while the queue is full.
+//! * A subscriber that falls too far behind is disconnected.
+//! * A client that stops reading is disconnected, and sooner if the queues of all clients together
+//!   are too large.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,16 +21,16 @@ use super::chunks::Chunks;
 use super::reply::{Protocol, Reply};
 use crate::limits::{REDIS_UNREAD_BYTES_MAX, SUBSCRIBER_BYTES_MAX};
 
-/// A client that takes nothing for so many seconds is gone.
+/// A client that reads nothing for this many seconds is disconnected.
 const STALLED_SECONDS_MAX: u32 = 60;
 
-/// See the module. One task empties it, and waits for room in it.
+/// The output queue of one connection. A single task drains it and waits for free capacity in it.
 #[derive(Debug, Default)]
 pub(super) struct Outlet {
     waiting: Mutex<Waiting>,
     some: Notify,
     less: Notify,
-    /// Bytes in all outlets of the node.
+    /// The total size of all reply queues on this node.
     unread: Arc<AtomicUsize>,
 }
 
@@ -40,7 +44,7 @@ struct Waiting {
 enum State {
     #[default]
     Open,
-    /// What waits is all.
+    /// No more replies are accepted, but the queued ones are still sent.
     Closed,
     GivenUp,
 }
@@ -64,7 +68,8 @@ impl Outlet {
         }
     }
 
-    /// The same for whoever cannot wait for room.
+    /// Queues a pub/sub message. A publisher cannot wait for free capacity, so the connection is
+    /// aborted if the queue is already too large.
     pub(super) fn push_unasked(&self, reply: &Reply, protocol: Protocol) {
         if self.bytes() > SUBSCRIBER_BYTES_MAX {
             self.give_up();
@@ -76,14 +81,15 @@ impl Outlet {
         self.waiting().chunks.len()
     }
 
-    /// Waits until no more than so many bytes are here.
+    /// Waits until the queue holds at most `bytes` bytes.
     pub(super) async fn down_to(&self, bytes: usize) {
         while self.bytes() > bytes {
             self.less.notified().await;
         }
     }
 
-    /// Nothing comes after what was pushed.
+    /// Marks the end of the output. The queued replies are still sent, and later ones are
+    /// discarded.
     pub(super) fn close(&self) {
         let mut waiting = self.waiting();
         if waiting.state == State::Open {
@@ -96,7 +102,8 @@ impl Outlet {
         self.waiting().state == State::GivenUp
     }
 
-    /// Sends until all has left, or the client is given up.
+    /// Writes the queue to `client` until the queue is closed and empty, or the connection is
+    /// aborted.
     pub(super) async fn send_to(&self, client: &mut (impl AsyncWrite + Unpin)) {
         while let Some(bytes) = self.next().await {
             if !self.write(client, bytes).await {
@@ -125,7 +132,8 @@ impl Outlet {
         loop {
             {
                 let mut waiting = self.waiting();
-                // A large value leaves in one write with what stands around it.
+                // Take three chunks, so that a large value is sent in one write with the framing
+                // before and after it.
                 let [head, body, tail]: [Bytes; 3] =
                     std::array::from_fn(|_| waiting.chunks.take().unwrap_or_default());
                 let bytes = head.chain(body).chain(tail);

@@ -1,15 +1,18 @@
-//! Commands that name many keys, outside of a transaction: a part after the other, each as one. Whoever clears a cache names thousands.
+//! Splits a command with many keys into chunks that run sequentially, each as one transaction. For
+//! example, a client that clears a cache deletes thousands of keys with one command.
 //!
-//! What it is not: for `MSET`, which is one transaction with its limit, and for `MULTI`.
+//! `MSET` and the commands inside `MULTI` are never split. They run as one transaction, and its
+//! limits apply.
 
 use bytes::Bytes;
 
 use super::reply::Reply;
 
-/// Keys of one part: a transaction takes as many, with what it compares.
+/// The maximum number of keys in a chunk. One transaction can hold this many keys together with
+/// their comparisons.
 const KEYS_MAX: usize = 1_000;
 
-/// Commands whose parts may take effect one after the other, and whether they change anything.
+/// The commands that may be split, each with a flag that is true if the command writes.
 const IN_PARTS: [(&str, bool); 5] = [
     ("del", true),
     ("exists", false),
@@ -18,7 +21,7 @@ const IN_PARTS: [(&str, bool); 5] = [
     ("unlink", true),
 ];
 
-/// The words of each part, where there are several.
+/// Returns the arguments of each chunk, or `None` if the command cannot or need not be split.
 pub(super) fn of(name: &str, words: &[Bytes]) -> Option<Vec<Vec<Bytes>>> {
     let (command, keys) = words.split_first()?;
     let is_parted = IN_PARTS.iter().any(|(parted, _)| *parted == name);
@@ -26,7 +29,7 @@ pub(super) fn of(name: &str, words: &[Bytes]) -> Option<Vec<Vec<Bytes>>> {
     (is_parted && keys.len() > KEYS_MAX).then(|| keys.chunks(KEYS_MAX).map(part).collect())
 }
 
-/// One reply to all parts.
+/// Combines the replies of all chunks into one reply, by summing integers and concatenating arrays.
 pub(super) fn joined(replies: Vec<Reply>) -> Reply {
     let mut sum = 0_i64;
     let mut list = Vec::new();
@@ -46,7 +49,8 @@ pub(super) fn joined(replies: Vec<Reply>) -> Reply {
     }
 }
 
-/// What is said when a part was refused after others had been done.
+/// Returns the reply for a command of which one chunk failed with `error`. If earlier chunks have
+/// already deleted keys, the reply reports that.
 pub(super) fn refused(name: &str, parts_done: usize, refusal: Reply) -> Reply {
     let changes = IN_PARTS
         .iter()

@@ -1,6 +1,8 @@
-//! The keys that one attempt of a transaction has read, each with the stamp by which the commit checks it.
+//! The keys that one attempt of a transaction has read, each with the version stamp that the commit
+//! uses to detect changes.
 //!
-//! A key's value is read only if a command needs it. For scripts, values are read in batches of bounded size.
+//! A key's value is read only if a command needs it. For scripts, values are read in batches of
+//! bounded size.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,16 +23,17 @@ use crate::service::{Single, Worded};
 /// The version of a key that a client watches, or that a transaction has read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KeyVersion {
-    /// Empty if a mirror has returned the key.
+    /// The key's version stamp. Empty if the key was read from a mirror.
     pub(super) stamp: Bytes,
-    /// A key that expires keeps its stamp until the expiry is logged.
+    /// Whether the key exists. This is compared too, because an expired key keeps its stamp until
+    /// the expiry is logged.
     exists: bool,
 }
 
 /// The keys that a client watches, each with its version at the time of `WATCH`.
 pub(super) type Watched = BTreeMap<Bytes, KeyVersion>;
 
-/// The keys that were read.
+/// The keys that an attempt has read, each with its stored value and its version stamp.
 #[derive(Debug, Default)]
 pub(super) struct ReadSet(BTreeMap<Bytes, (Held, Bytes)>);
 
@@ -51,7 +54,8 @@ impl ReadSet {
         })
     }
 
-    /// The most bytes that reading the key's value may take, or `None` if the set has that value.
+    /// Returns an upper bound on the bytes needed to read the key's value, or `None` if the value
+    /// has already been read.
     pub(super) fn unread_bytes(&self, key: &Bytes) -> Option<usize> {
         let read = self.0.get(key);
         read.map_or(Some(VALUE_SIZE_BYTES_MAX), |(held, _)| held.omitted_bytes())
@@ -64,7 +68,7 @@ impl ReadSet {
             .collect()
     }
 
-    /// Reads these keys with their values, all at once.
+    /// Reads `keys` concurrently, including their values.
     pub(super) async fn read_values(
         &mut self,
         asker: &Asker<'_>,
@@ -74,14 +78,16 @@ impl ReadSet {
         Ok(())
     }
 
-    /// Reads the values of these keys for a script, and fails once they exceed its memory.
+    /// Reads the values of `keys` for a script, in batches. Fails as soon as the values exceed the
+    /// script's memory limit.
     pub(super) async fn read_script_values(
         &mut self,
         asker: &Asker<'_>,
         keys: &[Bytes],
     ) -> Result<(), Reply> {
         if self.first_batch(keys).len() < keys.len() {
-            // Most values are small: with their lengths, one batch is usually enough.
+            // Read the lengths first. Most values are small, so all of them usually fit into one
+            // batch.
             self.read_metadata(asker, keys.iter()).await?;
         }
         let unread = keys.iter().filter(|key| self.unread_bytes(key).is_some());
@@ -98,7 +104,7 @@ impl ReadSet {
         Ok(())
     }
 
-    /// The first keys whose values fit into one batch; at least one.
+    /// Returns the longest prefix of `keys` whose values fit into one batch, but at least one key.
     pub(super) fn first_batch<'k>(&self, keys: &'k [Bytes]) -> &'k [Bytes] {
         let mut bytes = 0;
         let fits = |key: &&Bytes| {
@@ -109,7 +115,7 @@ impl ReadSet {
         keys.get(..count.max(1)).unwrap_or(keys)
     }
 
-    /// Reads those of the keys that the set does not contain, without long values.
+    /// Reads the keys that are not in the set yet, omitting long values.
     pub(super) async fn read_metadata(
         &mut self,
         asker: &Asker<'_>,
@@ -121,7 +127,8 @@ impl ReadSet {
             self.insert_omitting(read(asker, &keys, Single::Metadata).await?, omitted_length);
             return Ok(());
         }
-        // Mirrors and nodes of earlier releases return whole values, so only a few are in memory at a time.
+        // Mirrors and nodes of earlier releases return complete values, so read only a few keys at
+        // a time to bound memory use.
         for batch in keys.chunks(REDIS_SCRIPT_MEMORY_MAX / VALUE_SIZE_BYTES_MAX) {
             let found = read(asker, batch, Single::Get).await?;
             self.insert_omitting(found, |value| Some(value.len()));
@@ -140,7 +147,7 @@ impl ReadSet {
     }
 }
 
-/// Reads keys concurrently, and returns the content and the stamp of each.
+/// Reads `keys` concurrently, and returns the stored value and the version stamp of each.
 async fn read(
     asker: &Asker<'_>,
     keys: &[Bytes],

@@ -1,12 +1,15 @@
-//! What is said where something is not done. The first word is what clients go by, as Redis has them:
+//! Error replies. As in Redis, clients classify an error by its first word.
+//!
+//! The front end retries transient failures itself, and reports them only if the retries fail:
 //!
 //! ```text
-//! had no effect, and will do later     tried again here first; then UNAVAILABLE
-//! may have had an effect               tried again here first, as the same operation; then UNKNOWN
+//! no effect, may succeed later    retried; then UNAVAILABLE
+//! may have taken effect           retried with the same op id; then UNKNOWN
 //! ```
 //!
-//! At neither does any client try again by itself. At Redis' own words for the first (LOADING, TRYAGAIN, CLUSTERDOWN) some send the whole
-//! pipeline again, and what had taken effect in it a second time.
+//! No client retries automatically after either of these words. Redis's own words for the first
+//! case (`LOADING`, `TRYAGAIN`, `CLUSTERDOWN`) are avoided, because some clients then resend the
+//! entire pipeline, which applies its successful commands a second time.
 
 use std::fmt::Write as _;
 
@@ -63,7 +66,7 @@ pub(super) fn script_memory() -> String {
     format!("the script exceeded the memory limit of {REDIS_SCRIPT_MEMORY_MAX} bytes")
 }
 
-/// The reply to a command that has deleted some keys before it failed with `refusal`.
+/// Returns the reply to a command that deleted some keys before it failed with `error`.
 pub(super) fn partly_deleted(refusal: Reply) -> Reply {
     if let Reply::Error(why) = &refusal
         && !why.starts_with("UNKNOWN ")
@@ -79,7 +82,7 @@ pub(super) fn not_logged_in() -> Reply {
     Reply::error("NOAUTH Authentication required.")
 }
 
-/// As Redis refuses what it does not know.
+/// Returns the error for an unknown command, in the same format as Redis.
 pub(super) fn unknown(words: &[Bytes]) -> Reply {
     const BYTES_MAX: usize = 128;
     let cut = |word: &Bytes| {
@@ -92,7 +95,7 @@ pub(super) fn unknown(words: &[Bytes]) -> Reply {
         if arguments.len() >= BYTES_MAX {
             break;
         }
-        // Into memory it cannot fail.
+        // Writing to a `String` cannot fail.
         let _written = write!(arguments, "'{}' ", cut(word));
     }
     Reply::error(format!(
@@ -100,7 +103,8 @@ pub(super) fn unknown(words: &[Bytes]) -> Reply {
     ))
 }
 
-/// What the store has refused, or cannot say.
+/// Converts an error from the service, either a rejection or an unknown outcome, into an error
+/// reply.
 pub(super) fn of(error: &kv::Error) -> Reply {
     let message = &error.message;
     let reason = &error.reason;

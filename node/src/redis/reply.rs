@@ -1,4 +1,4 @@
-//! Replies, as either version of the protocol writes them.
+//! Replies, and their encoding in RESP2 and RESP3.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::chunks::Chunks;
 
-/// What a client has chosen.
+/// The protocol version that a client has selected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Protocol {
     #[default]
@@ -14,27 +14,27 @@ pub(super) enum Protocol {
     Resp3,
 }
 
-/// See the module.
+/// A reply or a pub/sub message, independent of the protocol version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
-    /// `OK` and its like.
+    /// A simple string such as `OK`.
     Status(&'static str),
-    /// The same of a script's own words.
+    /// A simple string whose text comes from a script.
     Told(String),
-    /// The first word says of what kind it is: clients have classes for some.
+    /// An error. Its first word is the error code, and clients map some codes to exception classes.
     Error(String),
     Number(i64),
     Bulk(Bytes),
-    /// Text for people.
+    /// Human-readable text: a verbatim string in RESP3, and a bulk string in RESP2.
     Text(String),
     Nothing,
-    /// A transaction that was not done: another nothing in the older version.
+    /// The reply to an aborted transaction. RESP2 encodes it differently from `Null`.
     NotDone,
     List(Vec<Self>),
-    /// What a subscriber is told, asked or not.
+    /// A pub/sub message, or the confirmation of a subscription change.
     Push(Vec<Self>),
     Map(Vec<(&'static str, Self)>),
-    /// Of a hash.
+    /// The fields of a hash, as pairs of name and value.
     Fields(Vec<(Bytes, Bytes)>),
     /// A map that a script returns: keys and values, alternating.
     Pairs(Vec<Self>),
@@ -44,7 +44,7 @@ pub(super) enum Reply {
     Double(String),
     /// An integer of any size, as text.
     BigNumber(String),
-    /// A text that begins with its format: three letters and a colon.
+    /// A verbatim string, which begins with its format: three letters and a colon.
     Verbatim(Bytes),
 }
 
@@ -72,7 +72,7 @@ impl Reply {
         match self {
             Self::Status(status) => line(out, '+', status),
             Self::Told(status) => line(out, '+', status.replace(['\r', '\n'], " ")),
-            // A line break in it would pass for the next reply.
+            // The client would parse the text after a line break as the next reply.
             Self::Error(message) => line(out, '-', message.replace(['\r', '\n'], " ")),
             Self::Number(number) => line(out, ':', number),
             Self::Bulk(bytes) => bulk(out, '$', bytes),
@@ -115,7 +115,8 @@ impl Reply {
     }
 }
 
-/// Writes an aggregate whose length counts groups of `width` replies.
+/// Writes an aggregate type. Its encoded length counts groups of `width` replies, such as the pairs
+/// of a map.
 fn write_all(out: &mut Chunks, protocol: Protocol, mark: char, width: usize, replies: &[Reply]) {
     line(out, mark, replies.len() / width);
     for reply in replies {
@@ -124,7 +125,7 @@ fn write_all(out: &mut Chunks, protocol: Protocol, mark: char, width: usize, rep
 }
 
 fn line(out: &mut Chunks, mark: char, text: impl std::fmt::Display) {
-    // Into memory it cannot fail.
+    // Writing to the in-memory buffer cannot fail.
     let _written = write!(out, "{mark}{text}\r\n");
 }
 

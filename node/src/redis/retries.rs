@@ -1,21 +1,22 @@
-//! The attempts of one operation that the front end sends to the service. `meridian_proto::retry` makes the decisions.
+//! Tracks the attempts of one operation that the front end sends to the service. The retry policy
+//! itself is in `meridian_proto::retry`.
 
 use std::time::Duration;
 
 use meridian_proto::kv::v1 as kv;
 use meridian_proto::retry::Attempts;
 
-/// The shortest time between two attempts.
+/// The minimum delay between two attempts.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The reason of a node that is stopping: another attempt at this node cannot succeed.
+/// The error reason of a node that is shutting down. A retry at this node cannot succeed.
 const DRAINING: &str = "DRAINING";
 
 /// The failed attempts of one operation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Retries {
     attempts: Attempts,
-    /// The op id of the first attempt that got one.
+    /// The op id of the first attempt that was assigned one.
     op_id: Option<kv::OpId>,
 }
 
@@ -43,7 +44,7 @@ impl Retries {
     }
 }
 
-/// The pause before the operation is sent again, or `None` if this error is final.
+/// Returns the delay before the operation is retried, or `None` if `error` is final.
 pub(super) fn pause_after(error: &kv::Error) -> Option<Duration> {
     let is_safe = error.effect() == kv::Effect::None || error.op_id.is_some();
     let may_resend = error.retryable && error.reason != DRAINING && is_safe;
@@ -73,7 +74,8 @@ mod tests {
         }
     }
 
-    /// The first word of the reply after these attempts, and whether another attempt follows.
+    /// Returns the error code of the reply after these failed attempts, and whether the operation
+    /// is retried.
     fn after(errors: Vec<kv::Error>, is_write: bool) -> (String, bool) {
         let mut retries = Retries::default();
         let mut last = kv::Error::default();

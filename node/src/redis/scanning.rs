@@ -1,4 +1,5 @@
-//! Commands over all keys of a keyspace: page by page, each key once.
+//! Operations on all keys of a keyspace, for `SCAN`, `KEYS`, `DBSIZE` and `FLUSHDB`. They proceed
+//! page by page and visit each key once.
 
 use std::time::Duration;
 
@@ -16,19 +17,20 @@ use crate::pattern;
 use crate::service::CallContext;
 use crate::service::Single;
 
-/// Keys of a page where the client does not choose.
+/// The number of keys per page for commands in which the client does not choose it. Also the
+/// maximum `COUNT` of a `SCAN`.
 const PAGE_KEYS: u32 = 1000;
 
-/// The same of a `SCAN`, as in Redis.
+/// The default `COUNT` of a `SCAN`, as in Redis.
 const SCAN_KEYS: u32 = 10;
 
-/// What a `SCAN` asks for.
+/// The parsed arguments of a `SCAN` command.
 #[derive(Debug)]
 pub(super) struct Wanted {
     pub(super) cursor: u64,
     pattern: Option<Bytes>,
     limit: u32,
-    /// The type of the keys, as `TYPE` says it.
+    /// The type of the keys to return, named as in the reply to `TYPE`.
     kind: Option<Bytes>,
 }
 
@@ -64,7 +66,7 @@ impl Wanted {
         Ok(wanted)
     }
 
-    /// Whether a key matches the pattern and the type.
+    /// Returns whether a key matches the `MATCH` pattern and the `TYPE` filter.
     pub(super) fn has(&self, key: &[u8], is_hash: bool) -> bool {
         let kind = if is_hash { "hash" } else { "string" };
         let matches = |pattern: &Bytes| pattern::matches(pattern, key);
@@ -77,7 +79,7 @@ impl Wanted {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Listing {
     pub(super) keys: Vec<Bytes>,
-    /// The cursor of the next page; 0 after the last.
+    /// The cursor of the next page, or 0 if this is the last page.
     pub(super) cursor: u64,
 }
 
@@ -101,7 +103,7 @@ impl Listing {
     }
 }
 
-/// All keys that can be meant by a pattern.
+/// Returns a scan request that covers every key that `pattern` can match.
 fn scan_of(pattern: Option<&Bytes>) -> kv::Scan {
     kv::Scan {
         prefix: pattern.map_or_else(Bytes::new, |pattern| pattern::prefix(pattern).into()),
@@ -112,14 +114,14 @@ fn scan_of(pattern: Option<&Bytes>) -> kv::Scan {
 }
 
 impl Asker<'_> {
-    /// One page of the clients' keys.
+    /// Reads one page of keys, without the reserved keys that store scripts.
     async fn page(&self, scan: &kv::Scan) -> Result<kv::ScanResponse, Reply> {
         let mut page = self.whole_page(scan).await?;
         page.entries.retain(|entry| !is_script_key(&entry.key));
         Ok(page)
     }
 
-    /// One page, in its own time.
+    /// Reads one page of keys, including reserved keys. Each page has its own timeout.
     pub(super) async fn whole_page(&self, scan: &kv::Scan) -> Result<kv::ScanResponse, Reply> {
         let scan = kv::Scan {
             level: self.level_at_mirror(),
@@ -139,7 +141,8 @@ impl Asker<'_> {
         .await
     }
 
-    /// Reads until it is answered, in a time of its own.
+    /// Calls `read` until it succeeds, fails permanently or times out. The timeout starts with this
+    /// call.
     async fn retried<T, F: Future<Output = Result<T, Failure>>>(
         &self,
         read: impl Fn(Duration) -> F,
@@ -158,7 +161,7 @@ impl Asker<'_> {
         }
     }
 
-    /// One page of a `SCAN`, which examines at least `keys_min` keys whatever its `COUNT`.
+    /// Returns one page of a `SCAN`. Examines at least `keys_min` keys, even if `COUNT` is lower.
     pub(super) async fn scan(
         &self,
         words: &[Bytes],
@@ -213,7 +216,7 @@ impl Asker<'_> {
         Ok(Listing { keys, cursor })
     }
 
-    /// All keys that match, unless they have more than `bytes_max` bytes.
+    /// Returns all keys that match `pattern`, or an error if their total size exceeds `bytes_max`.
     pub(super) async fn keys(&self, pattern: &Bytes, bytes_max: usize) -> Result<Listing, Reply> {
         let pattern = arguments::pattern(pattern)?;
         let (mut keys, mut bytes) = (Vec::new(), 0);
@@ -236,7 +239,8 @@ impl Asker<'_> {
         }
     }
 
-    /// The clients' keys, as the shards have counted them; page by page where they cannot tell.
+    /// Returns the number of keys, without the reserved keys that store scripts. Uses the shards'
+    /// own counts if they are available, and scans the keyspace otherwise.
     pub(super) async fn count_keys(&self) -> Result<u64, Reply> {
         let counted = self.retried(|left| {
             self.service.count_keys(
@@ -254,7 +258,8 @@ impl Asker<'_> {
         }
     }
 
-    /// Their times to live, where the shards can tell.
+    /// Returns the number of keys with a TTL, without reserved keys, or `None` if the shards cannot
+    /// count them.
     pub(super) async fn count_ends(&self) -> Option<u64> {
         let counted = self.retried(|left| {
             self.service.count_ends(
@@ -285,13 +290,13 @@ impl Asker<'_> {
         }
     }
 
-    /// Deletes what the zone holds, page by page.
+    /// Deletes this zone's keys of the keyspace, page by page. Reserved keys are kept.
     pub(super) async fn flush(&self) -> Result<Reply, Reply> {
         let is_theirs = |key: &[u8]| !is_script_key(key);
         self.delete_all(&[], is_theirs).await.map(|()| Reply::OK)
     }
 
-    /// Deletes keys that begin so, and are meant.
+    /// Deletes the keys that start with `prefix` and for which `should_delete` returns true.
     pub(super) async fn delete_all(
         &self,
         prefix: &'static [u8],

@@ -1,4 +1,4 @@
-//! One connection: who speaks, to which keyspace, in which version of the protocol, and a transaction that is being gathered.
+//! The state of one connection, and the dispatch of its commands.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -23,15 +23,16 @@ use crate::access::Bearer;
 use crate::connections::Remote;
 use crate::limits::REDIS_REPLIES_BYTES_MAX;
 
-/// Bytes of a name that a client gives itself.
+/// The maximum length of the name that a client sets with `SETNAME`.
 const NAME_BYTES_MAX: usize = 256;
 
-/// See the module.
+/// The state of one connection: its user, selected database, protocol version, subscriptions and
+/// queued transaction.
 pub(super) struct Session {
     pub(super) door: Arc<Redis>,
     pub(super) remote: Remote,
     pub(super) id: u64,
-    /// Whoever has logged in, else whoever the connection shows.
+    /// The user that has logged in, or else the identity that the connection itself provides.
     pub(super) bearer: Bearer,
     pub(super) protocol: Protocol,
     pub(super) name: Bytes,
@@ -40,11 +41,12 @@ pub(super) struct Session {
     pub(super) watched: Watched,
     pub(super) written: Option<Written>,
     pub(super) out: Arc<Outlet>,
-    /// While it has any subscription.
+    /// The connection's subscriptions, or `None` if it has none.
     pub(super) subscribed: Option<Subscribed>,
-    /// Of the values that were read last, on average: where they are large, fewer are asked for at once. At first they may be.
+    /// The average size of the values that the last batch read. The larger it is, the fewer reads
+    /// the next batch contains. The initial estimate assumes large values.
     reply_bytes: usize,
-    /// The client has said goodbye.
+    /// Whether the client has sent `QUIT`.
     pub(super) ends: bool,
 }
 
@@ -68,7 +70,7 @@ impl Session {
         }
     }
 
-    /// Whether they may do anything at all.
+    /// Returns whether the client may run commands, because it has logged in or does not need to.
     pub(super) fn is_known(&self) -> bool {
         !self.bearer.rights().is_refused()
     }
@@ -87,7 +89,8 @@ impl Session {
         self.out.push(reply, self.protocol);
     }
 
-    /// Answers the first of the commands, and those after it that can be asked for with it. Breaks when the client has said goodbye.
+    /// Executes the first of `commands`, together with any following commands that can share its
+    /// batch, and queues their replies. Returns `Break` if the client has sent `QUIT`.
     pub(super) async fn answer(&mut self, commands: &mut VecDeque<Command>) -> ControlFlow<()> {
         let batch = self.batch_of(commands);
         self.door
@@ -162,7 +165,8 @@ impl Session {
         }
     }
 
-    /// The command, if it is one that may be carried out.
+    /// Looks up a command, and checks that it is well-formed and allowed in the session's current
+    /// state.
     fn judge(&self, command: &Command) -> Result<&'static Spec, Reply> {
         let words = &command.words;
         let name = words.first().cloned().unwrap_or_default();
@@ -186,7 +190,8 @@ impl Session {
         self.check_mode(spec).map(|()| spec)
     }
 
-    /// The reply, unless all is said already.
+    /// Executes or queues a command. Returns its reply, or `None` if the command has already sent
+    /// its own replies.
     async fn carry_out(&mut self, spec: &Spec, words: Vec<Bytes>) -> Result<Option<Reply>, Reply> {
         let outside = || Reply::error("ERR Command not allowed inside a transaction");
         let step = match spec.does {
@@ -246,7 +251,8 @@ impl Session {
         Ok(parts::joined(replies))
     }
 
-    /// What is said; an error if the words are none of the command's, which ends a transaction too.
+    /// Executes a command that does not access keys. Returns `Err` if the arguments are invalid for
+    /// the command, which also aborts an open `MULTI`.
     async fn tell(&mut self, tells: Tells, words: &[Bytes]) -> Result<Reply, Reply> {
         Ok(match (tells, words) {
             (Tells::Ping, [_] | [_, _]) if self.only_listens() => Reply::List(vec![
@@ -265,14 +271,15 @@ impl Session {
         })
     }
 
-    /// A name without blanks, as it stands among others.
+    /// Sets the client's name. The name must not contain whitespace, because `CLIENT INFO` returns
+    /// it in a space-separated list.
     pub(super) fn rename(&mut self, name: &Bytes) -> Result<(), Reply> {
         let is_plain = name.iter().all(u8::is_ascii_graphic) && name.len() <= NAME_BYTES_MAX;
         if !is_plain {
             let message = "ERR Client names cannot contain spaces, newlines or special characters.";
             return Err(Reply::error(message));
         }
-        // Not a part of a large buffer.
+        // Copy the name, so that it does not keep the large read buffer alive.
         self.name = Bytes::copy_from_slice(name);
         Ok(())
     }

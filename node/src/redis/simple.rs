@@ -1,6 +1,8 @@
-//! Commands that are one operation of the store, as most are that clients send: many of them are asked for at once.
+//! The fast path for commands that map to a single operation of the store, as most commands in
+//! practice do. Many such commands are executed concurrently in one batch.
 //!
-//! What they answer is what `commands` says; tests hold one against the other.
+//! The replies must be the same as those of the general implementations in `commands`. Tests
+//! compare the two.
 
 use std::collections::BTreeMap;
 
@@ -15,32 +17,33 @@ use super::reply::Reply;
 use super::view::{FieldChange, Held, change_of_fields};
 use crate::service::{Single, Worded};
 
-/// How the answer of an operation is said.
+/// Specifies how the result of an operation is converted into a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Says {
     Value,
     Done,
-    /// Whether it was done: `OK` or nothing.
+    /// `OK` if the write's condition held, and null otherwise.
     DoneOrNothing,
-    /// The same as a number.
+    /// 1 if the write's condition held, and 0 otherwise.
     Flag,
     Sum,
-    /// The same of a field.
+    /// The new value of an incremented hash field.
     FieldSum,
-    /// How many fields came or went.
+    /// The number of hash fields that were added or removed.
     Changed,
-    /// Whether the comparison of a transaction held.
+    /// 1 if the comparison of a transaction succeeded, and 0 otherwise.
     Held,
 }
 
-/// See the module.
+/// A command that has been translated into a single operation, with the format of its reply.
 #[derive(Debug)]
 pub(super) struct Simple {
     pub(super) single: Single,
     pub(super) says: Says,
 }
 
-/// The operation that a command is, if it is one.
+/// Translates a command into a single operation, or returns `None` if the command cannot use the
+/// fast path.
 pub(super) fn of(words: &[Bytes], now_ms: u64, level: Option<kv::ReadLevel>) -> Option<Simple> {
     let (name, words) = (words.first()?, Words(words));
     let key = words.key().clone();
@@ -73,7 +76,8 @@ pub(super) fn of(words: &[Bytes], now_ms: u64, level: Option<kv::ReadLevel>) -> 
     }
 }
 
-/// Writes of fields read nothing first, so they cost the same in a large hash as in a small one.
+/// Translates a command that writes hash fields. These writes read nothing first, so they cost the
+/// same in a large hash as in a small one.
 fn of_fields(key: Bytes, words: Words<'_>) -> Option<Simple> {
     let (name, field) = (words.at(0), words.at(2).clone());
     let (changes, says): (BTreeMap<Bytes, FieldChange>, _) = match words.0.len() {
@@ -144,7 +148,8 @@ fn deleted(key: Bytes) -> Single {
     })
 }
 
-/// A time to live that is over is a delete, and goes the longer way.
+/// Translates `EXPIRE` or `PEXPIRE`. Returns `None` if the expiry time has passed, because the
+/// command is then a delete and runs as a transaction.
 fn expired(key: Bytes, words: Words<'_>, unit: Unit, now_ms: u64) -> Option<Simple> {
     let expires_at_ms = u64::try_from(unit.at_ms(words.at(2), now_ms).ok()??).ok()?;
     (expires_at_ms > now_ms).then(|| Simple {
@@ -191,7 +196,7 @@ fn set(key: Bytes, words: Words<'_>, now_ms: u64) -> Option<Simple> {
 }
 
 impl Says {
-    /// The reply to a command whose operation was answered so.
+    /// Converts the result of an operation into the reply to its command.
     pub(super) fn reply(self, answer: Answer) -> Reply {
         let worded = match answer {
             Ok(worded) => worded,
@@ -213,13 +218,15 @@ impl Says {
                 }
             }
             (Self::Held, Worded::Transact(done)) if !done.repeated => Reply::flag(done.succeeded),
-            // It took effect, and what it found is not known any more.
+            // A retry found that the transaction had already taken effect. The result of its
+            // comparison is no longer known.
             (Self::Held, Worded::Transact(_)) => Reply::flag(true),
             _ => unknown_answer(),
         }
     }
 
-    /// Conditions that did not hold are answers.
+    /// Converts an error into a reply. In Redis, a failed condition is a normal reply instead of an
+    /// error.
     fn refusal(self, error: &kv::Error) -> Reply {
         match (self, error.reason.as_str()) {
             (Self::DoneOrNothing, "VERSION_MISMATCH") => Reply::Nothing,

@@ -1,4 +1,5 @@
-//! What a transaction is made of, each carried out on what those before it have left.
+//! The steps of a transaction. They run in order on one overlay, so each step sees the changes of
+//! the earlier steps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ pub(super) enum Step {
         run: Run,
     },
     Script(Arc<Call>),
-    /// Answered already.
+    /// A command whose reply was already computed when it was queued.
     Said(Reply),
 }
 
@@ -41,7 +42,7 @@ impl Step {
         }
     }
 
-    /// Those that it names.
+    /// Returns the keys that the step names in its arguments.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let (of_data, of_script) = match self {
             Self::Data { words, keys, .. } => (Some(keys.of(words)), &[][..]),
@@ -67,11 +68,12 @@ impl Step {
     }
 }
 
-/// A transaction until `EXEC`.
+/// The commands that a client has queued between `MULTI` and `EXEC`.
 #[derive(Debug, Default)]
 pub(super) struct Gathered {
     pub(super) steps: Vec<Step>,
-    /// A command was refused, and all of them with it.
+    /// Whether a command was rejected while being queued, so that `EXEC` must reject the entire
+    /// transaction.
     pub(super) is_broken: bool,
 }
 
@@ -87,16 +89,17 @@ impl Gathered {
     }
 }
 
-/// What steps have come to.
+/// The result of running the steps of a transaction, before the commit.
 #[derive(Debug)]
 pub(super) struct CarriedOut {
     pub(super) view: View,
     pub(super) replies: Vec<Reply>,
-    /// Replies that lack what a key held, by their places.
+    /// The replies to blind increments, as pairs of reply index and key. Each of these replies does
+    /// not yet include the key's previous value.
     pub(super) sums: Vec<(usize, Bytes)>,
 }
 
-/// Nothing more is carried out after a refusal of all.
+/// Runs the steps in order. Stops early if a step aborts the entire transaction.
 pub(super) fn carry_out(steps: &[Step], mut view: View, until: Instant) -> CarriedOut {
     let mut replies = Vec::with_capacity(steps.len());
     let mut sums = Vec::new();
@@ -116,7 +119,8 @@ pub(super) fn carry_out(steps: &[Step], mut view: View, until: Instant) -> Carri
 }
 
 impl CarriedOut {
-    /// The replies, with what numbers held before they were added to.
+    /// Returns the final replies, after adding each key's previous value from `previous` to the
+    /// replies to blind increments.
     pub(super) fn told(mut self, before: &BTreeMap<Bytes, i64>) -> Vec<Reply> {
         for (place, key) in self.sums {
             let held = before.get(&key).copied().unwrap_or_default();

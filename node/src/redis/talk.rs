@@ -1,8 +1,19 @@
-//! A connection from its first byte to its last.
+//! Serves one client connection: reads commands, executes them and writes their replies, until the
+//! connection closes.
 //!
-//! Invariant: whatever took effect is answered before the connection ends, also when the node does. Clients send unanswered commands again.
+//! Invariant: every command that took effect gets its reply before the connection is closed, even
+//! if the node is shutting down. Without this, the client would resend the command.
 //!
-//! A web page can have its browser send any text here. So a connection ends at the first sign of HTTP, before and after a login.
+//! A web page can make a browser send arbitrary text to this port. A connection is therefore closed
+//! at the first sign of HTTP, whether or not the client has logged in.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `session` | the state of the connection, and command dispatch |
+//! | `fast_path`, `batch` | commands that map to one operation, and are executed in batches |
+//! | `multi_key` | splits commands with very many keys |
+//! | `hello`, `standalone_commands` | commands that act on the connection or on an entire keyspace |
+//! | `reply_queue` | the replies that the client has not read yet |
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -28,14 +39,16 @@ use crate::limits::{
     REDIS_COMMANDS_MAX, REDIS_READ_AHEAD_BYTES_MAX, REDIS_REPLIES_BYTES_MAX, REQUEST_BYTES_MAX,
 };
 
-/// After the last reply: whoever is still sending reads it first. A connection with unread bytes would be reset, and replies lost.
+/// How long input is still drained after the last reply, so that a client that is still sending can
+/// read its replies. Closing a socket with unread input resets the connection, which loses replies.
 const PARTING: Duration = Duration::from_secs(1);
 
-/// Room for what is read at once.
+/// The minimum and maximum buffer space that is reserved for one read.
 const READ_BYTES_MIN: usize = 4 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
 
-/// Whoever is known. Lengths are those that Redis takes, though less is kept.
+/// The limits for an authenticated client. Declared lengths are accepted up to the limits of Redis,
+/// although the limits for stored arguments are lower.
 const KNOWN: Bounds = Bounds {
     arguments: 1 << 20,
     announced_bytes: 512 << 20,
@@ -43,7 +56,7 @@ const KNOWN: Bounds = Bounds {
     command_bytes: REQUEST_BYTES_MAX,
 };
 
-/// Whoever has not logged in, and has to.
+/// The limits for a client that must log in and has not done so yet.
 const UNKNOWN: Bounds = Bounds {
     arguments: 10,
     announced_bytes: 16 << 10,
@@ -51,7 +64,7 @@ const UNKNOWN: Bounds = Bounds {
     command_bytes: 32 << 10,
 };
 
-/// Answers until the client goes, or the node ends.
+/// Serves a connection until the client disconnects or the node shuts down.
 pub(super) async fn talk(connection: Connection, door: Arc<Redis>, end: watch::Receiver<bool>) {
     let session = Session::new(&door, connection.remote().clone());
     let (out, may_be_silent) = (Arc::clone(&session.out), connection.may_be_silent());
@@ -78,20 +91,20 @@ pub(super) async fn talk(connection: Connection, door: Arc<Redis>, end: watch::R
     }
 }
 
-/// The half of a connection that takes commands.
+/// The half of a connection that reads and executes commands.
 struct Hearing<'a> {
     session: Session,
-    /// Until the client has sent its last byte.
+    /// The read half of the socket, or `None` after the client has sent its last byte.
     from: Option<&'a mut ReadHalf<Connection>>,
     reader: Reader,
-    /// For the next read.
+    /// The buffer space to reserve for the next read.
     room: usize,
     may_be_silent: Arc<AtomicBool>,
     users: watch::Receiver<Arc<Users>>,
-    /// Whether the node is still a member of its cluster.
+    /// Reports whether this node is still a member of its cluster.
     clearance: watch::Receiver<Clearance>,
     end: watch::Receiver<bool>,
-    /// The other half has ended.
+    /// Notified when the half that writes replies has finished.
     has_left: &'a Notify,
 }
 
@@ -106,7 +119,7 @@ impl Hearing<'_> {
         self.session.out.close();
     }
 
-    /// Answers what has arrived, or waits for more.
+    /// Executes the commands that have been received, or waits for more input if there are none.
     async fn answer_some(&mut self) -> ControlFlow<()> {
         let (mut commands, broken) = self.take();
         if commands.is_empty() && broken.is_none() {
@@ -134,9 +147,11 @@ impl Hearing<'_> {
         Continue(())
     }
 
-    /// The commands that have arrived, at most as many as are answered together. Those before what cannot be read count.
+    /// Parses the received commands, up to the limit for one batch. After a protocol error, the
+    /// commands before the error are still returned for execution.
     fn take(&mut self) -> (VecDeque<Command>, Option<Broken>) {
-        // What somebody may do is known anew after each command of a stranger.
+        // An unauthenticated client's commands are parsed one at a time, because each may log in
+        // and so change the limits.
         let (bounds, most) = if self.session.is_known() {
             self.may_be_silent.store(true, Ordering::Relaxed);
             (KNOWN, REDIS_COMMANDS_MAX)
@@ -154,7 +169,8 @@ impl Hearing<'_> {
         (commands, None)
     }
 
-    /// A stranger has no replies waiting, and nothing is read ahead of it.
+    /// Waits until the reply queue has free capacity. For an unauthenticated client, the queue must
+    /// be empty, and no input is read ahead in the meantime.
     async fn wait_for_room(&mut self) -> ControlFlow<()> {
         if !self.session.is_known() {
             self.session.out.down_to(0).await;
@@ -165,11 +181,11 @@ impl Hearing<'_> {
         Continue(())
     }
 
-    /// Until something has arrived, or replies are down to so many bytes.
+    /// Waits until input arrives, or until the reply queue holds at most `drain_to` bytes.
     async fn wait(&mut self, down_to: Option<usize>) -> ControlFlow<()> {
         let buffer = &mut self.reader.buffer;
         if buffer.is_empty() && buffer.try_reclaim(2 * READ_BYTES_MAX + 1) {
-            // What a long pipeline took is given back.
+            // Release the memory that a long pipeline has allocated.
             *buffer = BytesMut::new();
         }
         let may_read = down_to.is_none() || buffer.len() < REDIS_READ_AHEAD_BYTES_MAX;
@@ -193,13 +209,14 @@ impl Hearing<'_> {
     }
 }
 
-/// Hears the other end out for a moment.
+/// Closes the connection gracefully: shuts down the write half, then discards input for at most
+/// `LINGER`.
 async fn part(mut connection: Connection) {
     let mut rest = [0; 1024];
     let heard = async {
         let is_shut = connection.shutdown().await.is_ok();
         while is_shut && matches!(connection.read(&mut rest).await, Ok(1..)) {}
     };
-    // Whoever goes on sending is cut off.
+    // A client that is still sending after the timeout is disconnected.
     let _elapsed = timeout(PARTING, heard).await;
 }

@@ -1,10 +1,12 @@
-//! Answers to operations that were asked for together: each is told as soon as it is final, and all before it are told.
+//! Delivers the results of concurrent operations in request order. A result is delivered as soon as
+//! it is final and all earlier results have been delivered.
 
 use super::asking::Answer;
 
-/// See the module.
+/// A reorder buffer for the results of one batch of operations.
 pub(super) struct Telling<F> {
-    /// Of those not yet told; `None`: it has not come.
+    /// The undelivered results, by operation index. An entry is `None` until its result arrives,
+    /// and again after delivery.
     answers: Vec<Option<Answer>>,
     told: usize,
     tell: F,
@@ -19,7 +21,9 @@ impl<F: FnMut(Answer)> Telling<F> {
         }
     }
 
-    /// An answer has come. One that `is_open` may give way to another, and holds back those after it until then.
+    /// Records a result, and delivers all results that are now ready. A result for which
+    /// `is_retryable` returns true may still be replaced, so it blocks the later results until
+    /// then.
     pub(super) fn take(&mut self, place: usize, answer: Answer, is_open: impl Fn(&Answer) -> bool) {
         if let Some(kept) = self.answers.get_mut(place) {
             *kept = Some(answer);
@@ -29,14 +33,15 @@ impl<F: FnMut(Answer)> Telling<F> {
         }
     }
 
-    /// What has come is final up to this place.
+    /// Treats the results that have arrived for the indexes below `until` as final, and delivers
+    /// them in order.
     pub(super) fn settle(&mut self, until: usize) {
         while self.told < until && self.next().is_some() {
             self.tell_next();
         }
     }
 
-    /// What has come and is not told, by place.
+    /// Returns the results that have arrived but have not been delivered, each with its index.
     pub(super) fn untold(&self) -> impl DoubleEndedIterator<Item = (usize, &Answer)> {
         let untold = self.answers.iter().enumerate().skip(self.told);
         untold.filter_map(|(place, answer)| Some((place, answer.as_ref()?)))

@@ -1,16 +1,19 @@
-//! The times that `TIME` returns. They are distinct on one node, because rate limiters use them as unique names.
+//! Generates the timestamps that `TIME` returns. They are distinct on each node, because rate
+//! limiters use them as unique ids.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// If the clock is set back by more than this, times follow it instead of waiting until it has caught up.
+/// The maximum amount by which timestamps may run ahead of the clock. If the clock is set back by
+/// more, timestamps follow it instead of waiting for it to catch up.
 const AHEAD_US_MAX: u64 = 100_000;
 
-/// The next unused microsecond.
+/// An allocator of distinct timestamps, which stores the next unused microsecond.
 #[derive(Debug, Default)]
 pub(super) struct UniqueTimes(AtomicU64);
 
 impl UniqueTimes {
-    /// Reserves `count` consecutive microseconds at or shortly after `now_us`, and returns the first.
+    /// Reserves `count` consecutive microseconds at or shortly after `now_us`, and returns the
+    /// first.
     pub(super) fn reserve(&self, now_us: u64, count: u64) -> u64 {
         let first = |unused: u64| {
             if (now_us..=now_us + AHEAD_US_MAX).contains(&unused) {

@@ -1,8 +1,12 @@
-//! Commands on data as one transaction of the zone: what their keys hold is read, the commands are carried out on that, and what they change
-//! is written if nothing else has changed it meanwhile; else all of it is done anew.
+//! Runs data commands as one optimistic transaction in the local zone.
 //!
-//! They are carried out before anything is read, too: that shows which keys decide. A script may ask for more of them each time. What only
-//! adds to numbers, and gives them times to live, compares nothing and never fails by others.
+//! An attempt reads the keys, runs the commands on an overlay of their values, and commits the
+//! changes if no other write has modified those keys in the meantime. Otherwise the transaction is
+//! retried from the start.
+//!
+//! The commands also run once before anything is read, which shows the keys that their outcome
+//! depends on. A script may need more keys in each run. A transaction that only increments counters
+//! and sets their TTLs compares no keys, so it never conflicts with other writes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,17 +29,18 @@ use super::turns::Turn;
 use super::view::{Listings, View};
 use crate::limits::{REDIS_READ_BATCH_BYTES_MAX, REDIS_SCRIPT_SCAN_KEYS_MIN};
 
-/// The longest pause between two attempts.
+/// The maximum delay between two attempts.
 const PAUSE_MS_MAX: u64 = 64;
 
-/// The replies of all steps, nothing where a watched key has changed; and whether anything was written.
+/// The outcome of a transaction: the replies of all steps (`None` if a watched key has changed),
+/// and whether anything was written.
 pub(super) type Done = (Option<Vec<Reply>>, bool);
 
-/// Keys to read before the steps run.
+/// The keys to read before the next run of the steps.
 #[derive(Clone, Debug, Default)]
 struct WantedKeys {
     all: BTreeSet<Bytes>,
-    /// Those of `all` whose values are read too.
+    /// The subset of `all` whose values are needed, in addition to their metadata.
     with_values: BTreeSet<Bytes>,
 }
 
@@ -48,15 +53,16 @@ impl WantedKeys {
     }
 }
 
-/// One transaction that is being tried.
+/// The state of one transaction across its attempts.
 struct Trial<'a> {
     asker: &'a Asker<'a>,
     door: &'a Redis,
     steps: Arc<[Step]>,
     watched: &'a Watched,
-    /// The valid keys that the steps name. An invalid one is an error only if a command uses it.
+    /// The valid keys that the steps name in their arguments. An invalid key is an error only if a
+    /// command uses it.
     named: Vec<Bytes>,
-    /// Keys that have decided something in an attempt.
+    /// The keys that earlier runs depended on. A retry reads them before its first run.
     known: WantedKeys,
     has_script: bool,
     adds_unseen: bool,
@@ -95,7 +101,8 @@ impl Asker<'_> {
 }
 
 impl<'a> Trial<'a> {
-    /// Nothing if something else has changed a key.
+    /// Makes one attempt to run and commit the transaction. Returns `None` if it must be retried,
+    /// for example because another write has changed a key.
     async fn attempt(&mut self) -> Result<Option<Done>, Reply> {
         let (mut read, mut listings) = (ReadSet::default(), Arc::new(Listings::new()));
         let (mut turn, mut time_us) = (None, None);
@@ -111,7 +118,8 @@ impl<'a> Trial<'a> {
                     return Ok(Some((None, false)));
                 }
             }
-            // A script must see one time in all its runs, or it might request other keys each time.
+            // A script must see the same time in all its runs, or it might access different keys in
+            // each run.
             let kept_us = time_us.filter(|_| self.has_script);
             let now_us = kept_us.unwrap_or_else(|| self.door.reserve_times(self.steps.len()));
             time_us = Some(now_us);
@@ -151,7 +159,8 @@ impl<'a> Trial<'a> {
         read.read_metadata(self.asker, wanted.all.iter()).await
     }
 
-    /// Runs a script's `KEYS` or `SCAN` command. An error is the script's to handle.
+    /// Executes a script's `KEYS` or `SCAN` command, and stores the result in `listings`. An error
+    /// is stored too, for the script to handle.
     async fn list(&self, listings: &mut Listings, words: Vec<Bytes>) {
         let (asker, command) = (self.asker, Words(&words));
         let listing = if is(command.at(0), "keys") {
@@ -186,7 +195,9 @@ impl<'a> Trial<'a> {
         })
     }
 
-    /// The keys to read before the first run: the watched ones, and those that scripts name, because they usually read them.
+    /// Returns the keys to read before the first run of an attempt: the keys that earlier attempts
+    /// needed, the watched keys, and the keys that scripts declare, because scripts usually read
+    /// those.
     fn wanted_at_once(&self, read: &ReadSet) -> WantedKeys {
         let mut wanted = self.known.clone();
         let of_scripts = valid_keys(self.steps.iter().filter(|step| step.is_script()));
@@ -199,7 +210,8 @@ impl<'a> Trial<'a> {
         wanted
     }
 
-    /// Whoever may write waits for those of this node who change the same keys.
+    /// Acquires the latches of `keys`, which waits for other transactions on this node that modify
+    /// the same keys. A read-only transaction takes no latches.
     async fn turn(&self, wanted: &BTreeSet<Bytes>) -> Result<Option<Turn<'a>>, Reply> {
         if self.steps.iter().all(Step::reads_only) {
             return Ok(None);
@@ -209,7 +221,8 @@ impl<'a> Trial<'a> {
         turn.map(Some).ok_or_else(contended)
     }
 
-    /// Scripts run where they hold up nobody else.
+    /// Runs the steps on `overlay`. If they include a script, they run on a thread of the script
+    /// pool, so that they do not block other tasks.
     async fn carry_out(&self, view: View) -> Result<CarriedOut, Reply> {
         if !self.has_script {
             return Ok(steps::carry_out(&self.steps, view, Instant::now()));
@@ -219,7 +232,8 @@ impl<'a> Trial<'a> {
         self.door.scripts.pool.run(self.asker.left(), work).await
     }
 
-    /// The keys and values that a run has used without having them. Other named keys are read with them, to save further runs.
+    /// Returns the keys and values that a run needed but that have not been read. If there are any,
+    /// the other keys that the steps name are included, to avoid further runs.
     fn missing_keys(&mut self, view: &View, read: &ReadSet) -> Result<WantedKeys, Reply> {
         let mut missing = WantedKeys::default();
         let is_new = |key: &&Bytes| !read.contains(key);
@@ -255,7 +269,7 @@ impl<'a> Trial<'a> {
     }
 }
 
-/// The keys that steps name and that the store accepts, each once.
+/// Returns the distinct keys that the steps name and that are valid in the store.
 fn valid_keys<'s>(steps: impl Iterator<Item = &'s Step>) -> Vec<Bytes> {
     let is_valid = |key: &&Bytes| {
         (1..=KEY_SIZE_BYTES_MAX).contains(&key.len()) && check_unreserved(key).is_ok()

@@ -1,6 +1,7 @@
-//! Whoever changes what a key holds waits for those of this node who are at it: a busy key is slow then, and nothing fails by conflicts.
+//! Per-key latches that serialize read-modify-write commands on this node.
 //!
-//! What it is not: a lock. Other nodes change keys meanwhile, and what was read is compared all the same.
+//! Commands on a hot key queue here instead of failing with transaction conflicts. The latches do
+//! not exclude other nodes, so each transaction still validates its reads at commit.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -12,11 +13,11 @@ use tokio::time::timeout;
 
 use crate::limits::REDIS_TURNS;
 
-/// See the module. Keys share a turn by their hash, which bounds the table.
+/// A table of latches. Keys are mapped to latches by hash, which bounds the size of the table.
 #[derive(Debug)]
 pub(super) struct Turns(Vec<Mutex<()>>);
 
-/// Kept until the change is done.
+/// The acquired latches of a set of keys. A transaction holds them until its commit has finished.
 pub(super) type Turn<'a> = Vec<MutexGuard<'a, ()>>;
 
 impl Turns {
@@ -24,7 +25,8 @@ impl Turns {
         Self((0..REDIS_TURNS).map(|_| Mutex::new(())).collect())
     }
 
-    /// The turn of all these keys, if it comes in time. All take them in one order, so that nobody waits in a circle.
+    /// Acquires the latches of all `keys`, or returns `None` if that takes longer than `time_left`.
+    /// All callers acquire latches in the same order, which prevents deadlocks.
     pub(super) async fn take(
         &self,
         keyspace: &str,

@@ -1,7 +1,9 @@
-//! `WAIT`: in how many other zones the last write of a connection is on disk.
+//! Implements `WAIT`, which returns the number of other zones that have the connection's last write
+//! on disk.
 //!
-//! One write is sent again as the same operation, at the level that is asked for: it takes effect once, and the answer comes when so many zones
-//! hold it. A transaction has no such level: there, zones count that have all that was written in the keyspace.
+//! A single write is resent with the same op id and the requested write level. It takes effect only
+//! once, and the response arrives when enough zones have it. Transactions have no write level, so
+//! after a transaction `WAIT` counts the zones that have all writes of the keyspace.
 
 use std::time::{Duration, Instant};
 
@@ -14,19 +16,19 @@ use crate::limits::DEADLINE_MAX;
 use crate::service::CallContext;
 use crate::service::{Single, Worded};
 
-/// Between two looks at what zones lack.
+/// The interval between two checks of the replication lag.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
-/// The last write of a connection.
+/// The last write of a connection, which `WAIT` refers to.
 #[derive(Clone, Debug)]
 pub(super) enum Written {
-    /// With its op id, and without its value.
+    /// A single operation that can be resent. It is stored with its op id and without its value.
     One(Box<Single>),
     Several,
 }
 
 impl Written {
-    /// What an operation has written, by its answer.
+    /// Returns the write that `op` performed according to `result`, or `None` if it wrote nothing.
     pub(super) fn by(single: &Single, answer: &Answer) -> Option<Self> {
         match answer {
             Ok(Worded::Write(write)) => {
@@ -39,7 +41,8 @@ impl Written {
     }
 }
 
-/// How long somebody waits; 0 is for ever in Redis, and here as long as any request may take.
+/// Converts the timeout argument of `WAIT`. In Redis, 0 means no timeout; here it means the maximum
+/// deadline of a request.
 pub(super) fn timeout(ms: i64) -> Result<Duration, Reply> {
     let ms = u64::try_from(ms).map_err(|_negative| Reply::error("ERR timeout is negative"))?;
     Ok(match ms {
@@ -49,7 +52,8 @@ pub(super) fn timeout(ms: i64) -> Result<Duration, Reply> {
 }
 
 impl Asker<'_> {
-    /// The zones that hold the last write, once they are as many as wanted, or the time is over.
+    /// Waits until `min_zones` other zones have the last write or until the timeout, and returns
+    /// the number of other zones that have it.
     pub(super) async fn wait(
         &self,
         written: Option<&Written>,
@@ -57,7 +61,7 @@ impl Asker<'_> {
         timeout: Duration,
     ) -> Result<Reply, Reply> {
         let others = self.service.zones_of(self.keyspace).saturating_sub(1);
-        // More than there are cannot come.
+        // Do not wait for more zones than exist.
         let wanted = wanted.min(others);
         let held = match written {
             None => others,
@@ -109,7 +113,9 @@ impl Asker<'_> {
                     .and_then(|held| held.parse().ok());
                 Ok(held.unwrap_or(1_usize).saturating_sub(1))
             }
-            // Mirrors have it with their next cut. Of a write that the zone has forgotten, as after a promotion, nothing is known.
+            // Report no zones. Mirrors receive the write only with their next cut, and nothing is
+            // known about a write that this zone no longer remembers, for example after a
+            // promotion.
             "LEVEL_UNSUPPORTED" | "VERSION_MISMATCH" => Ok(0),
             _ => Err(refusals::of(&error)),
         }

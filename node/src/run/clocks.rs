@@ -1,4 +1,5 @@
-//! Looks at the clocks some times a second, and writes down which nodes' are wrong.
+//! Recomputes the cluster clock several times per second, and logs the nodes whose clocks are
+//! skewed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,10 +11,10 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::shared::Shared;
 use crate::task::AbortOnDrop;
 
-/// It is to be seen soon when the machine's clock was set.
+/// The polling interval. It is short so that a step of the system clock is detected quickly.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// Watches until dropped.
+/// Starts the polling task, which runs until the returned handle is dropped.
 pub(super) fn watch(shared: &Arc<Shared>) -> AbortOnDrop {
     AbortOnDrop(tokio::spawn(look(Arc::clone(shared))))
 }
@@ -29,7 +30,8 @@ async fn look(shared: Arc<Shared>) {
     }
 }
 
-/// Logs what has changed, and gives the nodes whose clocks are wrong now.
+/// Logs the nodes whose clocks became skewed or recovered since `reported`, and returns the nodes
+/// that are skewed now.
 fn tell(shared: &Shared, told: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let apart = shared.clock.apart();
     let name = |node| shared.served_by_node(node).map(|known| known.node);

@@ -1,5 +1,5 @@
-//! Polls the store for damaged values. It logs each affected record once, and tells the cores and the other nodes that this node should
-//! not lead.
+//! Polls the store for damaged values. Logs each affected record once, and notifies the cores and
+//! the other nodes that this node should not lead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::task::AbortOnDrop;
 /// The polling interval. The list is in memory, so a poll is cheap.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Polls until the returned handle is dropped.
+/// Starts the polling task, which runs until the returned handle is dropped.
 pub(super) fn watch(calls: &Arc<Calls>, engine: &Arc<dyn Engine>) -> AbortOnDrop {
     AbortOnDrop(tokio::spawn(poll(Arc::clone(calls), Arc::clone(engine))))
 }
@@ -68,7 +68,8 @@ fn log(catalog: &Catalog, record: &DamagedRecord) {
     );
 }
 
-/// The key that a client wrote, if `stored` is the key of a version. Log entries and outbox records are not stored by key.
+/// Returns the client's key if `stored` is the storage key of a version. Log entries and outbox
+/// records are not stored under a client's key.
 fn client_key(stored: &[u8]) -> Option<String> {
     let name = match stored.first().copied().and_then(Kind::from_number) {
         Some(Kind::Version) => VersionKey::user_key(stored).ok()?.to_vec(),

@@ -1,12 +1,14 @@
-//! The watch over free space: what a node takes grows less before its disk is full.
+//! Monitors free disk space, and restricts writes in stages before the disk fills up.
 //!
 //! ```text
-//! twice the engine's reserve, and what is under way    no puts: other nodes lead; deletes, replication and repairs go on
-//! the reserve, and what is under way                   nothing is taken in; reads go on
-//! the reserve                                          the engine refuses, and cores wait
+//! free space below         behavior
+//! 2 * reserve + in flight  no puts, other nodes lead; deletes, replication and repairs continue
+//! reserve + in flight      no writes of any kind; reads continue
+//! reserve                  the storage engine rejects writes, and the cores wait
 //! ```
 //!
-//! Each of the first two ends when there is a quarter more again.
+//! "Reserve" is the storage engine's reserve, and "in flight" is `IN_FLIGHT_BYTES`. Each of the
+//! first two stages ends when the free space is a quarter above its threshold.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,24 +22,25 @@ use crate::calls::Calls;
 use crate::links::log_limit::LogLimit;
 use crate::task::AbortOnDrop;
 
-/// How often is looked: at 100 MB/s, 50 MB are written meanwhile.
+/// The polling interval. At 100 MB/s, 50 MB are written between two polls.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// Of a small file system, the engine's reserve is one part in so many.
+/// On a small file system, the engine's reserve is limited to the total size divided by this
+/// number.
 const RESERVE_PART: u64 = 8;
 
-/// What turns that were begun before a full disk was noticed may still ask of the engine, which wants eight times a
-/// batch of up to four turns' bytes.
+/// The space that turns may still need if they began before the full disk was detected. The engine
+/// requires eight times the size of a batch, and a batch can hold the bytes of up to four turns.
 const UNDER_WAY: u64 = 32 << 20;
 
-/// Bytes free and in total.
+/// The free and the total space of a file system, in bytes.
 #[derive(Clone, Copy, Debug)]
 struct Room {
     free: u64,
     total: u64,
 }
 
-/// Watches until dropped.
+/// Starts the polling task, which runs until the returned handle is dropped.
 pub(super) fn watch(store: &Path, options: &RocksOptions, calls: &Arc<Calls>) -> AbortOnDrop {
     let (path, reserve, calls) = (store.to_owned(), options.reserve_bytes, Arc::clone(calls));
     AbortOnDrop(tokio::spawn(look(path, reserve, calls)))
@@ -50,7 +53,8 @@ async fn look(path: PathBuf, reserve: u64, calls: Arc<Calls>) {
     let failures = LogLimit::default();
     loop {
         ticks.tick().await;
-        // Without an answer of the system nothing changes; the engine's own reserve still holds.
+        // If the measurement fails, the condition stays unchanged. The engine still enforces its
+        // own reserve.
         let room = match room(&path) {
             Ok(room) => room,
             Err(error) => {
@@ -96,7 +100,8 @@ fn room(path: &Path) -> Result<Room, rustix::io::Errno> {
     })
 }
 
-/// How full a disk is, given how full it was.
+/// Returns the condition of a disk with the given space. The previous condition provides
+/// hysteresis.
 fn fitness(room: Room, reserve: u64, before: Fitness) -> Fitness {
     let reserve = reserve.min(room.total / RESERVE_PART);
     let least = reserve + UNDER_WAY.min(room.total / 4);

@@ -1,5 +1,9 @@
-//! A cluster is founded at the first feature level, and rises a moment later. In between it would refuse all that is newer, and ask for an
-//! upgrade to be finished: so to its clients a founder is no member until then.
+//! Delays client access until the bootstrap of a new cluster has finished.
+//!
+//! A cluster bootstraps at the first feature level and raises the level shortly afterwards. In
+//! between, it would reject all newer features with an error about an unfinished upgrade. An
+//! initial member therefore does not present itself to clients as a member until the level has been
+//! raised.
 
 use std::time::Duration;
 
@@ -8,13 +12,15 @@ use tokio::time::{Instant, sleep};
 
 use crate::calls::Calls;
 
-/// How long the rise is waited for: a node that dies just then keeps it from the others, which serve without.
+/// How long to wait for the feature level to be raised. A node that fails during the bootstrap
+/// blocks the raise, and the other nodes then serve at the first level.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often is looked.
+/// The interval between checks of the bootstrap's progress.
 const POLL: Duration = Duration::from_millis(5);
 
-/// Of a node that has a catalog: lets clients in, once the cluster has risen or is not about to, and its control voters are in place.
+/// Admits clients once the feature level has been raised or no raise is imminent, and the voters of
+/// the control group are in place. The node must already have a catalog.
 pub(super) async fn finish(calls: &Calls) {
     let (shared, began) = (&calls.shared, Instant::now());
     let rises = || {
@@ -29,7 +35,8 @@ pub(super) async fn finish(calls: &Calls) {
     shared.end_founding();
 }
 
-/// Whether the raise is imminent, for a node that started with an empty store or in an unfinished bootstrap.
+/// Returns whether the feature level is about to be raised, for a node that started with an empty
+/// store or during an unfinished bootstrap.
 fn is_about_to_rise(level: Level, own: Announcement, others: &[Announcement]) -> bool {
     let agrees = |said: &Announcement| said.level >= own.level && !said.by_hand;
     level == Level::FIRST && agrees(&own) && others.iter().all(agrees)

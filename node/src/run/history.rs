@@ -1,4 +1,5 @@
-//! Takes the samples of the last hour, at the same moments on all nodes, and looks for faults between them.
+//! Records the samples of the last hour of history, at the same times on all nodes, and polls for
+//! faults between samples.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,10 +18,10 @@ use crate::task::AbortOnDrop;
 
 const LOOK_MS: u64 = 1_000;
 
-/// How long the cores are asked.
+/// The timeout for requests to the cores.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Watches until dropped.
+/// Starts the sampling task, which runs until the returned handle is dropped.
 pub(super) fn watch(calls: &Arc<Calls>, engine: &Arc<dyn Engine>) -> AbortOnDrop {
     AbortOnDrop(tokio::spawn(look(Arc::clone(calls), Arc::clone(engine))))
 }
@@ -104,7 +105,8 @@ fn faults(calls: &Calls, now_ms: u64) -> Vec<Event> {
         .filter(|peer| peer.silent_ms > 0)
         .filter_map(|peer| {
             let of_zone = || peers.iter().filter(|other| other.zone == peer.zone);
-            // Its neighbours may be about to follow.
+            // Wait while a peer in the same zone is overdue, because the entire zone may be about
+            // to become unreachable.
             let is_settled = !of_zone().any(|other| other.overdue);
             let of_all = of_zone()
                 .map(|other| other.silent_ms)

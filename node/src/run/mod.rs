@@ -1,10 +1,12 @@
-//! The life of a node: what is opened in which order, when it is ready, and how it ends.
+//! The lifecycle of a node: the order of startup, readiness, and shutdown.
 //!
 //! ```text
-//! lock the data directory, open the store, bind the sockets     (errors here cost nothing and are clear)
-//! start links and cores, serve                                  (READY once the cluster has admitted us)
-//! SIGTERM, SIGINT: refuse new work, answer what is open, end    (exit code 0)
-//! the store fails a write, a core stops: answer everybody, end  (exit code 1)
+//! 1. Lock the data directory, open the store, bind the sockets.
+//!    An error at this stage has no side effects and an obvious cause.
+//! 2. Start the links and the cores, and serve.
+//!    READY is printed once the cluster has admitted the node.
+//! 3. On SIGTERM or SIGINT: reject new requests, finish pending ones, exit with code 0.
+//!    If a store write fails or a core stops: respond to all requests, exit with code 1.
 //! ```
 
 mod clocks;
@@ -48,47 +50,50 @@ use crate::shared::Shared;
 use crate::tls::Tls;
 use stop::Ending;
 
-/// How long a process that is just ending may keep the data directory: a killed one closes large files first.
+/// How long to wait for an exiting process to release the data directory. A killed process first
+/// has to close its large files.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a node that starts waits to hear most nodes' clocks, lest it lead and write by a wrong one: a few round trips over a
-/// continent. Where most are down or starting as well, nobody answers.
+/// How long a starting node waits for clock reports from a majority of the nodes, so that it does
+/// not lead or write with a wrong clock. This covers a few round trips across a continent. If most
+/// nodes are down or also starting, no reports arrive.
 const CLOCKS_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// Connections that other nodes may have at least: a cluster grows while it runs.
+/// The lower bound on the limit of connections from peers, because a cluster can grow while this
+/// node runs.
 const LINKS_MIN: usize = 128;
 
-/// Why a node did not start, or ended with an error.
+/// An error that prevented a node from starting, or that stopped it.
 #[derive(Debug, Error)]
 pub enum RunError {
-    /// The data directory is not ours to use.
+    /// The data directory cannot be used by this node.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// The certificate is not one for this node.
+    /// The TLS certificate cannot be loaded or is not valid for this node.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The store does not open.
+    /// The store could not be opened.
     #[error("cannot open the store: {0}{advice}", advice = advice(.0))]
     Store(#[from] StorageError),
-    /// A core does not start.
+    /// A core failed to start.
     #[error(transparent)]
     Core(#[from] StartError),
-    /// An address cannot be listened on.
+    /// A listen address could not be bound.
     #[error("cannot listen on {address} ({what}): {source}")]
     Listen {
-        /// Which service.
+        /// The service that the address is for.
         what: &'static str,
-        /// Where.
+        /// The listen address.
         address: SocketAddr,
-        /// Why not.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// The operating system refused something a node cannot do without.
+    /// An operating system call that the node depends on failed.
     #[error("cannot {what}: {detail}")]
     System {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// Why not.
+        /// The message of the underlying error.
         detail: String,
     },
     /// The store failed while the node was serving.
@@ -96,8 +101,10 @@ pub enum RunError {
     Poisoned(String),
 }
 
-/// What an operator can do about it. A write that is served while this node is down is on a majority of the others, and so is all
-/// that came before it.
+/// Returns the recovery instructions to append to the message of a storage error.
+///
+/// The advice for a torn WAL relies on this: a write that succeeds while this node is down is on a
+/// quorum of the other nodes, and so are all earlier writes.
 const fn advice(error: &StorageError) -> &'static str {
     match error {
         StorageError::Torn { .. } => {
@@ -121,7 +128,7 @@ const fn advice(error: &StorageError) -> &'static str {
     }
 }
 
-/// Ports that are bound and not yet served.
+/// The listeners that are bound but not yet serving.
 struct Ports {
     clients: Port,
     peers: Port,
@@ -130,17 +137,17 @@ struct Ports {
     console: Option<Port>,
 }
 
-/// Everything that runs.
+/// The running parts of a node: the core client, the storage engine and the core threads.
 struct Node {
     calls: Arc<Calls>,
     engine: Arc<dyn Engine>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// Runs a node until it is told to stop, or its store fails.
+/// Runs a node until it receives a shutdown signal or its store fails.
 ///
 /// # Errors
-/// It does not start, or its store failed a write.
+/// Fails if the node cannot start, or if a write to its store fails.
 pub fn run(config: NodeConfig) -> Result<(), RunError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(shell_threads())
@@ -157,8 +164,9 @@ pub fn run(config: NodeConfig) -> Result<(), RunError> {
     outcome
 }
 
-/// Threads for connections: half as many as there are processors. They have a third to a half of the cores' work, and each more is one
-/// more to be woken.
+/// Returns the number of threads that handle connections, which is half the number of CPUs. They do
+/// between a third and a half as much work as the cores, and each additional thread causes more
+/// wakeups.
 fn shell_threads() -> usize {
     std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(2))
 }
@@ -199,7 +207,7 @@ async fn serve(config: NodeConfig) -> Result<(), RunError> {
     let history = history::watch(&node.calls, &node.engine);
     let watch = ready::announce(&config, &node.calls, &servers);
     let ended = ending.wait().await;
-    // From here on only the end says how the node is.
+    // From here on, only the shutdown sequence may update the health status.
     drop(history);
     watch.abort();
     drop(watch.await);
@@ -241,7 +249,8 @@ impl Ports {
     }
 }
 
-/// Where nobody has named an address, the node does without it rather than not start.
+/// Binds the console's listener. If the address is the default and cannot be bound, the node starts
+/// without a console instead of failing.
 async fn console(config: &NodeConfig, tls: &Arc<Tls>) -> Result<Option<Port>, RunError> {
     let (addresses, is_wanted) = &config.listen_console;
     if addresses.is_empty() {
@@ -260,8 +269,9 @@ async fn console(config: &NodeConfig, tls: &Arc<Tls>) -> Result<Option<Port>, Ru
     }
 }
 
-/// Listens at every address that is one of this machine: a name may stand for other machines too, or have an address of a kind that
-/// is switched off here.
+/// Listens on each of `addresses` that is available on this machine. The others are skipped,
+/// because a host name may also resolve to other machines, or to an address family that is disabled
+/// here.
 async fn bind(
     what: &'static str,
     addresses: &[SocketAddr],
@@ -328,7 +338,8 @@ impl Node {
     }
 }
 
-/// What core `index` is told. Its entropy is new with each start.
+/// Builds the configuration of the core with the given index. Its entropy is generated afresh on
+/// every start.
 fn core_config(config: &NodeConfig, index: u32) -> Result<CoreConfig, RunError> {
     let mut entropy = [0; 32];
     getrandom::fill(&mut entropy).map_err(|error| RunError::System {

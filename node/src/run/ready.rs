@@ -1,5 +1,8 @@
-//! When a node says that it is ready: the cluster is founded and has admitted it, its store is served from, and its groups have leaders or had their time.
-//! From then on its health is what clients meet.
+//! Announces that the node is ready, and keeps its health status up to date afterwards.
+//!
+//! A node is ready when the cluster has bootstrapped and admitted it, its store is valid, and its
+//! groups have leaders or the wait for leaders has timed out. From then on, its health status
+//! reflects whether client requests are rejected.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -21,16 +24,18 @@ use crate::calls::Calls;
 use crate::config::NodeConfig;
 use crate::health::{self, Looks};
 
-/// How long leaders are waited for: without them, eventual reads are served.
+/// How long to wait for all groups to have leaders. Without leaders, the node can still serve
+/// eventual reads.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often is looked.
+/// The interval between checks for leaders.
 const POLL: Duration = Duration::from_millis(20);
 
-/// How long one look may take.
+/// The timeout of one check for leaders.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Announces readiness when it is reached: health, log, and one line on standard output.
+/// Spawns a task that waits until the node is ready, and then announces this in the health service,
+/// in the log, and with one line on standard output.
 pub(super) fn announce(
     config: &NodeConfig,
     calls: &Arc<Calls>,
@@ -77,7 +82,7 @@ fn say(line: &str) {
     tracing::info!("{line}");
 }
 
-/// Says how the node is from then on, for ever.
+/// Checks the node's health periodically and publishes the result. Never returns.
 async fn watch(calls: &Calls, health: &HealthReporter) {
     let mut looks = Looks::default();
     let mut ticks = interval(health::EVERY);
@@ -102,7 +107,8 @@ async fn watch(calls: &Calls, health: &HealthReporter) {
     }
 }
 
-/// A node counts as down from its first missed message, because the health check adds its own grace period.
+/// Determines which peers are down. A peer counts as down from its first missed heartbeat, because
+/// the health check adds its own grace period.
 async fn liveness(calls: &Calls, catalog: &Catalog) -> Liveness {
     let (shared, levels) = (&calls.shared, calls.links.announced.levels());
     let is_unresponsive = |node: &NodeId| {
@@ -115,7 +121,8 @@ async fn liveness(calls: &Calls, catalog: &Catalog) -> Liveness {
         .copied()
         .filter(|node| *node != shared.node);
     let mut down: BTreeSet<NodeId> = others.filter(is_unresponsive).collect();
-    // If a peer still reaches a node, only a link is down. An unresponsive core is reported by the health check itself.
+    // If a peer still reaches a node, only a link is down. An unresponsive core is reported by the
+    // health check itself.
     if !down.is_empty()
         && let Some(copies) = calls.copies(health::TIMEOUT).await
     {

@@ -1,4 +1,5 @@
-//! What the cluster has on record of this node counts, whatever its own cluster file says: a node stands in one zone for life.
+//! Reads this node's record from the stored catalog at startup. The catalog overrides the node's
+//! cluster file, because a node can never change its zone.
 
 use meridian_causal::ZoneId;
 use meridian_core::catalog::level::Level;
@@ -7,7 +8,8 @@ use meridian_storage::Engine;
 
 use crate::config::NodeConfig;
 
-/// The configuration with the zone that the catalog in the store has, if there is one.
+/// Returns `config` with the node's zone replaced by the zone in the stored catalog, if there is a
+/// catalog.
 pub(super) fn followed(mut config: NodeConfig, engine: &dyn Engine) -> NodeConfig {
     let Some((zone, name)) = recorded(&config, engine) else {
         return config;
@@ -34,9 +36,10 @@ pub(super) fn followed(mut config: NodeConfig, engine: &dyn Engine) -> NodeConfi
     config
 }
 
-/// Whether the store has no catalog, or that of a bootstrap by this release which ended before the feature level was raised.
+/// Returns whether the store has no catalog, or has the catalog of a bootstrap by this release that
+/// was interrupted before the feature level was raised.
 ///
-/// A catalog that cannot be read is reported when the cores open.
+/// An unreadable catalog is reported later, when the cores open the store.
 pub(super) fn is_bootstrapping(engine: &dyn Engine, level: Level) -> bool {
     let key = CatalogKey::encode();
     engine.get(&key).is_ok_and(|stored| {
@@ -47,7 +50,8 @@ pub(super) fn is_bootstrapping(engine: &dyn Engine, level: Level) -> bool {
     })
 }
 
-/// What does not read is told when the cores open.
+/// Returns the id and name of this node's zone according to the stored catalog. An unreadable
+/// catalog is reported later, when the cores open the store.
 fn recorded(config: &NodeConfig, engine: &dyn Engine) -> Option<(ZoneId, String)> {
     let key = CatalogKey::encode();
     let stored = engine.get(&key).ok()??;

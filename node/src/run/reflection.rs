@@ -1,4 +1,5 @@
-//! What tools learn of the services that clients are offered here: in both versions of the protocol, as some know only the older.
+//! gRPC reflection for the client-facing services. Both v1 and v1alpha are served, because some
+//! tools support only the older version.
 
 use meridian_proto::FILE_DESCRIPTOR_SET;
 use meridian_proto::admin::v1::admin_server::AdminServer;
@@ -13,7 +14,8 @@ use tonic_reflection::server::{Builder, Error};
 
 use crate::service::{AdminService, KvService, ReadersService};
 
-/// The descriptors have peer.v1 as well, which is served to nodes, at another address.
+/// The services that reflection lists. The descriptors also contain peer.v1, which is omitted
+/// because it is served only to nodes, on another address.
 const LISTED: [&str; 9] = [
     <KvServer<KvService>>::NAME,
     <ReadersServer<ReadersService>>::NAME,
@@ -26,7 +28,7 @@ const LISTED: [&str; 9] = [
     "grpc.reflection.v1alpha.ServerReflection",
 ];
 
-/// Adds reflection to what is served.
+/// Adds both versions of the reflection service to `router`.
 pub(super) fn add<L>(router: Router<L>) -> Result<Router<L>, Error> {
     Ok(router
         .add_service(described().build_v1()?)

@@ -1,6 +1,8 @@
-//! A node that was removed serves nobody: the others refuse its links, and say why.
+//! Stops serving clients once peers report that this node was removed from the cluster, which they
+//! do when they reject its links.
 //!
-//! Only while none takes one: an address may lead to another cluster by mistake.
+//! The report counts only while no peer accepts a link, because a misconfigured address may lead to
+//! another cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +13,11 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::calls::Calls;
 use crate::task::AbortOnDrop;
 
-/// How often is looked: sooner than a node that starts serves without having heard of another.
+/// The polling interval. It is shorter than the time after which a starting node serves without
+/// having reached a peer.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// Watches until dropped.
+/// Starts the polling task, which runs until the returned handle is dropped.
 pub(super) fn watch(calls: &Arc<Calls>) -> AbortOnDrop {
     AbortOnDrop(tokio::spawn(look(Arc::clone(calls))))
 }

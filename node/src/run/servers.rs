@@ -1,4 +1,5 @@
-//! The sockets of a node: kv.v1, admin.v1, health and reflection for clients; peer.v1 for nodes; metrics.
+//! Starts the network servers of a node: kv.v1, admin.v1, health and reflection for clients,
+//! peer.v1 for other nodes, and the metrics endpoint.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,19 +32,21 @@ use crate::metrics::{self, Scraper};
 use crate::redis::Redis;
 use crate::service::{AdminService, Engine, KvService, ReadersService};
 
-/// The node as a whole, in the words of grpc.health.v1.
+/// The service name that grpc.health.v1 uses for the entire node.
 const NODE: &str = "";
 
-/// Whether linearizable reads are answered, whatever becomes of writes.
+/// The health service name that reports whether linearizable reads are served, regardless of
+/// writes.
 pub(super) const READS: &str = "reads";
 
-/// Whether the process works. A quorum that is lost or a full disk is no reason to start it again.
+/// The health service name that reports whether the process is alive. A lost quorum or a full disk
+/// does not affect it, because neither is a reason to restart the process.
 pub(super) const LIVE: &str = "live";
 
-/// What is well as long as clients are refused nothing.
+/// The health service names that report `SERVING` only while no client requests are rejected.
 pub(super) const CLIENTS: [&str; 2] = [NODE, <KvServer<KvService>>::NAME];
 
-/// What is served once the node is ready.
+/// The health service names that switch to `SERVING` when the node becomes ready.
 pub(super) const READY: [&str; 4] = [
     NODE,
     <KvServer<KvService>>::NAME,
@@ -53,7 +56,7 @@ pub(super) const READY: [&str; 4] = [
 
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
-/// What is being served.
+/// The handles of the running servers.
 pub(super) struct Servers {
     pub(super) health: HealthReporter,
     pub(super) clients: JoinHandle<()>,
@@ -63,12 +66,13 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    /// No new connections of clients; the server ends when the streams have.
+    /// Stops accepting client connections. The client server exits once its open streams have
+    /// closed.
     pub(super) fn stop_clients(&self) {
         self.stop_clients.send_replace(true);
     }
 
-    /// No more links and metrics.
+    /// Stops all other servers, including those for peers and metrics.
     pub(super) fn stop_rest(&self) {
         self.stop_rest.send_replace(true);
         for server in &self.rest {
@@ -77,7 +81,7 @@ impl Servers {
     }
 }
 
-/// Says of services how they are.
+/// Sets the health status of each of `services`.
 pub(super) async fn set_health(health: &HealthReporter, services: &[&str], status: ServingStatus) {
     for service in services {
         health.set_service_status(service, status).await;
@@ -171,7 +175,7 @@ fn kv_service(node: &Node) -> KvService {
     }
 }
 
-/// All that clients and operators may call.
+/// Builds the gRPC services for clients and operators.
 fn services(config: &NodeConfig, node: &Node, admin: &AdminService) -> (HealthReporter, Routes) {
     let kv = KvServer::new(kv_service(node))
         .max_decoding_message_size(REQUEST_BYTES_MAX)
@@ -206,7 +210,8 @@ fn client_server(
     Ok(serve(port, services, end))
 }
 
-/// The door for clients of Redis, if there is one.
+/// Returns a future that serves the Redis protocol, or that completes immediately if no Redis
+/// listener is configured.
 fn redis_server(
     config: &NodeConfig,
     node: &Node,
@@ -249,7 +254,7 @@ fn peer_server(
     tokio::spawn(serve(port, server(access).add_service(peer), end))
 }
 
-/// Who may do what, on all ports.
+/// Builds the authentication and authorization layer that all listeners share.
 fn access(config: &NodeConfig, node: &Node) -> Access {
     let shared = &node.calls.shared;
     Access {
@@ -263,7 +268,7 @@ fn access(config: &NodeConfig, node: &Node) -> Access {
     }
 }
 
-/// A server whose callers are known.
+/// Returns a gRPC server builder that identifies the caller of each request.
 fn server(access: &Access) -> Server<Stack<Access, Identity>> {
     Server::builder()
         .layer(access.clone())

@@ -1,4 +1,4 @@
-//! How a node ends.
+//! Graceful shutdown of a node.
 
 use std::time::Duration;
 
@@ -12,23 +12,23 @@ use super::{Node, RunError};
 use crate::config::NodeConfig;
 use crate::shared::Shared;
 
-/// How often is looked whether open requests are answered.
+/// The interval between checks for requests that are still in flight.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Clients that have just been told `DRAINING` get this long to read it.
+/// The time that clients get to read a `DRAINING` response before their streams are closed.
 const PARTING: Duration = Duration::from_millis(100);
 
-/// How long core threads may take to end.
+/// How long to wait for the core threads to exit.
 const THREADS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a node ends.
+/// The reason why a node shuts down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Ended {
     Signal,
     Poisoned(String),
 }
 
-/// Waits for the end.
+/// The events that trigger a shutdown: `SIGTERM`, `SIGINT` and a failure of the store.
 pub(super) struct Ending {
     terminate: Signal,
     interrupt: Signal,
@@ -62,7 +62,8 @@ impl Ending {
     }
 }
 
-/// Ends everything, in order: no new work, open work, sockets, cores, store.
+/// Shuts the node down in order: rejects new requests, finishes pending ones, closes the sockets,
+/// stops the cores, and closes the store.
 pub(super) async fn stop(
     config: &NodeConfig,
     node: Node,

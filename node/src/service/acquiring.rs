@@ -1,7 +1,8 @@
 //! An attempt to get a lease, for a client that may leave before it has heard of it.
 //!
-//! A client that is stopped, cut off or out of time drops its call. The attempt is withdrawn then, and so is one whose outcome is not known:
-//! what was granted and heard of by nobody ends at once (`meridian_core`, `lead/withdrawn.rs`).
+//! A client that is stopped, cut off or out of time drops its call. The attempt is withdrawn then,
+//! and so is one whose outcome is not known: what was granted and heard of by nobody ends at once
+//! (`meridian_core`, `lead/withdrawn.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,21 +22,24 @@ use crate::cores::Kind;
 
 type Answer = Result<Response, Error>;
 
-/// How long one withdrawal may take.
+/// Timeout of one cancellation request.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Withdrawals of one attempt: leaders change, and after that the lease ends by itself.
+/// Maximum number of requests to release the lease of one attempt. Retries cover leader changes. If
+/// all of them fail, the lease expires at the end of its TTL.
 const TRIES: u32 = 4;
 
-/// Between two of them.
+/// Delay between two requests to release the lease.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// See the module.
+/// An attempt to acquire a lease that is in flight. Dropping it before its result is received
+/// cancels the attempt.
 pub(super) struct Attempt {
     asked: Asked,
-    /// The client's own stamp: what it is told names its operation as it did.
+    /// The op id with the client's original stamp. The request to the core carries the attempt
+    /// number in place of the stamp, but errors must identify the operation as the client did.
     op_id: OpId,
-    /// Until somebody has heard it.
+    /// The task that waits for the core's response. `None` once the result has been received.
     answer: Option<JoinHandle<Answer>>,
 }
 
@@ -75,7 +79,8 @@ impl Attempt {
         }
     }
 
-    /// What became of it.
+    /// Waits for the result of the attempt. If the attempt failed but may have been granted,
+    /// releases the lease in the background.
     pub(super) async fn answer(mut self) -> Answer {
         let answer = match &mut self.answer {
             Some(answer) => answer.await.unwrap_or(Err(UNKNOWN)),
@@ -97,7 +102,7 @@ impl Attempt {
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        // Without a runtime the node has ended.
+        // If there is no runtime, the node has shut down.
         if let (Some(answer), Ok(runtime)) = (self.answer.take(), Handle::try_current()) {
             runtime.spawn(self.asked.clone().withdraw(answer));
         }
@@ -116,7 +121,8 @@ impl Asked {
         self.calls.ask_one(ask, timeout).await
     }
 
-    /// The client is gone: the attempt waits no longer, and what it gets nevertheless is given back.
+    /// Cancels the attempt after the client has gone away. The attempt stops waiting for the lease,
+    /// and the lease is released if it was granted anyway.
     async fn withdraw(self, answer: JoinHandle<Answer>) {
         drop(self.ask(self.acquire.clone().withdrawn(), TIMEOUT).await);
         if may_stand(&answer.await.unwrap_or(Err(UNKNOWN))) {
@@ -124,7 +130,7 @@ impl Asked {
         }
     }
 
-    /// Ends what was granted and nobody has heard of.
+    /// Releases a lease that may have been granted without the client knowing about it.
     async fn take_back(self) {
         for _ in 0..TRIES {
             let ended = self.ask(self.acquire.clone().withdrawn(), TIMEOUT).await;
@@ -136,14 +142,15 @@ impl Asked {
     }
 }
 
-/// Whether a lease may stand for an attempt.
+/// Returns whether an attempt with this result may hold the lease.
 fn may_stand(answer: &Answer) -> bool {
     answer
         .as_ref()
         .map_or_else(|error| error.effect() != EffectOf::None, |_| true)
 }
 
-/// Tells attempts of one acquisition apart, whatever node takes them.
+/// Returns a random number that distinguishes the attempts of one acquisition, even if different
+/// nodes handle them.
 fn attempt_number(calls: &Calls) -> u64 {
     getrandom::u64().unwrap_or_else(|_| calls.shared.clock.mono_ns())
 }

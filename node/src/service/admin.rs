@@ -1,4 +1,8 @@
-//! admin.v1: what operators ask.
+//! The admin API: the services of `admin.v1`, which operators call.
+//!
+//! This file implements the `Admin` service and the helpers that all admin services share. The
+//! `Admin` RPCs delegate to `status`, `peer_status`, `mirrors`, `recovered_writes`, `unlock` and
+//! `faults`. The other services are in `nodes`, `users` and `backups`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,20 +34,21 @@ use crate::convert::policy::{self, keyspace_to_wire, keyspaces_to_wire};
 use crate::cores::Kind;
 use crate::limits::PAGE_BYTES_MAX;
 
-/// Time of a call that names none: digests read everything.
+/// Timeout of a call that does not specify one. It is long because a digest reads all data.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An alter that is not answered within this time is asked for again.
+/// Timeout of one attempt to alter a keyspace, after which the request is sent again.
 const ALTER_TRY: Duration = Duration::from_secs(2);
 
-/// Between two times that it is.
+/// Delay between two attempts to alter a keyspace.
 const ALTER_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) fn timeout_of(metadata: &MetadataMap) -> Duration {
     deadline::of_call(metadata, TIMEOUT)
 }
 
-/// After which time a fault is to end by itself; 0: it stays.
+/// Returns the requested duration of an injected fault in milliseconds. 0 means that the fault does
+/// not expire.
 fn fault_for_ms(metadata: &MetadataMap) -> u64 {
     let told = metadata.get(meridian_proto::FAULT_FOR_MS_KEY);
     let told = told.and_then(|value| value.to_str().ok()?.parse().ok());
@@ -54,10 +59,10 @@ fn status(failure: Failure) -> Status {
     failure.to_status()
 }
 
-/// That whoever asks may, and how long it may take.
+/// The context of an admin call: the proof that it is authorized, and its timeout.
 pub(super) type By = (Verdict, Duration);
 
-/// Of who changes the cluster.
+/// Checks that the caller has admin permission on the whole cluster.
 pub(super) fn by_operator<T>(request: &Request<T>) -> Result<By, Status> {
     let verdict = rights(request).judge(Right::Admin, What::Everything);
     Ok((verdict.map_err(status)?, timeout_of(request.metadata())))
@@ -83,7 +88,8 @@ impl AdminService {
             policy,
             near: self.calls.shared.zone,
         };
-        // Nodes of earlier releases know the one, and not the other.
+        // Use `KeyspaceCreate` whenever possible, because nodes of earlier releases do not support
+        // `Conflicts` requests.
         let create = match conflicts.filter(|conflicts| *conflicts != Conflicts::default()) {
             Some(conflicts) => CoreRequest::Conflicts(Box::new(KeyspaceConflicts {
                 name,
@@ -180,8 +186,11 @@ impl AdminService {
         }
     }
 
-    /// Asks for an alter until it is answered: the one who led the control group may be just what was lost. Asking for the
-    /// same again changes nothing.
+    /// Sends an alter request to the control group, and retries until it gets a result or the
+    /// timeout expires.
+    ///
+    /// The control group's leader may have been lost in the very failure that the alter responds
+    /// to. Retrying is safe because the request is idempotent.
     async fn ask_alter(
         &self,
         alter: &KeyspaceAlter,
@@ -214,7 +223,8 @@ impl AdminService {
         }
     }
 
-    /// The keyspace, once this node's own catalog has it: whoever asks here next finds it.
+    /// Waits until this node's catalog contains the keyspace, and returns it. The next request to
+    /// this node is then certain to find the keyspace.
     async fn known(&self, id: KeyspaceId, timeout: Duration) -> Result<pb::Keyspace, Failure> {
         let has = |catalog: &Catalog| catalog.keyspaces.contains_key(&id);
         let catalog = self.await_catalog(timeout, has).await?;
@@ -223,7 +233,8 @@ impl AdminService {
         keyspace.ok_or_else(Failure::unexpected_answer)
     }
 
-    /// This node's catalog, once a change that was made has come to it.
+    /// Waits until a committed change has reached this node's catalog, as determined by
+    /// `is_applied`, and returns that catalog.
     pub(super) async fn await_catalog(
         &self,
         timeout: Duration,
@@ -239,7 +250,8 @@ impl AdminService {
         }
     }
 
-    /// Answers with the cluster's level, once this node's own catalog has it.
+    /// Raises the cluster's feature level, and returns the new level once this node's catalog has
+    /// it.
     async fn finish_upgrade(&self, (verdict, timeout): By) -> Result<u32, Failure> {
         let ask = control(CoreRequest::UpgradeFinish, verdict);
         let answer = self.calls.ask_one(ask, timeout).await;
@@ -251,7 +263,8 @@ impl AdminService {
         Ok(risen.level.0)
     }
 
-    /// Of who has a right on the keyspace of that name, or on all without one.
+    /// Checks that the caller has `permission` on the named keyspace, or on all keyspaces if the
+    /// name is empty.
     pub(super) fn by_right<T>(
         &self,
         request: &Request<T>,
@@ -305,7 +318,8 @@ impl AdminService {
             node: shared.node_name.clone(),
             moving: count(catalog.on_the_move()),
         };
-        // Hints: a client without one asks any node of the zone.
+        // Leaders are only hints, so those that do not fit are omitted. A client without a hint
+        // sends its request to any node of the zone.
         let mut page = Page::new(PAGE_BYTES_MAX, topology.encoded_len());
         let fitting = leaders.take_while(|hint| page.takes(hint.encoded_len()));
         topology.leaders = fitting.collect();
@@ -336,7 +350,8 @@ fn count(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
-/// The shards that a node has a copy of, or is to have.
+/// Returns the number of shard replicas, including mirrors, that `node` has or is assigned to
+/// receive.
 fn replicas(catalog: &Catalog, node: NodeId) -> u32 {
     let groups = catalog.keyspaces.values().flat_map(|found| &found.groups);
     let held = groups.filter(|group| catalog.member_on(group, node, 0).is_some());
@@ -362,7 +377,7 @@ impl Admin for AdminService {
         _request: Request<pb::TopologyRequest>,
     ) -> Result<Response<pb::TopologyResponse>, Status> {
         if !self.calls.shared.is_member() {
-            // Another endpoint may know the cluster.
+            // Fail the call, so that the client tries another endpoint, which may know the cluster.
             return Err(status(Failure::withheld(self.calls.links.awaited())));
         }
         Ok(Response::new(self.topology_now()))

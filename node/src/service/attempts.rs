@@ -10,9 +10,10 @@ pub(super) struct Attempts {
 }
 
 impl Attempts {
-    /// Records a failed attempt, and returns the error of the change as a whole.
+    /// Records a failed attempt, and returns the error to report for the change overall.
     ///
-    /// A later attempt that finds no leader does not show that an earlier one had no effect. The leader's own rejection does.
+    /// If an earlier attempt had an unknown outcome, a later attempt that finds no leader does not
+    /// prove that the change had no effect. Only a rejection by the leader does.
     pub(super) fn record(&mut self, error: Error) -> Error {
         self.may_have_effect |= error.effect() == EffectOf::Unknown;
         let is_undecided = matches!(

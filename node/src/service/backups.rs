@@ -1,4 +1,4 @@
-//! The service `Backups` of admin.v1: what backups read, and what restores write.
+//! The `Backups` service of `admin.v1`, through which backups read data and restores write it.
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ use crate::convert::scope::Scope;
 use crate::convert::views;
 use crate::cores::Kind;
 
-/// Something for every shard of a keyspace.
+/// Builds one backup request for each shard of a keyspace. Shards for which `build` returns `None`
+/// are skipped.
 fn of_shards(
     keyspace: KeyspaceId,
     shards: u16,
@@ -48,8 +49,12 @@ fn of_shards(
     .collect()
 }
 
-/// Nodes of earlier releases know no keyspace that is restored and shows the newest version alone. While there may be some the answer
-/// says that all siblings are shown, and whoever restores asks for the other when the keyspace has its name.
+/// Builds the request that starts a restore.
+///
+/// Nodes of earlier releases cannot restore into a last-writer-wins keyspace. While the feature
+/// level allows such nodes, the keyspace is created with the default conflict policy, and the
+/// response reports that policy. The restoring client then sets the requested policy once the
+/// keyspace has its final name.
 fn begin_ask(level: Level, create: KeyspaceCreate, conflicts: Conflicts) -> CoreRequest {
     if conflicts == Conflicts::default() || level < Level::AGREED_TIME {
         return CoreRequest::Backup(BackupAsk::RestoreBegin(Box::new(create)));
@@ -98,7 +103,7 @@ impl AdminService {
         Ok(convert::page_to_wire(&catalog, *page))
     }
 
-    /// Every shard of a keyspace is told something; one that is not told is named.
+    /// Sends the requests to their shards, and returns the first error if any of them fails.
     async fn tell_shards(&self, asks: Vec<Ask>, timeout: Duration) -> Result<(), Failure> {
         for answer in self.calls.ask(asks, timeout).await {
             answer.map_err(Failure::from_core)?;
@@ -170,7 +175,8 @@ impl AdminService {
         }
     }
 
-    /// Answers once this node's own catalog has it: whoever asks here next finds it.
+    /// Completes or abandons a restore. Returns once this node's catalog has the change, so that
+    /// the next request to this node sees it.
     async fn end_restore(
         &self,
         request: pb::RestoreEndRequest,
@@ -186,7 +192,7 @@ impl AdminService {
             .ask_one(control(CoreRequest::Backup(ask), verdict), timeout)
             .await;
         match answer {
-            // Asked again, as the answer was lost.
+            // This is a retry: an earlier attempt removed the keyspace, but its response was lost.
             Err(Error::KeyspaceNotFound) if give_up => {}
             answer => {
                 answer.map_err(Failure::from_core)?;

@@ -1,4 +1,4 @@
-//! How many keys a keyspace has in this zone, by what its shards have counted.
+//! Counts the keys of a keyspace in this zone by summing the counts of its shards, without a scan.
 
 use bytes::Bytes;
 use meridian_core::api::count::{Count, Counted};
@@ -17,7 +17,8 @@ use crate::convert::scope::Scope;
 use crate::cores::Kind;
 
 impl KvService {
-    /// Keys that a reader finds; nothing where only a scan tells.
+    /// Returns the number of keys that are visible to reads, or `None` if only a scan can determine
+    /// it.
     pub(crate) async fn count_keys(
         &self,
         keyspace: &str,
@@ -27,7 +28,8 @@ impl KvService {
             .await
     }
 
-    /// Times to live. These take many pages, so the nearest replica is asked.
+    /// Returns the number of key expiry times (TTLs), or `None` if only a scan can determine it.
+    /// Counting them takes many pages, so this reads from the nearest replica.
     pub(crate) async fn count_ends(
         &self,
         keyspace: &str,

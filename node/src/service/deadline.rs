@@ -1,4 +1,4 @@
-//! How long an operation may take: what its client says, within bounds.
+//! Derives the timeout of an operation from the client's deadline, capped at the node's maximum.
 
 use std::time::Duration;
 
@@ -6,7 +6,8 @@ use tonic::metadata::MetadataMap;
 
 use crate::limits::{DEADLINE_DEFAULT, DEADLINE_MAX};
 
-/// The time of an operation of the stream; 0 means the default.
+/// Returns the timeout of an operation on the `Operate` stream. A `deadline_ms` of 0 selects the
+/// default.
 pub(super) fn from_ms(deadline_ms: u32) -> Duration {
     match deadline_ms {
         0 => DEADLINE_DEFAULT,
@@ -14,11 +15,13 @@ pub(super) fn from_ms(deadline_ms: u32) -> Duration {
     }
 }
 
-/// Kept back of a call's time, so that the answer still finds somebody waiting: the transport ends the call without
-/// saying whether it had an effect.
+/// Time reserved from a call's deadline, so that the response arrives while the client is still
+/// waiting. If the transport ends the call instead, the client does not learn whether it took
+/// effect.
 const ANSWER_MARGIN: Duration = Duration::from_millis(100);
 
-/// The time of a unary call, as gRPC says it in the header `grpc-timeout`.
+/// Returns the timeout of a unary call from its `grpc-timeout` header, or `default` if the header
+/// is missing or invalid.
 pub(super) fn of_call(metadata: &MetadataMap, default: Duration) -> Duration {
     let asked = metadata
         .get("grpc-timeout")
@@ -31,12 +34,13 @@ pub(super) fn of_call(metadata: &MetadataMap, default: Duration) -> Duration {
         .min(DEADLINE_MAX)
 }
 
-/// The time of a unary call that may say it in its message too: the shorter of both.
+/// Returns the timeout of a unary call that can also have a deadline in its message. The shorter of
+/// the two applies.
 pub(super) fn of_either(metadata: &MetadataMap, deadline_ms: u32) -> Duration {
     of_call(metadata, DEADLINE_MAX).min(from_ms(deadline_ms))
 }
 
-/// At most eight digits and a unit.
+/// Parses a `grpc-timeout` value, which gRPC defines as at most eight digits followed by a unit.
 fn parse(text: &str) -> Option<Duration> {
     let unit = text.chars().last()?;
     let amount: u64 = text.strip_suffix(unit)?.parse().ok()?;

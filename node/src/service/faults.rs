@@ -1,4 +1,5 @@
-//! Link faults: names become zones, and the conditioner does the rest.
+//! The RPCs that inject faults on links between zones. They validate the request, resolve zone
+//! names to ids, and pass the fault to the `FaultInjector`.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,8 @@ use crate::convert::Failure;
 use crate::limits::DELAY_MS_MAX;
 use crate::links::conditioner::{Between, Conditioner};
 
-/// When a fault ends by itself; 0 is never, and so is what no clock reaches.
+/// Returns the time at which a fault expires. Returns `None` (never) if `for_ms` is 0 or too large
+/// for the clock.
 fn end(for_ms: u64) -> Option<Instant> {
     let lasts = (for_ms > 0).then(|| Duration::from_millis(for_ms))?;
     Instant::now().checked_add(lasts)
@@ -99,7 +101,8 @@ impl AdminService {
         let name =
             |zone: ZoneId| known(zone).map_or_else(|| zone.to_string(), |seed| seed.name.clone());
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        // A rest of less than a millisecond is not for ever.
+        // Round a remaining time below one millisecond up to 1, because 0 means that the fault
+        // never expires.
         let left_ms = |left: Duration| millis(left).max(u64::from(!left.is_zero()));
         let faults = self
             .conditioner()?

@@ -1,4 +1,5 @@
-//! For the node's other door: what it asks beside single operations.
+//! Helpers for the Redis front end, which calls `KvService` in process and needs more than single
+//! operations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::convert::scope::Scope;
 use crate::limits::ANSWER_BYTES_UNSAID;
 
 impl Single {
-    /// The key, if it is about one.
+    /// Returns the operation's key, or `None` if it does not operate on a single key.
     pub(crate) const fn key(&self) -> Option<&Bytes> {
         match self {
             Self::Get(kv::Get { key, .. })
@@ -36,7 +37,8 @@ impl Single {
         !matches!(self, Self::Get(_) | Self::Metadata(_) | Self::Validate(_))
     }
 
-    /// The same operation, to be done once however often it is asked for.
+    /// Returns a copy of the operation with the given op id, so that it takes effect only once if
+    /// it is retried. Reads are unchanged.
     pub(crate) fn named(&self, op_id: Option<kv::OpId>) -> Self {
         let mut named = self.clone();
         match &mut named {
@@ -51,8 +53,12 @@ impl Single {
         named
     }
 
-    /// The same operation without its value: where it was done, it is known by its op id alone. Where nobody remembers that, it does
-    /// nothing, as no key has the value that it expects.
+    /// Returns the operation without its value, for repeating a write that has already been
+    /// applied.
+    ///
+    /// A shard that applied the write recognizes it by the op id alone. If the shard no longer
+    /// remembers the op id, the operation has no effect, because it is conditional on a value that
+    /// no key has.
     pub(crate) fn without_value(mut self) -> Self {
         if let Self::ChangeFields(change) = self {
             let (key, op_id) = (change.key, change.op_id);
@@ -74,7 +80,8 @@ impl Single {
         self
     }
 
-    /// The same write, answered when so many zones hold it.
+    /// Returns a copy of the write that is acknowledged once it is stored in the number of zones
+    /// that `level` requires.
     pub(crate) fn at_level(&self, level: kv::WriteLevel) -> Self {
         let (mut at_level, level) = (self.clone(), Some(level));
         match &mut at_level {
@@ -94,12 +101,12 @@ impl Single {
 }
 
 impl KvService {
-    /// Something of a keyspace, if there is one of that name.
+    /// Applies `read` to the named keyspace. Returns `None` if the keyspace does not exist.
     fn of_keyspace<T>(&self, name: &str, find: impl FnOnce(&Keyspace) -> T) -> Option<T> {
         self.calls.shared.catalog().keyspace_named(name).map(find)
     }
 
-    /// Whether this zone has only a mirror of the keyspace.
+    /// Returns whether this zone has only a read-only mirror of the keyspace.
     pub(crate) fn mirrors(&self, keyspace: &str) -> bool {
         let here = Some(self.calls.shared.zone);
         let is_away = |keyspace: &Keyspace| {
@@ -108,13 +115,14 @@ impl KvService {
         self.of_keyspace(keyspace, is_away).unwrap_or(false)
     }
 
-    /// In how many zones the keyspace is.
+    /// Returns the number of zones that store the keyspace, or 0 if it does not exist.
     pub(crate) fn zones_of(&self, keyspace: &str) -> usize {
         let zones = self.of_keyspace(keyspace, |keyspace| keyspace.policy.zones.len());
         zones.unwrap_or(0)
     }
 
-    /// Other zones that hold all that was written here, in every shard. Shards that do not answer leave none.
+    /// Returns the number of other zones that have received all of this zone's writes, in every
+    /// shard. Returns 0 if any shard does not respond.
     pub(crate) async fn zones_without_lag(&self, keyspace: &str, timeout: Duration) -> usize {
         let found = self.of_keyspace(keyspace, |keyspace| (keyspace.id, keyspace.shards));
         let Some((id, shards)) = found else {
@@ -128,7 +136,8 @@ impl KvService {
         held_in.values().filter(|held| **held == shards).count()
     }
 
-    /// One page of keys; or of what stands in a folder whose name has so many bytes.
+    /// Returns one page of a scan. If `dir_len` is set, the page lists the entries of a directory
+    /// whose name is that many bytes long.
     pub(crate) async fn keys_page(
         &self,
         keyspace: &str,
@@ -147,7 +156,8 @@ impl KvService {
         page.await
     }
 
-    /// Whether comparisons of any shards hold, each shard's at one time after this was asked.
+    /// Returns whether all comparisons hold. They may span any number of shards. Each shard
+    /// evaluates its comparisons at a single point in time after this call started.
     pub(crate) async fn holds(
         &self,
         keyspace: &str,

@@ -1,6 +1,6 @@
-//! Users who come from another cluster.
+//! Imports users that were exported from another cluster.
 //!
-//! Invariant: whoever is there already stays as they are.
+//! Invariant: an import never overwrites an existing user.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,9 @@ use meridian_proto::admin::v1 as pb;
 use crate::access::Passwords;
 use crate::convert::Failure;
 
-/// What makes a user what they were there. Nothing where they are.
+/// Returns the requests that recreate the `exported` user in this cluster. The list is empty for a
+/// deleted user that is already recorded as deleted. Fails if `existing` is a different user with
+/// the same name.
 pub(super) fn asks(known: Option<&User>, kept: pb::KeptUser) -> Result<Vec<UsersAsk>, Failure> {
     let invalid = |message| Err(Failure::invalid("INVALID_ARGUMENT", message));
     let user = kept.name;
@@ -27,7 +29,7 @@ pub(super) fn asks(known: Option<&User>, kept: pb::KeptUser) -> Result<Vec<Users
         Some(known) if known.deleted && kept.deleted && known.life >= kept.life => {
             return Ok(asks);
         }
-        // An import that was interrupted may have left them without the rest.
+        // An interrupted import may have created the user without completing the remaining steps.
         Some(known) if !known.deleted => {
             let is_same = !kept.deleted && known.roles == roles && known.life <= kept.life;
             if !is_same || known.password.is_some() && known.password != hash {

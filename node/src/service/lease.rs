@@ -1,4 +1,5 @@
-//! kv.v1: leases. Unary calls: one is waited for, the others are seldom.
+//! The lease RPCs of `kv.v1`. They are unary calls rather than stream operations, because acquiring
+//! may wait for a long time and the other calls are infrequent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +21,10 @@ use crate::convert::leases;
 use crate::convert::scope::Scope;
 use crate::cores::Kind;
 
-/// Where a lease stands, and that whoever asks may.
+/// The keyspace and shard that store a lease, and the proof that the caller may access it.
 type Place = (KeyspaceId, ShardId, Verdict);
 
-/// The keyspace that a request means.
+/// Returns the name of the keyspace that a request refers to. An empty name means `default`.
 const fn named(keyspace: &str) -> &str {
     if keyspace.is_empty() {
         "default"
@@ -47,7 +48,8 @@ impl KvService {
         let attempt = Attempt::begin(&self.calls, shard, acquire, verdict, timeout);
         let answer = attempt.answer().await;
         let answer = answer.map_err(|error| Failure::from_core(error).of_operation(Some(op_id)))?;
-        // It may have been waited for until long after the right was taken away.
+        // Check the permission again, because it may have been revoked while the call waited for
+        // the lease.
         let still = self.place_of(&keyspace, &rights(), Right::Write, &name);
         match (still, &answer) {
             (Err(failure), Response::LeaseHeld(holding)) => {
@@ -67,7 +69,7 @@ impl KvService {
         let (keyspace, shard) = (found.id, found.shard_of(&lease.name));
         let place = (keyspace, shard, Verdict::of_node());
         let request = Request::AtHome(Box::new(Request::LeaseEnd { keyspace, lease }));
-        // Otherwise it ends by itself, as nobody renews it.
+        // Errors are ignored: the lease expires anyway, because no client renews it.
         drop(self.ask_about_lease(place, request, timeout).await);
     }
 
@@ -79,7 +81,8 @@ impl KvService {
         let lease = leases::lease_from_wire(asked.lease.unwrap_or_default())?;
         let place = self.place_of(&asked.keyspace, rights, Right::Write, &lease.name)?;
         let keyspace = place.0;
-        // A failover can move the home away from the holder's zone.
+        // A failover can move the home zone away from the holder's zone, so forward the request to
+        // the home zone.
         let request = Request::AtHome(Box::new(Request::LeaseRenew { keyspace, lease }));
         let answer = self.ask_about_lease(place, request, timeout);
         self.held(answer.await?)
@@ -125,7 +128,8 @@ impl KvService {
         Ok(leases::shown(name, lease, served_by))
     }
 
-    /// Whether somebody may hold a lease there of whom the zone has forgotten.
+    /// Returns whether the shard's group has lost its records of leases that clients may still
+    /// hold.
     fn has_forgotten(&self, (keyspace, shard, _): Place) -> bool {
         let catalog = self.calls.shared.catalog();
         let group = catalog.serving(keyspace, shard, self.calls.shared.zone);
@@ -144,7 +148,8 @@ impl KvService {
         ))
     }
 
-    /// Does something with the keyspace of that name.
+    /// Checks that the node is serving, looks up the named keyspace, and calls `act` with its
+    /// scope.
     fn at<T>(
         &self,
         keyspace: &str,
@@ -162,7 +167,8 @@ impl KvService {
         .by(rights))
     }
 
-    /// Where the lease of that name stands.
+    /// Checks that the caller has `permission` on the lease called `name`, and returns the lease's
+    /// location.
     fn place_of(
         &self,
         keyspace: &str,

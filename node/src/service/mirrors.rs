@@ -1,4 +1,5 @@
-//! The mirrors of a keyspace, for operators: what the home zone knows of them, and a cut on demand.
+//! The `Mirror` RPC, which returns the state of a keyspace's mirrors as the home zone knows it, and
+//! can trigger an immediate cut.
 
 use meridian_core::api::mirror::{MirrorStatus, MirrorWant, ZoneMirror};
 use meridian_core::api::request::{Request, Response};

@@ -1,11 +1,14 @@
-//! The services that clients and operators call.
+//! The gRPC services that clients and operators call.
 //!
-//! What it is not: nothing is stored or decided here. A call is checked, its operations go to the cores, and what they
-//! answer is worded by `convert`.
+//! The services store no data and make no replication decisions. They validate and authorize a
+//! call, submit its operations to the cores, and encode the results with `convert`.
 //!
-//! `inside` is for the door of Redis' clients, which asks here as gRPC's calls do.
-//!
-//! Read `operate` for the stream, `unary` for single calls, `scan` for ranges, `transact` for transactions and views, `admin` for operators.
+//! * `client_api`: the `Kv` service, which the Redis front end also calls in process.
+//! * `watch`: the `Watch` RPC of the `Kv` service.
+//! * `readers`: the `Readers` service, for parallel reads and cache invalidation.
+//! * `admin_api`: the `Admin`, `Nodes`, `Users` and `Backups` services.
+//! * `measurements`: the `Lag` and `Digest` RPCs of the `Admin` service.
+//! * `deadline` and `size_limit`: the time and size limits that the services share.
 
 mod acquiring;
 mod admin;
@@ -48,7 +51,7 @@ use crate::console::Sessions;
 pub(crate) use readers::ReadersService;
 pub(crate) use serving::{Single, Worded, fresh_id};
 
-/// What whoever has made a request may do now.
+/// Returns the current permissions of the principal that sent `request`.
 fn rights<T>(request: &Request<T>) -> Arc<Rights> {
     let bearer = request.extensions().get::<Bearer>();
     bearer.map_or_else(Arc::default, Bearer::rights)
@@ -63,30 +66,31 @@ pub(crate) struct CallContext<'a> {
     pub(crate) timeout: Duration,
 }
 
-/// kv.v1.
+/// Implements the `Kv` service of `kv.v1`.
 #[derive(Clone, Debug)]
 pub(crate) struct KvService {
     pub(crate) calls: Arc<Calls>,
-    /// What watchers are shown is read by their own tasks.
+    /// The store. Each watcher's task reads its changes directly from the store.
     pub(crate) engine: Engine,
 }
 
-/// admin.v1.
+/// Implements the services of `admin.v1`.
 #[derive(Clone, Debug)]
 pub(crate) struct AdminService {
     pub(crate) calls: Arc<Calls>,
-    /// Whether link faults may be set.
+    /// Whether fault injection on links is enabled.
     pub(crate) faults: bool,
-    /// Zones by the cluster file: faults are set before a catalog is there.
+    /// The zones listed in the cluster file. Fault injection uses these, because faults can be set
+    /// before a catalog exists.
     pub(crate) seed_zones: Arc<[meridian_core::config::ZoneSeed]>,
     pub(crate) engine: Engine,
     pub(crate) people: People,
     pub(crate) passwords: Arc<Passwords>,
-    /// Who may come into this node's console, if it has one.
+    /// The sessions of this node's console, or `None` if the node has no console.
     pub(crate) console: Option<Arc<Sessions>>,
 }
 
-/// The store, for its size and for the changes in it.
+/// A handle to the storage engine, used to measure the store's size and to read changes.
 #[derive(Clone)]
 pub(crate) struct Engine(pub(crate) Arc<dyn meridian_storage::Engine>);
 

@@ -1,4 +1,5 @@
-//! The service `Nodes` of admin.v1: nodes and zones that come, move and go.
+//! The `Nodes` service of `admin.v1`, which adds, moves, drains and removes nodes, and adds,
+//! removes and retires zones.
 
 use std::time::{Duration, Instant};
 
@@ -20,13 +21,14 @@ use crate::config::check_address;
 use crate::convert::Failure;
 use crate::convert::policy::zone_named;
 
-/// Between two times that the same is asked for.
+/// Delay between two attempts of the same request.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Whoever has not answered by then may have died with the question: then another one leads.
+/// Timeout of one attempt. A leader that has not responded by then may have died with the request,
+/// and a retry reaches its successor.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
-/// What others say of a node that is of the cluster no more.
+/// The store validity that peers report to a node that has been removed from the cluster.
 const REMOVED: Clearance = Clearance::Denied(Denial::Removed);
 
 const UNKNOWN: Error = Error::DeadlineExceeded {
@@ -41,7 +43,7 @@ fn optional(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// `host:port`, as in a cluster file.
+/// Checks that `address` has the form `host:port`, as in a cluster file, and returns it.
 fn checked(field: &'static str, address: String) -> Result<String, Failure> {
     match check_address(field, &address) {
         Ok(()) => Ok(address),
@@ -50,7 +52,8 @@ fn checked(field: &'static str, address: String) -> Result<String, Failure> {
 }
 
 impl AdminService {
-    /// Asks the control group, and answers once this node's own catalog has it.
+    /// Sends a membership change to the control group, and returns once this node's catalog has the
+    /// change.
     pub(crate) async fn change_nodes(
         &self,
         ask: NodeAsk,
@@ -60,7 +63,8 @@ impl AdminService {
         let goes = matches!(ask, NodeAsk::ZoneRemove { .. });
         let answer = self.ask_until_answered(&ask, (verdict, timeout)).await;
         let answer = answer.map_err(Failure::from_core)?;
-        // What was so already changes no catalog.
+        // A request that changes nothing creates no new catalog revision, so also check for the
+        // requested state.
         let has = |catalog: &Catalog| {
             let known = if let CoreResponse::ZoneAdded(zone) = &answer {
                 catalog.zones.contains_key(zone) != goes
@@ -75,8 +79,11 @@ impl AdminService {
         Ok(answer)
     }
 
-    /// Whoever leads the control group may be just the one that goes, and then does not say what became of it. Asking for the same again
-    /// changes nothing.
+    /// Sends a membership change to the control group, and retries after a timeout for as long as
+    /// the call's deadline allows.
+    ///
+    /// The control group's leader may be the very node that is being removed, in which case it
+    /// never responds. Retrying is safe because the request is idempotent.
     async fn ask_until_answered(
         &self,
         ask: &NodeAsk,
@@ -120,8 +127,11 @@ impl AdminService {
     }
 }
 
-/// Whether the leader of the control group knows nothing of that name: what is to go has gone, and whoever was not answered has asked again.
-/// This node's own catalog says nothing of it: it may be older, or none yet.
+/// Returns whether the control group's leader rejected the request because it has no node or zone
+/// of that name. A removal treats this as success: it is a retry by a client that missed the
+/// response to an earlier attempt.
+///
+/// This node's own catalog cannot decide this, because it may be stale or not exist yet.
 fn is_gone<T>(answer: &Result<T, Status>) -> bool {
     let refused = answer.as_ref().err();
     refused.is_some_and(|refused| {

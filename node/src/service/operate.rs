@@ -1,7 +1,11 @@
-//! The stream: many operations in flight, answers as they are ready, all that are ready in one message.
+//! The `Operate` stream, which keeps many operations in flight and returns each outcome as soon as
+//! it is ready. Outcomes that are ready together share one message.
 //!
-//! One task reads operations and submits them message by message; the response side words whatever the cores have
-//! answered since it was last polled. Back-pressure: past a number of unanswered operations the stream is not read.
+//! A reader task receives the request messages and submits the operations of each as one batch. The
+//! response side encodes all results that the cores have produced since it was last polled.
+//!
+//! Backpressure: the reader task stops reading while the number of operations in flight is at its
+//! limit.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -31,24 +35,27 @@ use crate::task::AbortOnDrop;
 pub(super) type OperateStream =
     Pin<Box<dyn Stream<Item = Result<kv::OperateResponse, Status>> + Send>>;
 
-/// What the reading and the answering side share.
+/// The state that the reader task and the response side of a stream share.
 #[derive(Debug, Default)]
 struct State {
-    /// The largest answer that the client takes.
+    /// The size in bytes of the largest response that the client accepts.
     limit: usize,
-    /// The connection is about to end.
+    /// Becomes `true` when the connection is about to close.
     parts: Option<watch::Receiver<bool>>,
-    /// Whose stream it is.
+    /// The principal that opened the stream.
     bearer: Option<Bearer>,
     replies: Arc<Replies>,
-    /// Answers that need no core, or are worded already.
+    /// Outcomes that are ready to send, because they needed no core or a separate task has encoded
+    /// them.
     worded: Mutex<Vec<kv::Outcome>>,
-    /// Operations not answered.
+    /// The number of operations whose outcome has not been sent yet.
     open: AtomicUsize,
     room: Notify,
-    /// A message without operations asks for a stamp.
+    /// Set when the client must be sent a fresh timestamp. A message without operations requests
+    /// one.
     stamp_wanted: AtomicBool,
-    /// The client says no more; `Some(Err)` when it said something that makes no sense.
+    /// Set when the client has stopped sending: `Some(Ok)` after a clean end, `Some(Err)` after an
+    /// invalid message.
     ended: Mutex<Option<Result<(), Status>>>,
 }
 
@@ -57,7 +64,8 @@ impl State {
         self.parts.as_ref().is_some_and(|parts| *parts.borrow())
     }
 
-    /// Who is refused here is served at once by another connection.
+    /// Rejects new operations while the connection is closing. The client can retry them
+    /// immediately on another connection.
     fn admit(&self) -> Result<(), Failure> {
         if self.is_parting() {
             return Err(Failure::parting());
@@ -65,7 +73,8 @@ impl State {
         Ok(())
     }
 
-    /// What they may do now, whatever they might when the stream began.
+    /// Returns the principal's current permissions, which may have changed since the stream was
+    /// opened.
     fn rights(&self) -> Arc<Rights> {
         let bearer = self.bearer.as_ref();
         bearer.map_or_else(Arc::default, Bearer::rights)
@@ -92,7 +101,7 @@ impl State {
 }
 
 impl KvService {
-    /// Serves one stream.
+    /// Spawns the reader task of an `Operate` call, and returns the stream of responses.
     pub(super) fn operate_on(
         &self,
         request: Request<Streaming<kv::OperateRequest>>,
@@ -135,7 +144,7 @@ impl KvService {
         ))
     }
 
-    /// Takes one message of operations.
+    /// Validates the operations of one request message, and submits them to the cores as a batch.
     fn accept(&self, message: kv::OperateRequest, state: &Arc<State>) {
         let count = message.operations.len();
         if count == 0 {
@@ -176,7 +185,8 @@ impl KvService {
         self.calls.cores.submit(batch);
     }
 
-    /// A submission for the cores, or nothing when the operation goes its own way.
+    /// Prepares one operation for submission to a core. Returns `None` if the operation runs in a
+    /// separate task instead.
     fn accept_one(
         &self,
         scope: &Scope<'_>,
@@ -219,7 +229,8 @@ impl KvService {
         self.submission(scope, single, &slot).map(Some)
     }
 
-    /// Scans ask many cores and wait for all of them: each is a task of its own.
+    /// Runs a scan in a separate task, because it sends requests to many cores and waits for all of
+    /// them.
     fn scan_apart(&self, scope: &Scope<'_>, scan: kv::Scan, slot: &Slot<'_>, state: &Arc<State>) {
         let (service, state, name) = (self.clone(), Arc::clone(state), scope.keyspace.name.clone());
         let (id, timeout) = (slot.id, slot.timeout);
@@ -243,7 +254,8 @@ impl KvService {
         });
     }
 
-    /// Comparisons of many shards (or of none) wait for all of them, as scans do.
+    /// Runs a validation that does not involve exactly one shard in a separate task. Like a scan,
+    /// it waits for all its shards.
     fn validate_apart(
         &self,
         scope: &Scope<'_>,
@@ -275,14 +287,14 @@ impl KvService {
     }
 }
 
-/// Done when the connection is about to end.
+/// Completes when the connection is about to close.
 async fn parting(parts: &mut Option<watch::Receiver<bool>>) {
     let parting = match parts {
         Some(parts) => parts.wait_for(|parts| *parts).await.is_ok(),
         None => false,
     };
     if !parting {
-        // Nobody will say so any more.
+        // The signal can no longer arrive, so never complete.
         std::future::pending::<()>().await;
     }
 }
@@ -303,15 +315,17 @@ fn too_many(count: usize) -> Failure {
     )
 }
 
-/// The answering side.
+/// The response side of an `Operate` stream.
 struct Answering {
     service: KvService,
     state: Arc<State>,
-    /// Answers that did not fit the last message, with their sizes.
+    /// Outcomes that did not fit in the previous message, with their encoded sizes.
     backlog: VecDeque<(kv::Outcome, usize)>,
     closing: watch::Receiver<bool>,
     parts: Option<watch::Receiver<bool>>,
-    /// The client is told at once: it may be silent for hours, and would stamp its next op id by what it has.
+    /// Signals a jump of the clock, after which the client is sent a new timestamp immediately. The
+    /// client may stay idle for hours, and would otherwise stamp its next op id from an outdated
+    /// time.
     stamp_jumps: watch::Receiver<()>,
     over: bool,
     _reader: AbortOnDrop,
@@ -343,7 +357,8 @@ impl Answering {
         }
     }
 
-    /// Words what the cores have answered.
+    /// Encodes the results that the cores have produced, and moves all ready outcomes to the
+    /// backlog.
     fn take_ready(&mut self) {
         let mut worded = Vec::new();
         let ready = self.state.replies.take_ready();
@@ -374,7 +389,7 @@ impl Answering {
         self.backlog.extend(sized);
     }
 
-    /// As much of the backlog as one message should hold.
+    /// Removes as many outcomes from the backlog as fit in one message, and returns that message.
     fn message(&mut self) -> kv::OperateResponse {
         let mut outcomes = Vec::with_capacity(self.backlog.len());
         let mut page = Page::new(self.state.limit, 0);
@@ -390,7 +405,8 @@ impl Answering {
         }
     }
 
-    /// How the stream ends, once everything is answered and nothing more comes.
+    /// Returns the stream's final status if the stream should end now. It ends cleanly only when
+    /// all outcomes have been sent and no more operations will arrive.
     fn last_word(&self) -> Option<Result<(), Status>> {
         let ended = self
             .state

@@ -1,5 +1,7 @@
-//! Page tokens of scans: opaque and authenticated, and good only for the range and the options they were issued for, so that no
-//! page is skipped by mistake.
+//! Page tokens of scans.
+//!
+//! A token is opaque and authenticated. It is valid only for the range and options of the scan that
+//! issued it, so that a client cannot skip a page by using the wrong token.
 
 use bytes::Bytes;
 use meridian_proto::kv::v1 as kv;
@@ -12,7 +14,8 @@ const TOKEN_VERSION: u8 = 1;
 const MAC_BYTES: usize = 16;
 const DOMAIN: &[u8] = b"meridian page token";
 
-/// A keyed hash that has taken in all of a scan but its position.
+/// A keyed hash of all parameters of a scan except its position. It authenticates the scan's page
+/// tokens.
 #[derive(Clone, Debug)]
 pub(super) struct Fingerprint(blake3::Hasher);
 
@@ -31,7 +34,8 @@ impl Fingerprint {
             hasher.update(b"stamped");
         }
         hasher.update(&scan.view);
-        // Tokens of a mirror hold a generation as well.
+        // The read level is included because the tokens of a scan of a mirror also contain a
+        // generation.
         let level = scope.read_level(scan.level, scan.stamped);
         let kind = level.map_or(-1, |level| read_level(level).kind);
         hasher.update(&kind.to_be_bytes());
@@ -62,7 +66,7 @@ impl Fingerprint {
         };
         let (version, rest) = token.split_first().ok_or_else(bad)?;
         let (code, next) = rest.split_first_chunk::<MAC_BYTES>().ok_or_else(bad)?;
-        // blake3::Hash compares in constant time.
+        // Compare the hashes of the two MACs, because `blake3::Hash` compares in constant time.
         let same = blake3::hash(code) == blake3::hash(&self.code(next));
         if *version == TOKEN_VERSION && same {
             Ok(token.slice_ref(next))

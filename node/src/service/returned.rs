@@ -1,4 +1,5 @@
-//! Writes of a deposed home zone that came back, for operators: a page of one shard's list.
+//! The `Returned` RPC, which lists the writes recovered from a former home zone after a failover.
+//! Each call returns one page of one shard's list.
 
 use meridian_core::api::request::{Answer, Query, Read, ReadLevel, Request, Response, ReturnedRow};
 use meridian_core::api::returned::{Became, ReturnedWrite};

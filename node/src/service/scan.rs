@@ -1,7 +1,9 @@
-//! Scans: every shard is asked for a page from the same key on, the pages are merged, and the token says where to go on.
+//! Range scans. Each shard is read for one page from the same start key, the pages are merged, and
+//! a page token records where to continue.
 //!
-//! A page token is opaque and authenticated: it names a key, and holds only for the range and the options it was issued
-//! for, so that no page is skipped by mistake.
+//! A page token is opaque and authenticated. It contains a key, and is valid only for the range and
+//! options of the scan that issued it, so that a client cannot skip a page by using the wrong
+//! token.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -34,22 +36,25 @@ use crate::convert::{Failure, sessions, views};
 use crate::cores::Kind;
 use crate::limits::{SCAN_LIMIT_DEFAULT, SESSION_SIZE_BYTES_MAX};
 
-/// What a page has beside its entries: a token that names a key, one of the session, who serves.
+/// Space that a response needs in addition to its entries: a page token that contains a key, a
+/// session token, and the identity of the serving node.
 const PAGE_BESIDE_BYTES: usize = SESSION_SIZE_BYTES_MAX + 2 * KEY_SIZE_BYTES_MAX + ENVELOPE_BYTES;
 
-/// Whom a page is for.
+/// Options of a scan that depend on the caller rather than on the scan request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
     pub(super) form: Form,
-    /// It may go to the home zone of a keyspace that is mirrored here.
+    /// Whether the scan may be forwarded to the home zone if this zone has only a mirror of the
+    /// keyspace.
     pub(super) forward: bool,
-    /// The largest answer that it takes.
+    /// The size in bytes of the largest response that the caller accepts.
     pub(super) limit: usize,
-    /// It is shown folders, as entries without siblings, inside the one of so many bytes.
+    /// If set, the scan lists the directory whose name is this many bytes long. Subdirectories are
+    /// returned as entries without siblings.
     pub(super) within: Option<usize>,
 }
 
-/// A scan found to make sense.
+/// A validated and authorized scan.
 #[derive(Debug)]
 struct Plan {
     from: Bytes,
@@ -59,22 +64,23 @@ struct Plan {
     filter: Filter,
     keys_only: bool,
     session: Bytes,
-    /// As it was asked for.
+    /// The read level as the request specified it.
     level: Option<kv::ReadLevel>,
-    /// What the page token is bound to.
+    /// The scan parameters to which page tokens are bound.
     fingerprint: Fingerprint,
-    /// Of the whole range, on each page anew.
+    /// Proof that the caller may read the entire range. The permission is checked again for every
+    /// page.
     verdict: Verdict,
 }
 
-/// What is read.
+/// The state that a scan reads.
 #[derive(Clone, Debug)]
 enum Source {
-    /// The shards as they are, at this level.
+    /// The current state of the shards, at this read level.
     Level(ReadLevel),
-    /// The shards as they are, with stamps.
+    /// The current state of the shards, with the version stamps that a transaction needs.
     Stamped,
-    /// An open view.
+    /// The snapshot of an open view.
     View(OpenView),
 }
 
@@ -107,15 +113,15 @@ impl Source {
     }
 }
 
-/// What the shards answered, put together.
+/// The merged result of reading one page from every shard.
 #[derive(Debug, Default)]
 struct Merged {
     entries: Vec<kv::Entry>,
     next: Option<Bytes>,
     range_stamps: Vec<kv::RangeStamp>,
-    /// What the shards had received, where it was asked for.
+    /// The writes that each shard had received, if the read requested this information.
     seen: Vec<(ShardId, VersionVector)>,
-    /// Age of the oldest replica that was read.
+    /// The staleness of the most stale replica that was read, or `None` if it is unknown.
     age_ms: Option<u64>,
 }
 
@@ -201,7 +207,8 @@ impl Plan {
         }
     }
 
-    /// What was read of the shard at this place, from the start of the page on.
+    /// Returns the stamp of the range that was read from one shard's log, from the start of the
+    /// page to `end`.
     fn range_stamp(
         &self,
         shard: ShardId,
@@ -219,7 +226,8 @@ impl Plan {
 }
 
 impl Plan {
-    /// Without their values, siblings are one version by their operations.
+    /// Returns the rule that decides which siblings count as one version. A keys-only scan has no
+    /// values, so it can only compare operations.
     const fn sameness(&self) -> Sameness {
         if self.keys_only {
             Sameness::Operation
@@ -228,7 +236,8 @@ impl Plan {
         }
     }
 
-    /// The same where the newest version counts.
+    /// Returns the rule that decides which siblings count as one version in a last-writer-wins
+    /// keyspace.
     const fn alike(&self) -> Sameness {
         if self.keys_only {
             Sameness::Operation
@@ -237,7 +246,8 @@ impl Plan {
         }
     }
 
-    /// What a page token holds: in a mirror, the generation in front of the key.
+    /// Returns the position to store in a page token: the next key, preceded by the generation if
+    /// the scan reads a mirror.
     fn position(&self, next: &[u8]) -> Vec<u8> {
         match self.source {
             Source::Level(ReadLevel::Mirror { generation }) => {
@@ -247,7 +257,8 @@ impl Plan {
         }
     }
 
-    /// Reads a generation: the one of the page before, or for the first page the one that is shown.
+    /// Pins the scan to one generation of a mirror: the current generation on the first page, and
+    /// the one in the page token afterwards. Fails if the mirror is too stale for a bounded read.
     fn pin(&mut self, stamp: MirrorStamp, first: bool) -> Result<MirrorStamp, Failure> {
         if let Source::Level(ReadLevel::Bounded { max_age_ms }) = self.source
             && stamp.age_ms > max_age_ms
@@ -276,7 +287,8 @@ impl Plan {
 }
 
 impl KvService {
-    /// Where the keyspace is mirrored, a scan that a mirror may answer reads one generation on all of its pages.
+    /// Pins the scan to one generation for all its pages, if this zone mirrors the keyspace and the
+    /// scan can be served by a mirror. Returns the stamp of that generation.
     async fn at_mirror(
         &self,
         scope: &Scope<'_>,
@@ -298,7 +310,7 @@ impl KvService {
         }
     }
 
-    /// One page.
+    /// Returns one page of a scan.
     pub(super) async fn scan_page(
         &self,
         keyspace: &str,
@@ -415,7 +427,8 @@ impl KvService {
     }
 }
 
-/// The end of a range and of a prefix, whichever comes first; `None`: to the end.
+/// Returns the exclusive end of a scan: `to` or the end of the `prefix` range, whichever comes
+/// first. `None` means that the scan is unbounded.
 pub(super) fn end_of(prefix: &[u8], to: &Bytes) -> Option<Bytes> {
     let asked = (!to.is_empty()).then(|| to.clone());
     match (prefix_end(prefix), asked) {
@@ -424,7 +437,7 @@ pub(super) fn end_of(prefix: &[u8], to: &Bytes) -> Option<Bytes> {
     }
 }
 
-/// The first key after all that begin with `prefix`, if there is one.
+/// Returns the smallest key that sorts after all keys with `prefix`, if there is one.
 fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -436,7 +449,8 @@ fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
     None
 }
 
-/// The keys of a merged page as they are told, and where to go on.
+/// Encodes the keys of a merged page until the size budget is used up. Returns the entries and the
+/// key at which to continue.
 fn entries_of(
     scope: &Scope<'_>,
     plan: &Plan,
@@ -449,7 +463,8 @@ fn entries_of(
     for (key, set) in keys {
         let shown = match (shows, plan.filter) {
             (Conflicts::Siblings, _) => Cow::Borrowed(&set),
-            // Without values nobody can tell whether they differ. A delete that has lost is none.
+            // Skip keys without a live LWW loser; a delete that lost is not a conflict. A keys-only
+            // scan cannot determine whether the values differ.
             (Conflicts::Newest { .. }, Filter::Conflicts) if set.lost(plan.alike()).is_empty() => {
                 continue;
             }
@@ -464,7 +479,7 @@ fn entries_of(
         }
         let entry = scope.entry(key, &shown, sameness);
         if !page.takes(entry.encoded_len()) {
-            // The page is full before the keys are through: go on from the first one left out.
+            // The page is full, so the next page starts at the first key that did not fit.
             next = Some(entry.key);
             break;
         }

@@ -1,4 +1,5 @@
-//! What the stream and the unary calls have in common: from an operation to a core, from a core to an answer.
+//! Prepares operations for submission to the cores, and encodes the cores' results. The `Operate`
+//! stream and the unary RPCs share this code.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -21,7 +22,7 @@ use crate::convert::transactions::ShardCompare;
 use crate::convert::{Failure, sessions};
 use crate::cores::{Done, Kind, Replies, Submission, Ticket};
 
-/// An answer in the words of the contract.
+/// The result of an operation as a `kv.v1` response message.
 #[derive(Clone, Debug)]
 pub(crate) enum Worded {
     Get(kv::GetResponse),
@@ -30,14 +31,15 @@ pub(crate) enum Worded {
     Validate(kv::ValidateResponse),
 }
 
-/// Where an answer goes: the stream says once for many who serves and when.
+/// How a response is delivered. On a stream, the enclosing message has the serving node and the
+/// timestamp once for all its responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     Unary,
     Stream,
 }
 
-/// An operation that one shard answers.
+/// An operation that a single shard serves.
 #[derive(Clone, Debug)]
 pub(crate) enum Single {
     Get(kv::Get),
@@ -49,9 +51,9 @@ pub(crate) enum Single {
     Expire(kv::Expire),
     ChangeFields(kv::ChangeFields),
     Transact(kv::Transact),
-    /// Comparisons that are all of one shard.
+    /// Comparisons whose keys all belong to one shard.
     Validate(ShardCompare),
-    /// A write of which this node knows no kind, or that has none.
+    /// A write whose kind is missing, or unknown to this node.
     Unknown,
 }
 
@@ -70,17 +72,19 @@ impl Single {
     }
 }
 
-/// Where the answer of an operation is to go, and by when.
+/// The destination of an operation's result, and the operation's timeout.
 pub(super) struct Slot<'a> {
     pub(super) replies: &'a Arc<Replies>,
     pub(super) id: u64,
     pub(super) timeout: Duration,
-    /// It may go to the home zone of a keyspace that is mirrored here.
+    /// Whether the operation may be forwarded to the home zone if this zone has only a mirror of
+    /// the keyspace.
     pub(super) forward: bool,
 }
 
 impl KvService {
-    /// Refuses while the node is stopping, or does not serve from its store.
+    /// Checks that the node accepts client requests. Fails while the node is shutting down or
+    /// bootstrapping, or may not serve from its store.
     pub(crate) fn admit(&self) -> Result<(), Failure> {
         let shared = &self.calls.shared;
         if shared.is_draining() {
@@ -91,7 +95,7 @@ impl KvService {
         reason.map_or(Ok(()), |reason| Err(Failure::withheld(reason)))
     }
 
-    /// An operation, checked and ready for its core.
+    /// Validates and authorizes an operation, and returns it ready for submission to its core.
     pub(super) fn submission(
         &self,
         scope: &Scope<'_>,
@@ -155,7 +159,7 @@ impl KvService {
         Ok(Submission { request, ticket })
     }
 
-    /// What a core answered, worded.
+    /// Encodes a core's result as a response message.
     pub(super) fn word(
         &self,
         catalog: &Catalog,
@@ -265,7 +269,8 @@ impl KvService {
 }
 
 impl KvService {
-    /// Who served it and when; a stream's envelope says most of that once for all.
+    /// Returns the metadata of a response, including which node served it and when. On a stream,
+    /// the enclosing message has most of this once for all its responses.
     fn served(
         &self,
         by: Option<NodeId>,
@@ -291,7 +296,8 @@ impl KvService {
     }
 }
 
-/// The session token that goes with an answer; empty without a session.
+/// Returns the updated session token for a response. The token is empty if the request had no
+/// session.
 fn session_after(
     scope: &Scope<'_>,
     ticket: &Ticket,
@@ -307,7 +313,8 @@ fn session_after(
     }
 }
 
-/// The answer itself, and what a mirror says of it.
+/// Splits a mirror's response into the read result and the mirror's stamp. Other responses are
+/// returned unchanged.
 fn from_mirror(response: Response) -> (Response, Option<MirrorStamp>) {
     if let Response::Read(Answer::Mirrored(answer, stamp)) = response {
         (Response::Read(*answer), Some(stamp))
@@ -316,18 +323,23 @@ fn from_mirror(response: Response) -> (Response, Option<MirrorStamp>) {
     }
 }
 
-/// Bits of an id that a process counts in: more than it can use up.
+/// Number of bits of an op id that hold the per-process sequence number. A process cannot exhaust
+/// them.
 const NUMBER_BITS: u32 = 48;
 
-/// An id for the write of a client that gave none: ten bytes of this process and a number, like those of our own clients, so
-/// that records which bear them pack well where they travel together.
+/// Generates an op id for a write whose client did not supply one.
+///
+/// The id has the same layout as those of Meridian's own clients: ten bytes that identify the
+/// process, then a sequence number. Records with such ids compress well when they are sent
+/// together.
 pub(crate) fn fresh_id() -> u128 {
     static PROCESS: LazyLock<u128> = LazyLock::new(|| process_part() << NUMBER_BITS);
     static NUMBER: AtomicU64 = AtomicU64::new(0);
     *PROCESS | u128::from(NUMBER.fetch_add(1, Ordering::Relaxed))
 }
 
-/// What no other process has. Without entropy the time of its start stands in, lest every process count on from the same id.
+/// Returns a random value that is unique to this process. If no entropy is available, the current
+/// time is used instead, so that processes do not all start from the same id.
 fn process_part() -> u128 {
     let mut bytes = [0; 16];
     match getrandom::fill(&mut bytes) {

@@ -1,8 +1,10 @@
-//! How large an answer may be: one rule for all of them, kept by whoever builds the message.
+//! Size limits of responses. The same rules apply to all responses, and the code that builds a
+//! message enforces them.
 //!
-//! * What gathers many parts in one message closes it at [`PAGE_BYTES_MAX`]. One part always fits.
-//! * An answer larger than its caller takes becomes an error of that one call. A caller that takes more than the clients of the
-//!   first release did says so, in the metadata of the call.
+//! * A message that collects many items is full at [`PAGE_BYTES_MAX`]. Its first item always fits.
+//! * A response that is larger than the caller accepts is replaced with an error for that call
+//!   only. A caller that accepts larger messages than the clients of the first release states its
+//!   limit in the call's metadata.
 
 use bytes::Bytes;
 use meridian_core::error::EffectOf;
@@ -15,19 +17,19 @@ use tonic::{Response, Status};
 use crate::convert::Failure;
 use crate::limits::{ANSWER_BYTES_MAX, ANSWER_BYTES_UNSAID, PAGE_BYTES_MAX};
 
-/// What a part takes beside its own bytes: its field's number and its length.
+/// Protobuf overhead of one item: its field number and its length.
 const PART_BYTES: usize = 8;
 
-/// What a message of the stream has beside its answers: who serves, and a stamp.
+/// Space that a stream message needs in addition to its outcomes: the serving node and a timestamp.
 pub(super) const ENVELOPE_BYTES: usize = 1 << 10;
 
-/// What an error takes in a batch.
+/// Space reserved for one error in a batch response.
 const ERROR_BYTES: usize = 512;
 
-/// Room for errors, whatever a caller says that it takes.
+/// Lower bound for a caller's size limit, so that errors always fit.
 const ANSWER_BYTES_MIN: usize = 64 << 10;
 
-/// The largest message that a caller takes.
+/// Returns the size in bytes of the largest message that the caller accepts.
 pub(super) fn of_call(metadata: &MetadataMap) -> usize {
     let said = metadata.get(MESSAGE_BYTES_MAX_KEY);
     let said = said.and_then(|value| value.to_str().ok()?.parse().ok());
@@ -35,7 +37,7 @@ pub(super) fn of_call(metadata: &MetadataMap) -> usize {
         .clamp(ANSWER_BYTES_MIN, ANSWER_BYTES_MAX)
 }
 
-/// A message being filled.
+/// The space that remains in a message while it is filled with items.
 #[derive(Debug)]
 pub(super) struct Page {
     left: usize,
@@ -43,7 +45,8 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// One for a caller that takes `limit` bytes, with so many beside the parts to come.
+    /// Creates the budget for a caller that accepts `limit` bytes. `overhead` bytes are reserved
+    /// for the message's other fields.
     pub(super) fn new(limit: usize, beside: usize) -> Self {
         Self {
             left: limit.min(PAGE_BYTES_MAX).saturating_sub(beside),
@@ -51,7 +54,8 @@ impl Page {
         }
     }
 
-    /// Whether a part of so many bytes goes into it. The first always does.
+    /// Reserves space for an item of size `bytes`, and returns whether it fits. The first item
+    /// always fits.
     pub(super) fn takes(&mut self, bytes: usize) -> bool {
         let left = self.left.checked_sub(bytes.saturating_add(PART_BYTES));
         let fits = self.is_empty || left.is_some();
@@ -63,7 +67,8 @@ impl Page {
     }
 }
 
-/// The room that a call's answer has for what a batch reads: each key has at least an error's.
+/// The space that remains for values in a batch read's response. Every key has enough space
+/// reserved for an error.
 #[derive(Debug)]
 pub(super) struct Room {
     left: usize,
@@ -71,7 +76,8 @@ pub(super) struct Room {
 }
 
 impl Room {
-    /// What a caller takes, less what is told of each key in any case.
+    /// Creates the budget from the caller's `limit`, minus the space that each key needs even if
+    /// its read fails.
     pub(super) fn new(limit: usize, keys: &[Bytes]) -> Self {
         let told = keys
             .iter()
@@ -83,7 +89,8 @@ impl Room {
         }
     }
 
-    /// Takes in what was read of a key, or says that it has no room: it may be asked for with fewer others.
+    /// Reserves space for the result of reading one key. If the result does not fit, returns an
+    /// error for that key; the client can request it again in a smaller batch.
     pub(super) fn take(&mut self, read: kv::GetResponse) -> Result<kv::GetResponse, Failure> {
         let bytes = read.encoded_len();
         match self.left.checked_sub(bytes) {
@@ -96,7 +103,8 @@ impl Room {
     }
 }
 
-/// An answer of a unary call, or the error that stands for one that its caller does not take.
+/// Returns the response of a unary call, or an error if the response is larger than `limit`.
+/// `effect` determines whether that error reports the call as applied.
 pub(super) fn answer<M: Message>(
     answer: Result<M, Failure>,
     limit: usize,
@@ -115,12 +123,12 @@ pub(super) fn answer<M: Message>(
         .map_err(|failure| failure.to_status())
 }
 
-/// Of what only reads.
+/// Returns the effect of a read-only call, for use with `check_response`.
 pub(super) const fn none<M>(_: &M) -> EffectOf {
     EffectOf::None
 }
 
-/// Of a transaction that was done.
+/// Returns the effect of a completed transaction, which counts as applied if it wrote anything.
 pub(super) fn of_transaction(done: &kv::TransactResponse) -> EffectOf {
     use kv::action_result::Result as Done;
     let mut results = done.results.iter();
@@ -131,7 +139,8 @@ pub(super) fn of_transaction(done: &kv::TransactResponse) -> EffectOf {
     }
 }
 
-/// An answer on the stream with its size, or the error that stands for one that is larger than `limit`.
+/// Returns a stream outcome with its encoded size. An outcome that is larger than `limit` is
+/// replaced with an error.
 pub(super) fn outcome(outcome: kv::Outcome, limit: usize) -> (kv::Outcome, usize) {
     use kv::outcome::Outcome;
     let bytes = outcome.encoded_len();

@@ -1,4 +1,4 @@
-//! How a node is, as it tells operators: itself, its shards, and what it sees of the others.
+//! The `Status` RPC, which reports the state of this node, its shards, and its view of its peers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -99,7 +99,8 @@ fn copies_to_wire(catalog: &Catalog, copies: &Copies) -> pb::Copies {
         }
     });
     pb::Copies {
-        // Named and counted by the shell's catalog, which may be newer than that of a core.
+        // The names and the target count come from the server's catalog, which may be newer than a
+        // core's, so report the older revision.
         revision: copies.revision.min(catalog.revision),
         wanted: count(copies::wanted(catalog)),
         led: count(copies.led),
@@ -108,7 +109,8 @@ fn copies_to_wire(catalog: &Catalog, copies: &Copies) -> pb::Copies {
     }
 }
 
-/// Whose clocks are wrong. Until there is a catalog, nobody has a name.
+/// Returns the nodes whose clocks are skewed. The list is empty until there is a catalog, which has
+/// the nodes' names.
 fn clocks_apart(shared: &Shared) -> Vec<pb::ClockStatus> {
     let named = |(node, ahead_ms)| {
         let known = shared.served_by_node(node)?;
@@ -179,7 +181,7 @@ fn keyspace_status(
     }
 }
 
-/// The zones of which a group has lost what it had, by name.
+/// Returns the names of the zones in which a group of the keyspace has lost its data.
 fn disk_lost(catalog: &Catalog, keyspace: &Keyspace) -> Vec<String> {
     let lost = keyspace.groups.iter().filter(|group| group.disk_lost);
     let zones: BTreeSet<_> = lost.map(|group| group.id.zone).collect();
@@ -187,7 +189,8 @@ fn disk_lost(catalog: &Catalog, keyspace: &Keyspace) -> Vec<String> {
     names.cloned().collect()
 }
 
-/// The zones without which groups led here do for now, by name. Led here only: a follower hears of it a moment later.
+/// Returns the names of the zones that groups led by this node currently do not wait for. Only
+/// leaders are considered, because followers learn of a change slightly later.
 fn degraded<'a>(catalog: &Catalog, groups: impl Iterator<Item = &'a GroupStatus>) -> Vec<String> {
     let led = groups.filter(|group| group.leads);
     let zones: BTreeSet<_> = led.flat_map(|group| &group.degraded).collect();

@@ -1,4 +1,5 @@
-//! What a node tells of the others: whom it hears, and what of its own waits for each zone.
+//! The parts of a node's status that concern its peers: which peers are reachable, and the
+//! replication backlog for each zone.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +12,11 @@ use meridian_proto::admin::v1 as pb;
 
 use crate::calls::{Calls, millis};
 
-/// How long the cores are asked what waits: the rest of the status does not wait for it.
+/// Timeout for querying the cores for their backlog, so that a slow core does not hold up the rest
+/// of the status.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Every other node, as this one sees it.
+/// Returns the status of every other node as this node observes it.
 pub(crate) fn peers(calls: &Calls, catalog: &Catalog) -> Vec<pb::PeerStatus> {
     let levels = calls.links.announced.levels();
     let silent_ms = |node: NodeId| {
@@ -39,7 +41,8 @@ pub(crate) fn peers(calls: &Calls, catalog: &Catalog) -> Vec<pb::PeerStatus> {
         .collect()
 }
 
-/// What groups led here have written and a zone has not received, as far as it has told.
+/// Returns, for each zone, the writes of the groups led by this node that the zone has not
+/// received. Shards for which the zone has not reported its progress are counted separately.
 pub(super) async fn waiting(
     calls: &Calls,
     catalog: &Catalog,

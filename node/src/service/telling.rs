@@ -1,4 +1,4 @@
-//! What this node tells another one, for people who look at its console.
+//! The status report that this node provides for the web consoles of all nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,11 +13,12 @@ use prost::Message as _;
 use super::AdminService;
 use crate::links::Telling;
 
-/// Whoever asks waits no longer.
+/// Timeout for querying the cores. The requesting node does not wait any longer.
 const TIMEOUT: Duration = Duration::from_millis(400);
 
 impl AdminService {
-    /// The same for whoever asks by a link.
+    /// Returns a callback that produces this node's report, for serving peers that request it over
+    /// a link.
     pub(crate) fn telling(&self) -> Telling {
         let service = self.clone();
         Telling(Arc::new(move || {
@@ -51,7 +52,8 @@ impl AdminService {
     }
 }
 
-/// Keys of the shards that a node leads, by the id that clients know a keyspace by: an alter gives its groups another one.
+/// Sums the key counts of the shards that a node leads, by keyspace lineage. The lineage is the id
+/// by which clients know a keyspace; an alter gives the keyspace's groups a new id.
 fn by_lineage(
     catalog: &Catalog,
     led: impl Iterator<Item = (KeyspaceId, ShardCounts)>,

@@ -1,4 +1,5 @@
-//! Transactions, validations and views: what they ask the cores, and how the answers are put together.
+//! Transactions, validations and views: builds their requests to the cores and combines the
+//! results.
 
 use std::time::Duration;
 
@@ -19,10 +20,10 @@ use crate::convert::transactions::ShardCompare;
 use crate::convert::views;
 use crate::cores::Kind;
 
-/// Views are closed through one core, which tells the others.
+/// The core that receives all requests to close a view. It notifies the other cores.
 const CLOSING_CORE: usize = 0;
 
-/// The question whether one shard's comparisons hold.
+/// Builds the request that checks whether one shard's comparisons hold.
 pub(super) fn validation(scope: &Scope<'_>, part: ShardCompare) -> Result<Ask, Failure> {
     let prepared = scope.validation(part)?;
     Ok(Ask {
@@ -35,7 +36,7 @@ pub(super) fn validation(scope: &Scope<'_>, part: ShardCompare) -> Result<Ask, F
 }
 
 impl KvService {
-    /// Whether the comparisons of every shard hold.
+    /// Sends validation requests to their shards, and returns whether all comparisons hold.
     pub(super) async fn all_hold(
         &self,
         asks: Vec<Ask>,
@@ -51,7 +52,7 @@ impl KvService {
         Ok(all)
     }
 
-    /// One transaction of a unary call.
+    /// Executes the one-shot transaction of a unary call.
     pub(super) async fn transact_once(
         &self,
         keyspace: &str,
@@ -70,7 +71,7 @@ impl KvService {
         }
     }
 
-    /// Opens a view of a keyspace, at one core after the other.
+    /// Opens a view of a keyspace. The cores coordinate new views in round-robin order.
     pub(super) async fn open_view(
         &self,
         keyspace: &str,
@@ -100,7 +101,7 @@ impl KvService {
         })
     }
 
-    /// Closes a view, wherever it is held.
+    /// Closes a view on all nodes that hold it.
     pub(super) async fn close_view(
         &self,
         token: &[u8],
@@ -110,7 +111,8 @@ impl KvService {
         let view = views::open(&catalog, token)?;
         let verdict = match catalog.keyspaces.get(&view.keyspace) {
             Some(keyspace) => rights.judge(Right::Read, What::Part(keyspace))?,
-            // Its keyspace is gone, and what is left of it goes without asking.
+            // The keyspace has been deleted, so the rest of the view is cleaned up without a
+            // request.
             None => return Ok(()),
         };
         let ask = ask(view.keyspace, Request::ViewClose { view }, verdict);

@@ -1,4 +1,5 @@
-//! kv.v1: unary calls, and the door to the stream.
+//! The gRPC handlers of the `Kv` service: the unary RPCs, and the entry points of the `Operate` and
+//! `Watch` streams.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ use crate::cores::{Done, Replies};
 use crate::limits::{BATCH_OPERATIONS_MAX, DEADLINE_DEFAULT};
 
 impl KvService {
-    /// Does operations that came in one call; one answer each, in order.
+    /// Executes the operations of one call, and returns one result for each, in request order.
     pub(crate) async fn singles(
         &self,
         keyspace: &str,
@@ -41,7 +42,8 @@ impl KvService {
         Ok(answers.collect())
     }
 
-    /// The same. Tells each answer as it comes, by its place.
+    /// Executes the operations of one call, and passes each result to `on_result` as soon as it is
+    /// ready, together with the operation's index.
     pub(crate) async fn each_single(
         &self,
         keyspace: &str,

@@ -1,4 +1,5 @@
-//! Locks that a zone has forgotten with its disks: an operator knows that nobody holds one, and it gives locks again.
+//! The `KeyspaceUnlock` RPC, for a zone that lost its lease records together with its disks. The
+//! operator confirms that no client still holds a lock, and the zone resumes granting locks.
 
 use meridian_causal::ZoneId;
 use meridian_core::api::request::{AlterAsk, KeyspaceAlter, Request, Response};
@@ -10,7 +11,7 @@ use super::admin::{By, control};
 use crate::convert::Failure;
 
 impl AdminService {
-    /// The zones in which locks are given again, by name.
+    /// Resumes granting locks in a keyspace, and returns the names of the affected zones.
     pub(super) async fn unlock(
         &self,
         asked: pb::KeyspaceUnlockRequest,
@@ -27,7 +28,7 @@ impl AdminService {
         let Response::LeasesFreed(freed) = answer.map_err(Failure::from_core)? else {
             return Err(Failure::unexpected_answer());
         };
-        // Whoever asks here next for a lock gets it.
+        // Wait for this node's catalog, so that the next lock request to this node succeeds.
         let is_known = |catalog: &Catalog| {
             let keyspace = catalog.keyspace_named(&asked.name);
             let waiting = keyspace.map(|found| catalog.zones_without_leases(found.id));
@@ -47,7 +48,8 @@ fn zone_named(catalog: &Catalog, name: &str) -> Result<Option<ZoneId>, Failure> 
     Ok(Some(*found.0))
 }
 
-/// A group that spans zones stands for all that hold the keyspace.
+/// Returns the names of the `freed` zones. A group that spans zones represents all zones that store
+/// the keyspace.
 fn names(catalog: &Catalog, keyspace: &str, freed: &[ZoneId]) -> Vec<String> {
     let keyspace = catalog.keyspace_named(keyspace);
     let all = keyspace.map_or(&[][..], |keyspace| &keyspace.policy.zones);

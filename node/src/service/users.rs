@@ -1,4 +1,4 @@
-//! The service `Users` of admin.v1: users, roles, and who may do what.
+//! The `Users` service of `admin.v1`, which manages users, roles and permissions.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,18 +19,18 @@ use crate::access::{Bearer, Caller};
 use crate::connections::Remote;
 use crate::convert::{Failure, users as convert};
 
-/// Left of a call's time for the answer, once a change is made.
+/// Time reserved from a call's deadline for sending the response after a change is committed.
 const ANSWERING: Duration = Duration::from_millis(500);
 
-/// A change that is not answered within this time is asked for again.
+/// Timeout of one attempt of a change, after which the request is sent again.
 const TRY: Duration = Duration::from_secs(2);
 
-/// Between two times that it is.
+/// Delay between two attempts of a change.
 const PAUSE: Duration = Duration::from_millis(100);
 
 type Told<T> = Result<Response<T>, Status>;
 
-/// Who asks for a change, and what the call may do.
+/// The principal that requests a change, and the context of the authorized call.
 type Asked = (Option<Bearer>, By);
 
 fn asked<T>(request: &Request<T>) -> Result<Asked, Status> {
@@ -38,7 +38,8 @@ fn asked<T>(request: &Request<T>) -> Result<Asked, Status> {
     Ok((bearer, by_operator(request)?))
 }
 
-/// Refuses what bears passwords, or their hashes, where others may read it on its way.
+/// Rejects a call that carries passwords or password hashes if it could be eavesdropped on, that
+/// is, if it is neither encrypted nor from a loopback address.
 fn unheard<T>(request: &Request<T>) -> Result<(), Status> {
     let remote = request.extensions().get::<Remote>();
     let is_heard = remote.is_none_or(|remote| {
@@ -55,13 +56,14 @@ fn status(failure: Failure) -> Status {
     failure.to_status()
 }
 
-/// What there is once all of this is done.
+/// Returns the users and roles that result from applying all `changes` in order.
 fn after_all(catalog: &Catalog, users: &Users, asks: &[UsersAsk]) -> Result<Users, Error> {
     let mut asks = asks.iter().cloned();
     asks.try_fold(users.clone(), |users, ask| catalog.users_after(&users, ask))
 }
 
-/// What is said to somebody of that name who would lose the right to change users.
+/// Returns the error message for the user `name`, whose change would remove their own permission to
+/// manage users.
 fn lost(name: &str, asks: &[UsersAsk]) -> String {
     let or_stay = match asks {
         [UsersAsk::UserCreate { roles, .. }, ..] if !roles.contains("operator") => {
@@ -84,7 +86,9 @@ impl AdminService {
         Arc::clone(&self.people.users.borrow())
     }
 
-    /// Nobody takes away their own right to change this, unasked: it may be the last. Judged is what comes of all of `asks` together.
+    /// Rejects `changes` if they would remove the caller's own permission to manage users, because
+    /// the caller may be the last user who has it. Only the combined result of all changes is
+    /// checked.
     fn check_stays(&self, asks: &[UsersAsk], bearer: Option<&Bearer>) -> Result<(), Failure> {
         let Some(bearer) = bearer else {
             return Ok(());
@@ -96,7 +100,8 @@ impl AdminService {
                 .may_change_all()
         };
         let after = after_all(&self.calls.shared.catalog(), &users, asks);
-        // What is refused says why where it is judged.
+        // An invalid change passes this check. It is rejected later, where it is validated, with
+        // the specific reason.
         let is_lost = after.is_ok_and(|after| may(&users) && !may(&after));
         if !is_lost {
             return Ok(());
@@ -111,7 +116,8 @@ impl AdminService {
         self.change_unjudged(ask, by).await
     }
 
-    /// Answers once the change is in force on every node that can be asked.
+    /// Applies a change without the lockout check, and returns once every reachable node enforces
+    /// it.
     async fn change_unjudged(
         &self,
         ask: UsersAsk,
@@ -135,7 +141,9 @@ impl AdminService {
         }))
     }
 
-    /// Asks until it is answered: whoever led the control group may be just what was lost. Asking for the same again changes nothing.
+    /// Sends a change to the control group, and retries until it gets a result or the timeout
+    /// expires, because the group's leader may just have been lost. Retrying is safe because the
+    /// request is idempotent.
     async fn ask_for_users(
         &self,
         ask: &UsersAsk,
@@ -162,7 +170,8 @@ impl AdminService {
         }
     }
 
-    /// Whether what was to be deleted is: the answer to that was lost.
+    /// Returns whether the user or role that `change` deletes is already deleted. On a retry, this
+    /// means that an earlier attempt succeeded and its response was lost.
     fn is_gone(&self, ask: &UsersAsk) -> bool {
         let users = self.users();
         if let UsersAsk::RoleDelete { role } = ask {
@@ -172,7 +181,8 @@ impl AdminService {
         matches!(ask, UsersAsk::UserDelete { user } if deleted(user))
     }
 
-    /// A password is hashed here, and goes no further.
+    /// Sets or clears a user's password. The password is hashed on this node, and only the hash is
+    /// sent on.
     async fn password(
         &self,
         request: Request<pb::UserPasswordRequest>,
@@ -313,7 +323,8 @@ impl UsersService for AdminService {
         };
         let known = self.users().users.get(&kept.name).cloned();
         let asks = kept::asks(known.as_ref(), kept).map_err(status)?;
-        // A step by itself may take what the next one gives back.
+        // Check all steps together, because one step may remove a permission that the next one
+        // restores.
         self.check_stays(&asks, bearer.as_ref()).map_err(status)?;
         for ask in asks {
             last = self.change_unjudged(ask, by).await?.into_inner();
@@ -338,7 +349,8 @@ mod tests {
         }
     }
 
-    /// Whether alice may change users with a certificate of her second life, once she was imported.
+    /// Returns whether alice, after being imported with `roles`, may manage users with a
+    /// certificate that has revocation number 1.
     fn stays(roles: &[&str]) -> bool {
         let users = Users::default();
         let asks = kept::asks(None, kept(roles)).unwrap();

@@ -1,4 +1,4 @@
-//! A list of changes that happen together or not at all.
+//! Write batches: lists of changes that an engine applies atomically.
 
 use bytes::Bytes;
 
@@ -9,34 +9,35 @@ use crate::PartialRecord;
 pub enum Op {
     /// Sets the value of a key.
     Put {
-        /// The key.
+        /// The key to write.
         key: Bytes,
-        /// Its value from now on.
+        /// The new value.
         value: Bytes,
     },
-    /// Writes a record that keeps damaged values. They must have been read under the same key, from the same engine.
+    /// Writes a record that still refers to damaged values. The damaged values must have been read
+    /// under the same key, from the same engine.
     PutPartial {
-        /// The key.
+        /// The key to write.
         key: Bytes,
-        /// The record from now on.
+        /// The new record.
         record: Box<PartialRecord>,
     },
-    /// Removes a key, if it is there.
+    /// Removes a key if it exists.
     Delete {
-        /// The key.
+        /// The key to remove.
         key: Bytes,
     },
     /// Removes every key in `[from, to)`; an empty or inverted range removes nothing.
     DeleteRange {
-        /// First key to go.
+        /// The inclusive start of the range.
         from: Bytes,
-        /// First key to stay.
+        /// The exclusive end of the range.
         to: Bytes,
     },
 }
 
 impl Op {
-    /// Bytes of keys and values.
+    /// Returns the total size of the operation's keys and values.
     fn size_bytes(&self) -> usize {
         match self {
             Self::Put { key, value } => key.len() + value.len(),
@@ -47,7 +48,8 @@ impl Op {
     }
 }
 
-/// Changes in order; a later one wins over an earlier one of the same key.
+/// An ordered list of changes that is applied atomically. If several changes affect the same key,
+/// the last one wins.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Batch {
     ops: Vec<Op>,
@@ -55,12 +57,12 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// A batch without changes.
+    /// Creates an empty batch.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// One with room for so many changes.
+    /// Creates an empty batch with capacity for `len` changes.
     pub fn with_capacity(len: usize) -> Self {
         Self {
             ops: Vec::with_capacity(len),
@@ -89,33 +91,33 @@ impl Batch {
         });
     }
 
-    /// Puts the changes of `other` behind those of this batch.
+    /// Appends the changes of `other` to this batch.
     pub fn append(&mut self, mut other: Self) {
         self.size_bytes += other.size_bytes;
         self.ops.append(&mut other.ops);
     }
 
-    /// True when there is nothing to change.
+    /// Returns `true` if the batch contains no changes.
     pub fn is_empty(&self) -> bool {
         self.ops.is_empty()
     }
 
-    /// Number of changes.
+    /// Returns the number of changes.
     pub fn len(&self) -> usize {
         self.ops.len()
     }
 
-    /// Bytes of all keys and values, without any overhead.
+    /// Returns the total size of all keys and values, excluding encoding overhead.
     pub fn size_bytes(&self) -> usize {
         self.size_bytes
     }
 
-    /// The changes, in order.
+    /// Iterates over the changes in order.
     pub fn iter(&self) -> std::slice::Iter<'_, Op> {
         self.ops.iter()
     }
 
-    /// Adds a change.
+    /// Appends a change.
     pub fn push(&mut self, op: Op) {
         self.size_bytes += op.size_bytes();
         self.ops.push(op);

@@ -1,7 +1,8 @@
-//! The contract between the core and a disk.
+//! The traits through which the core reads and writes storage.
 //!
-//! Everything is behind `&dyn`, so that no type parameter travels through the crates above. There is no transaction
-//! and no read-modify-write here: one writer decides, the engine stores.
+//! The traits are used as trait objects, so that dependent crates need no type parameter for the
+//! engine. There are no transactions and no read-modify-write operations: a single writer computes
+//! the changes, and the engine only stores them.
 
 use std::ops::ControlFlow;
 
@@ -9,22 +10,26 @@ use bytes::Bytes;
 
 use crate::{Batch, DamagedRecord, PartialRecord, StorageError};
 
-/// What a scan calls with each key and its value; `Break` ends the scan.
+/// The callback that a scan invokes with each key and value. Returning `Break` ends the scan.
 pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// The visitor of [`Read::scan_partial`]. The third argument is true if the record contains a stand-in for a damaged value.
+/// The visitor of [`Read::scan_partial`]. The third argument is true if the record contains a
+/// stand-in for a damaged value.
 pub type PartialVisitor<'a> = dyn FnMut(&[u8], &[u8], bool) -> ControlFlow<()> + 'a;
 
-/// Reading, from an engine (the newest state) or from a view (a fixed one).
+/// Read access to an engine (its latest state) or to a view (a fixed state).
 pub trait Read {
-    /// The value of `key`, or `None` when there is none.
+    /// Returns the value of `key`, or `None` if the key does not exist.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
 
-    /// Visits the keys in `[from, to)` in ascending order until the visitor breaks. An empty or inverted range visits
-    /// nothing. One scan sees one state, also while others write. After an error, what was visited before it was right.
+    /// Visits the keys in `[from, to)` in ascending order until the visitor returns `Break`. An
+    /// empty or inverted range visits nothing.
+    ///
+    /// A scan reads one consistent state, even during concurrent writes. If the scan fails, the
+    /// entries visited before the error are still correct.
     fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError>;
 
-    /// The same keys in descending order.
+    /// Like `scan`, but visits the keys in descending order.
     fn scan_back(
         &self,
         from: &[u8],
@@ -32,14 +37,17 @@ pub trait Read {
         visit: &mut Visitor<'_>,
     ) -> Result<(), StorageError>;
 
-    /// Like [`Read::get`], but returns stand-ins for damaged large values. Damage to the record itself is still an error.
+    /// Like [`Read::get`], but returns stand-ins for damaged large values. Damage to the record
+    /// itself is still an error.
     fn get_partial(&self, key: &[u8]) -> Result<Option<PartialRecord>, StorageError> {
         Ok(self.get(key)?.map(PartialRecord::intact))
     }
 
-    /// Like [`Read::get`], but large values may be replaced by stand-ins of the same length, so that no value file is read.
+    /// Like [`Read::get`], but large values may be replaced by stand-ins of the same length, so
+    /// that no value file is read.
     ///
-    /// Stand-ins for equal values are equal. They must never be stored, sent or returned to a client.
+    /// Stand-ins for equal values are equal. They must never be stored, sent or returned to a
+    /// client.
     fn get_without_values(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         Ok(self.get_partial(key)?.map(|record| record.bytes))
     }
@@ -55,44 +63,53 @@ pub trait Read {
     }
 }
 
-/// A state that does not change, whatever is written to the engine later.
+/// A read-only snapshot of an engine. Later writes to the engine do not affect it.
 pub trait View: Read + Send + Sync {}
 
-/// An ordered map of bytes on a disk, or something that behaves like one.
+/// A storage engine: a durable ordered map from byte keys to byte values, or a simulation of one.
 pub trait Engine: Read + Send + Sync + 'static {
-    /// Applies a batch as a whole. When it returns, later reads see it; with [`Durability::Synced`], it and every batch
-    /// before it survive a crash. An empty synced batch only syncs.
+    /// Applies a batch atomically. Reads that start after this call returns see the batch. With
+    /// [`Durability::Synced`], the batch and all earlier batches survive a crash. An empty `Synced`
+    /// batch only performs the sync.
     ///
-    /// After [`StorageError::DiskFull`] nothing has happened, and the caller may try again. After any other error the
-    /// outcome is unknown and the engine is poisoned.
+    /// After [`StorageError::DiskFull`] the write has had no effect, and the caller may retry it.
+    /// After any other error the outcome is unknown and the engine is poisoned.
     fn write(&self, batch: &Batch, durability: Durability) -> Result<(), StorageError>;
 
-    /// The state as it is now. Cheap to take; holding it keeps old data on disk and the engine's lock.
+    /// Returns a snapshot of the current state. Creating a view is cheap, but an open view keeps
+    /// old data on disk and keeps the engine's directory locked.
     fn view(&self) -> Result<Box<dyn View>, StorageError>;
 
-    /// How much has ever been written that a crash does not undo, as a number that only grows, also from one start to the next. A store that was
-    /// put back from an old copy has the number of that copy.
+    /// Returns the engine's durable position: a number that grows with the writes that would
+    /// survive a crash.
+    ///
+    /// The position never decreases, even across restarts. A store that was restored from an old
+    /// copy reports the position of that copy.
     fn synced_to(&self) -> u64;
 
-    /// About how many bytes the engine takes on its disk.
+    /// Returns the approximate number of bytes that the engine occupies on disk.
     fn size_bytes(&self) -> Result<u64, StorageError>;
 
-    /// From now on large values may be written in a way that releases before this one do not read. Until then, nothing is.
+    /// Allows the engine to store large values in the value log, a format that earlier releases
+    /// cannot read. Until this call, the engine writes only data that those releases can read.
     fn keep_values_apart(&self) {}
 
-    /// The records that are known to refer to a damaged value. A record leaves the list shortly after it is replaced or deleted.
+    /// Returns the records that are known to refer to a damaged value. A record leaves the list
+    /// shortly after it is replaced or deleted.
     ///
-    /// Returns [`StorageError::Poisoned`] after a failed write, including one by a background thread.
+    /// Returns [`StorageError::Poisoned`] after a failed write, including one by a background
+    /// thread.
     fn damaged_records(&self) -> Result<Vec<DamagedRecord>, StorageError> {
         Ok(Vec::new())
     }
 }
 
-/// When a write returns.
+/// Specifies whether a write waits for an fsync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
-    /// When it is on disk, with everything written before it.
+    /// The write returns once it and all earlier writes are on disk.
     Synced,
-    /// When it is readable. A crash of the machine may lose it, together with every batch after it.
+    /// The write returns once it is visible to reads. A machine crash may lose it, together with
+    /// every later batch.
     Buffered,
 }

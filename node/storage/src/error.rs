@@ -1,70 +1,74 @@
-//! Why the disk did not do what was asked.
+//! The error type of the storage engines.
 
 use std::path::PathBuf;
 
-/// An error of an engine. Whether an operation may have had an effect follows from the variant: see
-/// [`StorageError::has_no_effect`].
+/// An error returned by a storage engine. The variant determines whether the operation may have had
+/// an effect; see [`StorageError::has_no_effect`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
-    /// The operating system failed a call. A write may or may not be on disk; the engine is poisoned from here on.
+    /// A system call failed. If the operation was a write, it may or may not be on disk, and the
+    /// engine is now poisoned.
     #[error("I/O error in the storage engine: {detail}")]
     Io {
-        /// What was tried, and the system's words.
+        /// The attempted operation and the operating system's error message.
         detail: String,
     },
-    /// Stored bytes do not match their checksum, or a file that must be there is not. What was asked for is lost here;
-    /// other keys may be fine.
+    /// Stored bytes do not match their checksum, or a required file is missing. The requested data
+    /// is lost on this node, but other keys may be intact.
     #[error("corruption in the storage engine: {detail}")]
     Corruption {
-        /// Where, as far as it is known.
+        /// The location of the corruption, as far as it is known.
         detail: String,
     },
     /// Records refer to value files that are not in the store's directory. No record was changed.
     #[error("records refer to missing value files: {}", file_names(files))]
     MissingValueFiles {
-        /// The numbers of the files.
+        /// The numbers of the missing files.
         files: Vec<u32>,
     },
-    /// The log ends in bytes that are no write, and does not say whether writes that were synced stood there. Nothing was touched.
+    /// The WAL ends in bytes that are not a valid record, and recovery cannot determine whether
+    /// those bytes held synced writes. No file was modified.
     #[error(
         "WAL file {} has no valid records from byte {at} onward: either a power failure interrupted a write, or the disk lost \
          acknowledged writes",
         log.display()
     )]
     Torn {
-        /// The log file.
+        /// The path of the WAL file.
         log: PathBuf,
-        /// Where its last good write ends.
+        /// The offset at which the last valid write ends.
         at: u64,
     },
-    /// The write would have left less than the reserve free. Nothing was written.
+    /// The write would have reduced the free disk space below the reserve. Nothing was written.
     #[error(
         "the disk is full: {free_bytes} bytes are free, and {reserve_bytes} bytes must stay in reserve"
     )]
     DiskFull {
-        /// Free for us on the file system.
+        /// The free space on the file system that is available to this process.
         free_bytes: u64,
-        /// What must stay free for the engine's own work.
+        /// The space that must stay free for the engine's background work.
         reserve_bytes: u64,
     },
-    /// An earlier write has failed with unknown outcome. Only opening the engine again tells what is on disk.
+    /// An earlier write failed with an unknown outcome. The state on disk can only be determined by
+    /// reopening the engine.
     #[error("the storage engine has stopped because an earlier write failed; restart the node")]
     Poisoned,
-    /// Another process, or another engine of this one, has the folder open.
+    /// Another process, or another engine in this process, has the directory open.
     #[error("storage directory {} is already in use", path.display())]
     Locked {
-        /// The engine's folder.
+        /// The engine's directory.
         path: PathBuf,
     },
-    /// The folder holds something that this engine does not understand: a newer format, or not an engine's folder.
+    /// The directory has contents that this engine cannot read: it uses a newer format, or it is
+    /// not a storage directory.
     #[error("unsupported storage format: {detail}")]
     Format {
-        /// What was found.
+        /// A description of the unsupported contents.
         detail: String,
     },
 }
 
-/// The first few names of some value files.
+/// Formats the names of the first few `files` for an error message.
 fn file_names(files: &[u32]) -> String {
     const NAMED_MAX: usize = 8;
     let named = files.iter().take(NAMED_MAX);
@@ -76,7 +80,7 @@ fn file_names(files: &[u32]) -> String {
 }
 
 impl StorageError {
-    /// True when the operation surely changed nothing on disk.
+    /// Returns `true` if the failed operation is guaranteed to have changed nothing on disk.
     pub fn has_no_effect(&self) -> bool {
         match self {
             Self::Torn { .. }
@@ -89,7 +93,7 @@ impl StorageError {
         }
     }
 
-    /// True when the same operation may succeed later on this engine.
+    /// Returns `true` if the same operation may succeed later on this engine.
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::DiskFull { .. } => true,

@@ -1,10 +1,13 @@
-//! Folders that a crash does not take away.
+//! Crash-safe creation of directories.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// Makes a folder, with those above it that are missing. A name is on the disk once the folder that it stands in is synced.
+/// Creates a directory and any missing ancestors, so that they survive a crash.
+///
+/// A directory entry is durable only after its parent directory is fsynced, so the parent of each
+/// new directory is synced.
 pub fn create_folder(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());

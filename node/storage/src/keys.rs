@@ -1,15 +1,19 @@
-//! What every engine knows of keys: their order, and which live shortly.
+//! Key conventions shared by all engines: prefix ranges, and the boundary of the short-lived keys.
 
-/// First byte of the keys that live in the log family: written once, read seldom, deleted soon.
+/// The lowest first byte of a key in the log column family. These keys are written once, rarely
+/// read and soon deleted.
 pub const LOG_FAMILY_FIRST: u8 = 0x80;
 
-/// Length of the end that stands for "no key is greater": no stored key begins with this many `0xff` bytes.
+/// The length of the upper bound of an open-ended range. No stored key begins with this many `0xff`
+/// bytes.
 const OPEN_END_LEN: usize = 16;
 
-/// The end of the range of all keys that begin with `prefix`: `[prefix, prefix_end(prefix))`.
+/// Returns the exclusive upper bound of the keys that begin with `prefix`, so that
+/// `[prefix, prefix_end(prefix))` contains exactly those keys.
 ///
-/// A prefix of nothing but `0xff` bytes (or an empty one) has no successor; then the end is a run of sixteen `0xff`
-/// bytes, which is greater than any key in use (a key begins with its kind, and no kind is `0xff`).
+/// A prefix that is empty or consists only of `0xff` bytes has no successor. The result is then
+/// sixteen `0xff` bytes, which sorts after every key in use: a key begins with its kind, and no
+/// kind is `0xff`.
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {

@@ -1,23 +1,29 @@
-//! The disk under Meridian: an ordered map of bytes whose writes are a log.
+//! Meridian's storage engines: ordered maps from byte keys to byte values, with atomic, ordered
+//! writes.
 //!
-//! What this is: the [`Engine`] trait, which is all that the core knows of a disk; [`DiskEngine`], the real one, which keeps
-//! records in RocksDB and large values in files of their own; and [`MemoryEngine`], which behaves the same, costs about a
-//! microsecond per operation, and crashes, tears, corrupts and fills up on request.
+//! The core accesses storage only through the [`Engine`] trait. [`DiskEngine`] is the production
+//! engine: it stores records in RocksDB and large values in a separate value log. [`MemoryEngine`]
+//! has the same behaviour, takes about a microsecond per operation, and can inject crashes, torn
+//! writes, corruption and a full disk.
 //!
-//! What this is not: it knows no keyspaces, shards, groups or records. It sees one bit of a key: keys whose first byte
-//! is at least [`LOG_FAMILY_FIRST`] are short-lived (the Raft log) and kept apart from all others.
+//! Keyspaces, shards, Raft groups and record formats are defined by the core. This crate interprets
+//! one bit of a key: keys whose first byte is at least [`LOG_FAMILY_FIRST`] are short-lived (the
+//! Raft log) and are stored separately from all other keys.
 //!
 //! Invariants:
-//! * A [`Batch`] is atomic: after any crash, all of it is there or none.
-//! * Writes are a log. A crash loses a suffix of the `Buffered` batches written after the last `Synced` one, never a
-//!   `Synced` one; a `Synced` write makes every earlier `Buffered` one durable.
-//! * A write whose outcome is unknown poisons the engine: nothing is read or written any more, because what is in
-//!   memory may be more than what is on disk. Only [`StorageError::DiskFull`] is surely without effect.
-//! * A corrupt record is an error for whoever reads it, never an absent key.
+//! * A [`Batch`] is atomic: after a crash, either all of its changes are present or none is.
+//! * Batches become durable in order. A crash can lose a suffix of the `Buffered` batches that
+//!   follow the last `Synced` batch, but never a `Synced` batch. A `Synced` write also makes every
+//!   earlier `Buffered` write durable.
+//! * A write with an unknown outcome poisons the engine. All later reads and writes fail, because
+//!   memory may contain data that is not on disk. Only a write that fails with
+//!   [`StorageError::DiskFull`] is guaranteed to have had no effect.
+//! * Reading a corrupt record returns an error. The key is never reported as absent.
 //! * A [`View`] never changes.
 //!
-//! Read `engine.rs` for the contract, `apart/mod.rs` for large values, `rocks/recovery.rs` for what happens at a restart, `memory/mod.rs` for faults, and
-//! `tests/conformance.rs`, which both engines must pass.
+//! `engine.rs` defines the contract, `value_log/` stores large values, `rocks/recovery.rs` handles
+//! restarts, and `memory/` injects faults. Every engine must pass
+//! `tests/integration/conformance.rs`.
 
 mod apart;
 mod batch;

@@ -1,12 +1,15 @@
-//! A reader for code that needs the structure of records, but not the content of their large values.
+//! A reader for code that needs the structure of records, but not the content of their large
+//! values.
 
 use bytes::Bytes;
 
 use crate::{Read, StorageError, Visitor};
 
-/// Returns stand-ins for damaged values instead of failing (see [`PartialRecord`](crate::PartialRecord)).
+/// A reader that returns stand-ins (placeholder bytes) for damaged values instead of failing. See
+/// [`PartialRecord`](crate::PartialRecord).
 ///
-/// A value from this reader must never be stored, sent or returned to a client. Backward scans still fail on damage.
+/// A value from this reader must never be stored, sent or returned to a client. Backward scans
+/// still fail on damage.
 #[derive(Clone, Copy)]
 pub struct TolerantRead<'a>(pub &'a dyn Read);
 

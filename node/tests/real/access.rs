@@ -1,4 +1,5 @@
-//! Who may call what: every call of every service, by whoever may come.
+//! Authorization by certificate role: calls every RPC of every service with every kind of
+//! certificate.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -19,13 +20,15 @@ use tonic_prost::ProstCodec;
 use crate::certs::{Certs, call};
 use crate::cluster::Cluster;
 
-/// Whose certificates a call is served for.
+/// This and the next three constants are sets of allowed callers, as space-separated certificate
+/// roles. `none` is a caller without a certificate.
 const NODES: &str = "node";
 const USERS: &str = "user operator";
 const OPERATORS: &str = "operator";
 const ALL: &str = "none node user operator";
 
-/// Every call there is. One that is new has no row, and fails the test until somebody has thought of who may call it.
+/// Every RPC, as rows of service, methods and allowed callers. A new RPC fails the test until it
+/// has a row, which forces a decision on its access rule.
 const ROWS: &[(&str, &str, &str)] = &[
     (
         "kv.v1.Kv",
@@ -84,7 +87,7 @@ const ROWS: &[(&str, &str, &str)] = &[
 
 const TRIES: usize = 5;
 
-/// Calls of the rows, as paths, each with whom it serves.
+/// Returns the allowed callers for each RPC path in `ROWS`.
 fn rows() -> BTreeMap<String, &'static str> {
     let paths = ROWS.iter().flat_map(|(service, methods, served)| {
         let methods = methods.split(' ');
@@ -93,7 +96,7 @@ fn rows() -> BTreeMap<String, &'static str> {
     paths.collect()
 }
 
-/// What the descriptors have.
+/// Returns the path of every RPC in an encoded file descriptor set.
 pub(crate) fn described(descriptors: &[u8]) -> Vec<String> {
     let set = FileDescriptorSet::decode(descriptors).unwrap();
     let mut paths = Vec::new();
@@ -109,10 +112,11 @@ pub(crate) fn described(descriptors: &[u8]) -> Vec<String> {
     paths
 }
 
-/// What became of an empty request.
+/// The result of sending an empty request to an RPC.
 #[derive(Debug, PartialEq, Eq)]
 enum Met {
-    /// The service had it, whatever it made of it.
+    /// The request passed authorization and reached the service, which may still have returned an
+    /// error.
     Served,
     Denied,
     NoConnection(String),
@@ -196,7 +200,8 @@ async fn every_call_serves_those_it_is_for_and_nobody_else() {
                 "another-ca" => Met::NoConnection(
                     "the peer does not trust the CA that issued our certificate".to_owned(),
                 ),
-                // It is the caller that leaves; what the node would say, `rules` shows.
+                // The client aborts this handshake. The unit tests of `access::rpc_policy` cover
+                // the node's response.
                 "another-cluster" => Met::NoConnection(
                     "the peer's certificate does not belong to the expected node and cluster".to_owned(),
                 ),
@@ -208,7 +213,7 @@ async fn every_call_serves_those_it_is_for_and_nobody_else() {
             };
             let mut met = ask(port, &path).await;
             for _ in 0..TRIES {
-                // On a slow machine a handshake may come too late.
+                // Retry, because the handshake can time out on a slow machine.
                 if met != expected && matches!(met, Met::NoConnection(_)) {
                     met = ask(port, &path).await;
                 }

@@ -1,4 +1,4 @@
-//! A keyspace that becomes another one while it is written to, and while a node is killed.
+//! Changing a keyspace's replication mode while a client writes to it and a node is killed.
 
 use meridian_proto::admin::v1 as admin;
 use meridian_proto::kv::v1 as kv;
@@ -7,7 +7,8 @@ use crate::cluster::{Cluster, eventually};
 
 const ALL: [usize; 3] = [0, 1, 2];
 const VICTIM: usize = 2;
-/// Writes until a new mode has to be in force: many times what it takes.
+/// Maximum number of writes before a mode change must have finished. A change normally takes far
+/// fewer.
 const WRITES_MAX: usize = 5_000;
 
 async fn alter(cluster: &Cluster, mode: &str) {
@@ -23,7 +24,7 @@ async fn alter(cluster: &Cluster, mode: &str) {
     altered.await.unwrap();
 }
 
-/// The modes in which the nodes know the keyspace.
+/// Returns the keyspace's mode as reported by each node.
 async fn modes(cluster: &Cluster) -> Vec<String> {
     let mut modes = Vec::new();
     for node in ALL {
@@ -36,7 +37,7 @@ async fn modes(cluster: &Cluster) -> Vec<String> {
     modes
 }
 
-/// One attempt; whether it was acknowledged.
+/// Attempts one write and returns whether it was acknowledged.
 async fn put(cluster: &Cluster, key: &str) -> bool {
     let put = kv::Put {
         key: key.to_owned().into(),
@@ -50,7 +51,8 @@ async fn put(cluster: &Cluster, key: &str) -> bool {
     cluster.kv(0).await.put(request).await.is_ok()
 }
 
-/// Writes until every node has the keyspace in its new mode; a node is killed on the way.
+/// Writes keys until every node reports `mode`, and kills and restarts one node meanwhile. Appends
+/// the acknowledged keys to `acknowledged`.
 async fn write_through(cluster: &mut Cluster, mode: &str, acknowledged: &mut Vec<String>) {
     for n in 0..WRITES_MAX {
         let key = format!("{mode}-{n}");
@@ -100,7 +102,7 @@ async fn an_alter_that_cannot_be_is_refused_and_changes_nothing() {
         }),
         ..admin::KeyspaceAlterRequest::default()
     };
-    // Two zones: one of them would have half of the voters.
+    // `sync` is invalid with two zones, because one zone would have half of the voters.
     let sync = cluster.admin(0).await.keyspace_alter(request("sync")).await;
     assert_eq!(sync.unwrap_err().code(), tonic::Code::InvalidArgument);
     let cancel = admin::KeyspaceAlterRequest {

@@ -1,4 +1,7 @@
-//! Answers larger than a message: what is stored can be read by whoever takes it, and fails alone for everybody else.
+//! Responses that exceed the message size limit.
+//!
+//! A client that declares a large enough limit can read any stored key. For other clients, only the
+//! oversized read fails.
 
 use bytes::Bytes;
 use meridian_proto::MESSAGE_BYTES_MAX_KEY;
@@ -12,18 +15,20 @@ use tonic_types::StatusExt as _;
 
 use crate::cluster::{Cluster, eventually};
 
-/// More together than 16 MiB, which is what a call takes that does not say.
+/// Number of siblings of the large key. Together they exceed 16 MiB, the response limit for a
+/// request that declares none.
 const SIBLINGS: usize = 17;
 const VALUE_BYTES: usize = 1_000_000;
 
 const LARGE: &str = "large";
 
-/// What libraries of gRPC take unless they are told otherwise.
+/// The default limit of gRPC libraries on the size of a received message.
 const PLAIN_BYTES_MAX: usize = 4 << 20;
 
-/// A cluster on the feature level of the release before, which did not bound siblings in bytes: what it stored stays.
+/// Starts a cluster at the feature level of the previous release, which did not limit the total
+/// size of a key's siblings. Keys written at that level remain stored.
 fn unbounded(zones: &[usize]) -> Cluster {
-    // On a slow machine a large answer takes longer than a leader may be silent else.
+    // On a slow machine, a large response can take longer than the default election timeout.
     let patient = "[timing]\nelection_ticks = 40\n";
     Cluster::configured(zones, &format!("[upgrade]\nby_hand = true\n{patient}"))
 }
@@ -48,7 +53,8 @@ fn put(key: &str, intent: kv::Intent) -> kv::Put {
     }
 }
 
-/// Its answer; where it had no effect because a shard took too long, as on a machine that is busy, it is asked again.
+/// Runs a transaction. Retries it if it was aborted without effect because a shard was too slow,
+/// which happens on a busy machine.
 async fn transact(
     client: &mut KvClient<Channel>,
     request: impl Fn() -> Request<kv::TransactRequest>,
@@ -71,10 +77,10 @@ async fn write(cluster: &Cluster, put: kv::Put) {
     written.await.unwrap();
 }
 
-/// Writes of which none has seen another.
+/// Writes `SIBLINGS` concurrent versions of the key `LARGE`.
 async fn write_large(cluster: &Cluster) {
     for sibling in (1..).take(SIBLINGS) {
-        // Siblings that say the same would be one.
+        // The values must differ, because siblings with equal values are merged.
         let put = kv::Put {
             value: vec![sibling; VALUE_BYTES].into(),
             ..put(LARGE, kv::Intent::Context)
@@ -99,7 +105,7 @@ async fn read(cluster: &Cluster, node: usize, get: kv::Get) -> Result<usize, Sta
     Ok(answer.into_inner().siblings.len())
 }
 
-/// Waits until these nodes show all siblings.
+/// Waits until each of `nodes` returns all siblings of the large key.
 async fn expect_large(cluster: &Cluster, nodes: &[usize], get: kv::Get) {
     for node in nodes {
         let seen = eventually(async || match read(cluster, *node, get.clone()).await {
@@ -121,7 +127,8 @@ fn too_large(effect: &str) -> (String, String) {
     ("ANSWER_TOO_LARGE".into(), effect.into())
 }
 
-/// What a stream answers that does not say what it takes, message by message of one read each.
+/// Reads `keys`, one per message, on an `Operate` stream that declares no size limit. Returns the
+/// sibling count or the error reason for each key.
 async fn on_a_stream(cluster: &Cluster, node: usize, keys: &[&str]) -> Vec<Result<usize, String>> {
     let (ask, asked) = tokio::sync::mpsc::channel(1);
     let asked = tokio_stream::wrappers::ReceiverStream::new(asked);
@@ -160,7 +167,8 @@ async fn a_key_larger_than_a_message_is_read_at_every_node_and_fails_alone_where
     let cluster = unbounded(&[2]);
     write_large(&cluster).await;
     write(&cluster, put("small", kv::Intent::Blind)).await;
-    // One of the two leads the shard; the other one is answered over a link.
+    // One node leads the shard. The other forwards the read and receives the response over a peer
+    // link.
     expect_large(&cluster, &[0, 1], get(LARGE)).await;
     for node in [0, 1] {
         let request = kv::GetRequest {

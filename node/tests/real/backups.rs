@@ -1,4 +1,4 @@
-//! What a restore asks of nodes, over the wire.
+//! The RPCs that restore a backup, called over gRPC.
 
 use std::fmt::Debug;
 
@@ -10,7 +10,7 @@ use tonic::{Response, Status};
 
 use crate::cluster::{Cluster, eventually};
 
-/// Asks until a node answers: a keyspace that has just been made is not known everywhere.
+/// Retries `call` until it succeeds, because a new keyspace is not immediately known to every node.
 async fn told<T: Debug>(
     cluster: &Cluster,
     ask: impl AsyncFn(BackupsClient<Channel>) -> Result<Response<T>, Status>,
@@ -21,7 +21,10 @@ async fn told<T: Debug>(
     told.unwrap().into_inner()
 }
 
-/// Makes a keyspace that shows the newest version, with these versions of `k`: value, and when it was written in a millisecond.
+/// Restores a last-writer-wins keyspace with the given versions of the key `k`.
+///
+/// Each version is a value and its order within the same millisecond. An empty value is a
+/// tombstone.
 async fn restore(cluster: &Cluster, versions: &[(&'static str, u32)]) -> admin::Keyspace {
     let policy = admin::Policy {
         conflicts: "newest".to_owned(),

@@ -1,4 +1,4 @@
-//! A CA in a folder, and the certificates that it makes.
+//! Test helpers that issue TLS certificates and connect with them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,14 +10,15 @@ use tonic::transport::{Channel, Endpoint};
 
 const HOUR: Duration = Duration::from_hours(1);
 
-/// See the module.
+/// A CA for the cluster `test` that writes its files and all issued certificates to one directory.
 pub(crate) struct Certs {
     folder: PathBuf,
     authority: Authority,
 }
 
 impl Certs {
-    /// In the folder that a node looks into.
+    /// Creates a CA in the `certs` subdirectory of the cluster's directory, from which the nodes
+    /// load their certificates.
     pub(crate) fn beside(cluster: &Path) -> Self {
         Self::new(&cluster.join("certs"))
     }
@@ -31,7 +32,7 @@ impl Certs {
         }
     }
 
-    /// Makes a certificate that ends in an hour, and so much later.
+    /// Issues a certificate that expires in one hour plus `extra`.
     pub(crate) fn make(&self, role: Role, name: &str, later: Duration) -> Files {
         let identity = Identity::new("test", role, name).unwrap();
         self.signed(&identity, SystemTime::now() + HOUR + later)
@@ -49,13 +50,14 @@ impl Certs {
         }
     }
 
-    /// Somebody who shows nothing.
+    /// Returns the files of a client that trusts this CA but presents no certificate.
     pub(crate) fn nobody(&self) -> Files {
         Files::ca_only(self.folder.join("ca.crt"))
     }
 }
 
-/// Calls an address with these certificates, whichever node answers.
+/// Returns a lazily connected TLS channel to `address` that uses `files` and accepts any node as
+/// the server.
 pub(crate) fn call(address: &str, files: Files) -> Channel {
     let dial = Dial {
         keeper: Arc::new(Keeper::open(files).unwrap()),

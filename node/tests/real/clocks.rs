@@ -1,18 +1,20 @@
-//! Stamps of op ids: one from the future ends nobody's writes.
+//! Timestamps of op ids: an op id stamped in the future must not cause other clients' writes to
+//! fail.
 
 use meridian_proto::kv::v1 as kv;
 use tonic::{Code, Status, Streaming};
 
 use crate::cluster::{Cluster, eventually};
 
-/// Few, so that what is written is soon forgotten.
+/// Number of op ids that a node remembers. It is small so that op ids are evicted quickly.
 const OP_IDS_MAX: usize = 10;
 
-/// As far ahead as a node lets an op id be, but for what a test takes.
+/// How far in the future an op id is stamped: the maximum that a node accepts, minus a margin for
+/// the test's running time.
 const AHEAD_MS: u64 = 590_000;
 
 impl Cluster {
-    /// Three zones of one node, which remember few op ids.
+    /// Starts three zones of one node each that remember only `OP_IDS_MAX` op ids.
     fn forgetful() -> Self {
         Self::configured(&[1; 3], &format!("[bounds]\nop_ids_max = {OP_IDS_MAX}\n"))
     }
@@ -31,7 +33,8 @@ impl Cluster {
         self.kv(index).await.put(request).await.map(drop)
     }
 
-    /// Writes as all clients do, one with the node's own op id and one with a stamp of the node.
+    /// Writes in both ways that clients do: once with an op id that the node generates, and once
+    /// with a client's op id that carries the node's timestamp.
     async fn put_twice(&self, index: usize, id: u128) {
         let written = self.put(index, "k", "1").await;
         written.unwrap_or_else(|refused| panic!("n{}: {refused}", index + 1));
@@ -48,7 +51,8 @@ fn op_id(stamp_ms: u64, id: u128) -> kv::OpId {
     }
 }
 
-/// A stream whose client says nothing: its first answer is there, with a stamp.
+/// Opens an `Operate` stream that sends no operations. Returns the stream and the timestamp of its
+/// first response.
 async fn idle_stream(cluster: &Cluster, index: usize) -> (Streaming<kv::OperateResponse>, u64) {
     let hello = tokio_stream::iter([kv::OperateRequest::default()]);
     let requests = futures::StreamExt::chain(hello, futures::stream::pending());

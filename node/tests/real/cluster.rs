@@ -1,6 +1,8 @@
-//! Real processes on a loopback network of their own: 127.x.y.0/24, proven free by binding before anything starts.
+//! The test harness: a cluster of `kv-node` processes on its own loopback network, 127.x.y.0/24.
 //!
-//! Nothing here sleeps for an effect: what is expected is asked for again until it is there or a generous bound passes.
+//! Before any node starts, the harness binds the addresses to check that they are free. It never
+//! sleeps for a fixed time to await an effect. Instead it polls until the expected state appears or
+//! a generous timeout expires.
 
 use std::fmt::Write as _;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -17,10 +19,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-/// How long anything may take before a test gives up: machines of CI are slow.
+/// Maximum time that a test waits for any one step. It is generous because CI machines are slow.
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// A node of the test.
+/// One node of a test cluster, with its process if it is running.
 pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) ip: String,
@@ -44,7 +46,7 @@ impl Node {
     }
 }
 
-/// A cluster of the test; every process ends with it.
+/// A test cluster. Dropping it kills all of its processes.
 pub(crate) struct Cluster {
     pub(crate) folder: TempDir,
     pub(crate) nodes: Vec<Node>,
@@ -52,7 +54,8 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Writes the files of a cluster with so many nodes in each zone `a`, `b`, …; starts nothing.
+    /// Writes the configuration files of a cluster without starting any node. `zones` gives the
+    /// number of nodes in the zones `a`, `b` and so on.
     pub(crate) fn prepare(zones: &[usize], flags: &[&'static str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let count: usize = zones.iter().sum();
@@ -80,12 +83,12 @@ impl Cluster {
         }
     }
 
-    /// The same, started, and ready.
+    /// Prepares a cluster, starts all nodes and waits until they are ready.
     pub(crate) fn start(zones: &[usize], flags: &[&'static str]) -> Self {
         Self::prepare(zones, flags).started()
     }
 
-    /// The same with more in the configuration of each node.
+    /// Like `start`, but appends `config` to the configuration of every node.
     pub(crate) fn configured(zones: &[usize], config: &str) -> Self {
         let cluster = Self::prepare(zones, &[]);
         let path = cluster.folder.path().join("node.toml");
@@ -93,7 +96,8 @@ impl Cluster {
         cluster.started()
     }
 
-    /// One more node, which the cluster file does not name; its index.
+    /// Allocates a name and an address for a node that is not in the cluster file, and returns its
+    /// index. Does not start the node.
     pub(crate) fn expect_another(&mut self) -> usize {
         let id = self.nodes.len() + 1;
         let (net, _) = self.nodes[0].ip.rsplit_once('.').unwrap();
@@ -102,12 +106,12 @@ impl Cluster {
         id - 1
     }
 
-    /// What nodes speak that are started from now on.
+    /// Sets the TLS mode of the nodes that start after this call.
     pub(crate) fn speak(&self, tls: &str) {
         self.set(&format!("tls = \"{tls}\""));
     }
 
-    /// One more line in the configuration of nodes that are started from now on.
+    /// Sets the configuration of the nodes that start after this call to `line` plus the defaults.
     pub(crate) fn set(&self, line: &str) {
         let path = self.folder.path().join("node.toml");
         std::fs::write(path, format!("{line}\n{NODE_CONFIG}")).unwrap();
@@ -123,7 +127,7 @@ impl Cluster {
         self
     }
 
-    /// The command that would run node `index`.
+    /// Returns the command that runs node `index` with the cluster file.
     pub(crate) fn command(&self, index: usize) -> Command {
         let mut command = self.command_alone(index);
         command
@@ -132,7 +136,7 @@ impl Cluster {
         command
     }
 
-    /// The same without a cluster file.
+    /// Returns the command that runs node `index` without a cluster file.
     pub(crate) fn command_alone(&self, index: usize) -> Command {
         let node = &self.nodes[index];
         let mut command = Command::new(env!("CARGO_BIN_EXE_kv-node"));
@@ -155,7 +159,7 @@ impl Cluster {
         self.spawn_as(index, self.command(index));
     }
 
-    /// Starts a node by another command than the usual one.
+    /// Starts node `index` with a custom command.
     pub(crate) fn spawn_as(&mut self, index: usize, mut command: Command) {
         let mut child = command.spawn().unwrap();
         let node = &mut self.nodes[index];
@@ -176,21 +180,23 @@ impl Cluster {
         );
     }
 
-    /// What the node has logged since the last look; nothing if it was never started.
+    /// Returns the lines that the node has logged since the previous call, or an empty string if it
+    /// was never started.
     pub(crate) fn log(&self, index: usize) -> String {
         let log = self.nodes[index].log.iter();
         let lines = log.flat_map(|lines| lines.try_iter());
         lines.collect::<Vec<_>>().join("\n")
     }
 
-    /// As if the machine lost power, but for the page cache.
+    /// Kills the node with `SIGKILL`. This resembles a power loss, except that the page cache
+    /// survives.
     pub(crate) fn kill(&mut self, index: usize) {
         let mut child = self.nodes[index].child.take().unwrap();
         child.kill().unwrap();
         child.wait().unwrap();
     }
 
-    /// The most memory that the node's process has had resident, in MiB.
+    /// Returns the peak resident memory of the node's process, in MiB.
     pub(crate) fn peak_memory_mib(&self, index: usize) -> u64 {
         let pid = self.nodes[index].child.as_ref().unwrap().id();
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
@@ -204,12 +210,12 @@ impl Cluster {
         kib >> 10
     }
 
-    /// The node's disk is gone.
+    /// Deletes the node's data directory to simulate a lost disk.
     pub(crate) fn wipe(&self, index: usize) {
         std::fs::remove_dir_all(&self.nodes[index].data).unwrap();
     }
 
-    /// Asks the node to stop, and waits for its end.
+    /// Sends `SIGTERM` to the node and waits until it exits.
     pub(crate) fn terminate(&mut self, index: usize) -> ExitStatus {
         let mut child = self.nodes[index].child.take().unwrap();
         let pid = Pid::from_raw(i32::try_from(child.id()).unwrap()).unwrap();
@@ -253,7 +259,7 @@ impl Cluster {
             .map(tonic::Response::into_inner)
     }
 
-    /// The values of a key, sorted.
+    /// Reads `key` at the linearizable level and returns its values, sorted.
     pub(crate) async fn get(&self, index: usize, key: &str) -> Result<Vec<String>, tonic::Status> {
         self.get_at(index, key, kv::read_level::Kind::Linearizable)
             .await
@@ -285,7 +291,7 @@ impl Cluster {
         Ok(values)
     }
 
-    /// Asks until the node's own replica holds these values.
+    /// Polls until the node's local replica has exactly these values for `key`.
     pub(crate) async fn expect_held(&self, index: usize, key: &str, values: &[&str]) {
         let held = eventually(async || {
             match self
@@ -300,7 +306,7 @@ impl Cluster {
             .unwrap_or_else(|last| panic!("{key} held by n{}: {last}, not {values:?}", index + 1));
     }
 
-    /// Asks until the key has these values at every node given.
+    /// Polls until each of `nodes` returns exactly these values for `key`.
     pub(crate) async fn expect(&self, nodes: &[usize], key: &str, values: &[&str]) {
         for index in nodes {
             let seen = eventually(async || match self.get(*index, key).await {
@@ -312,7 +318,7 @@ impl Cluster {
         }
     }
 
-    /// Writes until the write is acknowledged; a retry carries the same op id.
+    /// Retries a write, with the same op id, until it is acknowledged.
     pub(crate) async fn put_until_acknowledged(&self, index: usize, key: &str, value: &str) {
         let op_id = kv::OpId {
             stamp_ms: self.stamp(index).await,
@@ -352,7 +358,7 @@ impl Cluster {
             .stamp_ms
     }
 
-    /// No node has panicked so far, as far as its log tells.
+    /// Asserts that the unread log output of every node is free of panics.
     pub(crate) fn expect_no_panic(&self) {
         for (index, node) in self.nodes.iter().enumerate() {
             let log = self.log(index);
@@ -372,10 +378,10 @@ impl Drop for Cluster {
     }
 }
 
-/// Small stores, so that many nodes fit one machine.
+/// Default node configuration. The small cache and write buffer let many nodes run on one machine.
 const NODE_CONFIG: &str = "[store]\nblock_cache_bytes = 8388608\nwrite_buffer_bytes = 4194304\n";
 
-/// Asks again until the answer is `Ok`, or gives the last error.
+/// Retries `attempt` until it returns `Ok`. Returns the last error after `TIMEOUT`.
 pub(crate) async fn eventually<T, E>(mut ask: impl AsyncFnMut() -> Result<T, E>) -> Result<T, E> {
     let began = Instant::now();
     loop {
@@ -387,7 +393,7 @@ pub(crate) async fn eventually<T, E>(mut ask: impl AsyncFnMut() -> Result<T, E>)
     }
 }
 
-/// Runs a command to its end; its exit code and what it said on standard error.
+/// Runs a command until it exits, and returns its exit code and standard error.
 pub(crate) fn run_to_end(mut command: Command) -> (Option<i32>, String) {
     let mut child = command.spawn().unwrap();
     let mut said = String::new();
@@ -400,7 +406,8 @@ pub(crate) fn run_to_end(mut command: Command) -> (Option<i32>, String) {
     (child.wait().unwrap().code(), said)
 }
 
-/// Reads lines on a thread, so that the pipe never fills.
+/// Forwards the lines of `pipe` to a channel from a background thread, so that the pipe never
+/// fills.
 fn lines(pipe: impl std::io::Read + Send + 'static) -> Receiver<String> {
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
@@ -413,7 +420,8 @@ fn lines(pipe: impl std::io::Read + Send + 'static) -> Receiver<String> {
     receiver
 }
 
-/// The first three bytes of a network nobody uses: every address it needs could be bound.
+/// Returns the first three octets of a loopback network in which every address that `nodes` nodes
+/// need can be bound.
 fn free_net(nodes: usize) -> String {
     for _ in 0..200 {
         let [x, y, ..] = getrandom::u32().unwrap().to_be_bytes();

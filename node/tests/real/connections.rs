@@ -1,4 +1,4 @@
-//! More connections than a node may have open files for.
+//! A node that receives more connections than its open-file limit allows.
 
 use std::process::{Command, Stdio};
 
@@ -11,13 +11,15 @@ use tonic_types::StatusExt as _;
 
 use crate::cluster::{Cluster, eventually};
 
-/// Open files that the node is allowed: what it keeps for itself, and some dozen connections.
+/// The node's open-file limit: enough for the files that it reserves for itself, plus a few dozen
+/// connections.
 const OPEN_FILES: &str = "520";
 
-/// Connections that are tried: more than it takes.
+/// Number of connections to attempt, which is more than the node accepts.
 const CONNECTIONS: usize = 160;
 
-/// A cluster of one node, which alone is allowed few open files.
+/// Starts a one-node cluster with a low open-file limit. The limit applies only to the node's
+/// process.
 fn confined() -> Cluster {
     let mut cluster = Cluster::prepare(&[1], &[]);
     let usual = cluster.command(0);
@@ -48,7 +50,7 @@ async fn connections_beyond_what_files_allow_are_told_so_and_the_others_go_on() 
     let address = format!("http://{}:7400", cluster.nodes[0].ip);
     let (mut open, mut told) = (Vec::new(), Vec::new());
     for _ in 0..CONNECTIONS {
-        // One that is closed at once is told by that.
+        // The node may also reject a connection by closing it immediately.
         let Ok(channel) = Channel::from_shared(address.clone())
             .unwrap()
             .connect()
@@ -70,7 +72,7 @@ async fn connections_beyond_what_files_allow_are_told_so_and_the_others_go_on() 
     let mut operator = meridian_proto::admin::v1::admin_client::AdminClient::new(channel.clone());
     drop(operator.topology(TopologyRequest {}).await);
 
-    // The store opens new files while all connections stand.
+    // The store must be able to open new files while all connections are still open.
     let mut client = KvClient::new(open[0].clone());
     for n in 0..64 {
         let put = kv::Put {

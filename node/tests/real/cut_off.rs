@@ -1,4 +1,5 @@
-//! What nodes say of others that they do not hear: of a zone that is cut off, both ways or one, and of a node that is gone.
+//! How nodes report unreachable peers: a zone that is partitioned in one or both directions, and a
+//! node that is down or removed.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -32,7 +33,7 @@ async fn block(cluster: &Cluster, from: &str, to: &str, one_way: bool) {
     }
 }
 
-/// Asks until a node does not hear exactly these.
+/// Polls until `node` reports exactly the `expected` peers as unreachable.
 async fn expect_unheard(cluster: &Cluster, node: usize, expected: &[&str]) {
     let told = eventually(async || {
         let peers = status(cluster, node).await.peers;
@@ -48,7 +49,7 @@ async fn expect_unheard(cluster: &Cluster, node: usize, expected: &[&str]) {
     last.unwrap_or_else(|last| panic!("n{} does not hear {last:?}", node + 1));
 }
 
-/// Asks until the other zones have told the first node that they have everything.
+/// Polls until the other zones have confirmed to the first node that they have all of its writes.
 async fn expect_nothing_waits(cluster: &Cluster) {
     let told = eventually(async || {
         let waiting = status(cluster, 0).await.waiting;

@@ -9,7 +9,7 @@ use tonic::Code;
 
 use crate::cluster::{Cluster, eventually, run_to_end};
 
-/// Long enough to be stored in a value file.
+/// Returns a value that is large enough to be stored in a value file.
 fn document() -> String {
     "a".repeat(300_000)
 }
@@ -18,7 +18,7 @@ fn values_directory(cluster: &Cluster, node: usize) -> PathBuf {
     cluster.nodes[node].data.join("store/values")
 }
 
-/// Starts a cluster, and writes the key `doc` until every node holds it.
+/// Starts a cluster, writes the key `doc` and waits until every node stores it.
 async fn with_document(zones: &[usize]) -> Cluster {
     let cluster = Cluster::start(zones, &[]);
     cluster.put_until_acknowledged(0, "doc", &document()).await;
@@ -47,7 +47,7 @@ async fn expect_status(cluster: &Cluster, node: usize, holds: impl Fn(&StatusRes
     matched.await.unwrap();
 }
 
-/// The index of the node that serves linearizable reads of `doc`.
+/// Returns the index of the node that serves linearizable reads of `doc`.
 async fn leader(cluster: &Cluster) -> usize {
     let get = kv::Get {
         key: "doc".into(),
@@ -63,7 +63,7 @@ async fn leader(cluster: &Cluster) -> usize {
     leader.unwrap()
 }
 
-/// Gives `doc` a TTL, which copies its value.
+/// Sets a TTL on `doc`, which copies its value.
 async fn expire(cluster: &Cluster, node: usize) -> Result<(), tonic::Status> {
     let expire = kv::Expire {
         key: "doc".into(),

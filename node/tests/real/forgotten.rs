@@ -1,4 +1,5 @@
-//! What a zone of one node has done on a disk that is lost: adds that are sent again, and locks that somebody holds.
+//! A single-node zone that loses its disk must not apply a retried increment twice, or grant a lock
+//! that is still held.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -30,7 +31,7 @@ async fn lock(cluster: &Cluster, owner: u8) -> Result<(), Status> {
     cluster.kv(0).await.lease_acquire(request).await.map(drop)
 }
 
-/// What a lock is answered that is not merely unavailable.
+/// Requests the lock, retries while it is unavailable, and returns the first other result.
 async fn judged(cluster: &Cluster, owner: u8) -> Result<(), Status> {
     let answer = eventually(async || match lock(cluster, owner).await {
         Err(status) if status.code() == tonic::Code::Unavailable => Err(status),
@@ -65,7 +66,8 @@ async fn locks_from_ms(cluster: &Cluster) -> u64 {
     keyspaces[0].locks_from_ms
 }
 
-/// The zone does not know who holds the lock, says so, and learns from an operator that nobody does.
+/// Checks that the zone rejects the lock because it does not know the holder, explains this in the
+/// error, and grants the lock after an operator unlocks the keyspace.
 async fn expect_forgotten(cluster: &Cluster) {
     let refused = judged(cluster, 2).await.unwrap_err();
     assert_eq!(reason(&refused), "LEASE_HELD", "{refused}");

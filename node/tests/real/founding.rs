@@ -1,4 +1,5 @@
-//! The first thing that is asked of a new cluster may be the newest that its nodes know.
+//! Cluster bootstrap. Even the first request to a new cluster may use the newest feature that its
+//! nodes support.
 
 use std::time::Instant;
 
@@ -46,7 +47,8 @@ async fn who_asks_from_the_start_is_told_to_wait_and_never_to_finish_an_upgrade(
     let alone = add_witness(&mut nodes).await.unwrap_err();
     assert_eq!(reason(&alone), "NOT_ADMITTED");
     cluster.spawn(1);
-    // Without a pause: the first level lasts for a tick.
+    // Poll without sleeping, because the cluster stays at its initial feature level for only one
+    // tick.
     let began = Instant::now();
     while let Err(refused) = add_witness(&mut nodes).await {
         assert_eq!(reason(&refused), "NOT_ADMITTED", "{refused}");
@@ -71,7 +73,7 @@ async fn status(cluster: &Cluster, index: usize) -> admin::StatusResponse {
 
 #[tokio::test]
 async fn a_bootstrap_that_is_killed_before_the_raise_finishes_without_an_operator() {
-    // `by_hand` holds the cluster between its bootstrap and the raise.
+    // `by_hand` stops the cluster after the bootstrap and before it raises the feature level.
     let mut cluster = Cluster::configured(&[1, 1], "[upgrade]\nby_hand = true\n");
     assert_eq!(status(&cluster, 0).await.level, 0);
     (0..2).for_each(|index| cluster.kill(index));

@@ -1,4 +1,5 @@
-//! Status, the gRPC health service, metrics and lag positions, on healthy clusters and with nodes down.
+//! Status, the gRPC health service, metrics and lag positions, on healthy clusters and with nodes
+//! down.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -10,10 +11,12 @@ use meridian_proto::admin::v1 as admin;
 
 use crate::cluster::{Cluster, TIMEOUT, eventually};
 
-/// Longer than the grace period after which a node reports a shard that rejects requests.
+/// How long a test observes the cluster. It exceeds the grace period after which a node reports a
+/// shard that rejects requests.
 const OBSERVATION: Duration = Duration::from_secs(5);
 
-/// The metrics that trigger an alert of `deploy/prometheus/alerts.yml` when they are above zero, and the count of degraded groups.
+/// The metrics that trigger an alert of `deploy/prometheus/alerts.yml` when they are above zero,
+/// and the count of degraded groups.
 const ALERT_METRICS: [&str; 8] = [
     "meridian_shards_refusing",
     "meridian_copies_missing",
@@ -34,7 +37,7 @@ fn policy(mode: &str, set: impl FnOnce(&mut admin::Policy)) -> admin::Policy {
     policy
 }
 
-/// Policies that together use every value of every keyspace option.
+/// Returns policies that together use every value of every keyspace option.
 fn every_option() -> Vec<admin::Policy> {
     let two_zones = || vec!["a".to_owned(), "b".to_owned()];
     vec![
@@ -131,7 +134,7 @@ async fn check_healthy(cluster: &Cluster) -> Result<(), String> {
         .ok_or(headline.text)
 }
 
-/// Waits until a node reports exactly these reasons and shards for a keyspace.
+/// Waits until a node reports exactly these rejection reasons and shards for a keyspace.
 async fn expect_refused(
     cluster: &Cluster,
     index: usize,

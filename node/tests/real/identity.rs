@@ -1,4 +1,5 @@
-//! A running client and a node of another cluster that takes over the address of a stopped node.
+//! How a running client behaves when a node restarts, or when a node of another cluster takes over
+//! its address.
 
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ async fn a_client_rejects_another_cluster_at_its_nodes_address_and_returns_to_it
         .await
         .unwrap();
 
-    // With an empty directory the node bootstraps a new cluster, in which every name is the same.
+    // With an empty data directory, the node bootstraps a new cluster in which all names are the
+    // same as before.
     cluster.kill(0);
     let (data, saved) = (
         cluster.nodes[0].data.clone(),

@@ -1,4 +1,5 @@
-//! A node comes to a cluster that does not know it: its certificate lets it in, or an operator has to.
+//! Joining a cluster as a new node. The node is admitted by its certificate, or else an operator
+//! must add it first.
 
 use std::process::Command;
 use std::time::Duration;
@@ -11,7 +12,8 @@ use meridian_tls::Role;
 use crate::certs::{Certs, call};
 use crate::cluster::{Cluster, eventually, run_to_end};
 
-/// A cluster of one node that takes certificates only, and where another could be.
+/// Starts a one-node cluster that requires TLS. Also returns its CA and the index reserved for a
+/// second node.
 fn certified() -> (Cluster, Certs, usize) {
     let mut cluster = Cluster::prepare(&[1], &[]);
     let certs = Certs::beside(cluster.folder.path());
@@ -23,7 +25,8 @@ fn certified() -> (Cluster, Certs, usize) {
     (cluster, certs, newcomer)
 }
 
-/// Starts the node without a cluster file: it asks the first one.
+/// Returns the command that starts node `index` without a cluster file and joins it through the
+/// first node.
 fn join(cluster: &Cluster, index: usize, zone: &str) -> Command {
     let (node, through) = (&cluster.nodes[index], &cluster.nodes[0].ip);
     let mut command = cluster.command_alone(index);
@@ -34,7 +37,7 @@ fn join(cluster: &Cluster, index: usize, zone: &str) -> Command {
     command
 }
 
-/// A node has come, and leads some of the shards.
+/// Returns whether `node` has joined and leads at least one shard.
 fn takes_part(topology: &TopologyResponse, node: &str) -> bool {
     let arrived = |one: &meridian_proto::admin::v1::Node| one.name == node && !one.awaited;
     let leads = topology.leaders.iter().any(|leader| leader.node == node);

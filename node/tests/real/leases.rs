@@ -1,4 +1,4 @@
-//! Leases and times to live, over the wire, in a zone of three real nodes.
+//! Leases and TTLs over gRPC, mostly in a zone of three nodes.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tonic_types::StatusExt as _;
 
 use crate::cluster::{Cluster, eventually};
 
-/// Long enough that no lease of it ends while a test asks on.
+/// A TTL that is long enough that it never expires during a test.
 const LONG_MS: u64 = 600_000;
 
 fn acquisition(name: &str, ttl_ms: u64, owner: u8, wait: bool) -> kv::LeaseAcquireRequest {
@@ -37,7 +37,7 @@ impl Cluster {
         Ok(answer.into_inner().lease.unwrap())
     }
 
-    /// Acquires until it is granted; a retry carries the same op id.
+    /// Retries an acquisition, with the same op id, until the lease is granted.
     async fn acquired(&self, index: usize, asked: &kv::LeaseAcquireRequest) -> kv::LeaseRef {
         let granted = eventually(async || self.acquire(index, asked.clone()).await);
         granted
@@ -87,7 +87,8 @@ fn put(key: &str) -> kv::Put {
     }
 }
 
-/// Alters `default` to a snapshot keyspace with its home in the zone of node `home`, and waits until all nodes know that.
+/// Alters `default` to a `snapshot` keyspace whose home is the zone of node `home`, and waits until
+/// every node reports the new home.
 async fn move_home(cluster: &Cluster, home: usize) {
     let status = cluster
         .admin(home)
@@ -157,7 +158,7 @@ async fn a_lease_has_one_holder_at_every_node_and_a_greater_token_each_time() {
     let first = cluster
         .acquired(0, &acquisition("l", LONG_MS, 1, false))
         .await;
-    // The same owner at another node gets the same token; another owner none.
+    // The same owner gets the same token from another node. A different owner is rejected.
     let again = cluster
         .acquired(1, &acquisition("l", LONG_MS, 1, false))
         .await;
@@ -187,7 +188,7 @@ async fn a_lease_has_one_holder_at_every_node_and_a_greater_token_each_time() {
         .await
         .unwrap();
 
-    // One waits at another node until the lease is given up.
+    // A client waits at another node until the holder releases the lease.
     let waiting = cluster.acquire(2, acquisition("l", LONG_MS, 3, true));
     let ending = async { eventually(async || cluster.end(0, &first).await).await };
     let (next, ended) = tokio::join!(waiting, ending);
@@ -232,7 +233,7 @@ async fn a_lease_survives_its_leader_and_ends_when_nobody_renews_it() {
     for lost in 0..3 {
         cluster.kill(lost);
         let other = (lost + 1) % 3;
-        // Waits for the end of a holder that is gone.
+        // This waits until the previous holder's lease expires, because it is never renewed.
         let next = cluster
             .acquired(
                 other,
@@ -267,7 +268,8 @@ async fn keys_of_all_shards_vanish_with_their_lease() {
     for key in &keys {
         cluster.expect(&[0], key, &[]).await;
     }
-    // The lease's name hashes to one shard; a key of the same name stands in it.
+    // A key with the same name as the lease hashes to the lease's shard, which can reject the write
+    // immediately.
     let late = kv::Put {
         lease: Some(lease.clone()),
         ..put("l")

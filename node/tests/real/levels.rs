@@ -1,4 +1,4 @@
-//! Levels of reads and writes over three zones of one node each, and the bound on lag.
+//! Read levels, write levels and the replication lag limit, in three zones of one node each.
 
 use bytes::Bytes;
 use meridian_proto::admin::v1 as admin;
@@ -10,14 +10,14 @@ use crate::cluster::{Cluster, eventually};
 
 const ALL: [usize; 3] = [0, 1, 2];
 
-/// Asks for a session where there is none yet.
+/// The session token that starts a new session.
 const BEGIN: Bytes = Bytes::from_static(&[0]);
 
 fn three_zones() -> Cluster {
     Cluster::start(&[1, 1, 1], &["--allow-fault-injection"])
 }
 
-/// Cuts a zone off from both others.
+/// Partitions `zone` from the other two zones.
 async fn cut_off(cluster: &Cluster, zone: &str) {
     for node in ALL {
         for other in ["a", "b", "c"].into_iter().filter(|other| *other != zone) {
@@ -38,7 +38,7 @@ async fn heal(cluster: &Cluster) {
     }
 }
 
-/// A call that is given so many milliseconds.
+/// Wraps `message` in a request with a timeout of `ms` milliseconds.
 fn within<T>(ms: u64, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.set_timeout(std::time::Duration::from_millis(ms));
@@ -228,7 +228,7 @@ async fn a_bounded_read_is_answered_inside_the_bound_and_a_zone_cut_off_states_i
     let behind_ms: u64 = fact(&stale, "behind_ms").unwrap().parse().unwrap();
     assert!(behind_ms > 50);
     heal(&cluster).await;
-    // Inside the bound the write may be missing yet.
+    // A read within the staleness bound may still miss the write, so retry until it appears.
     let read = eventually(async || {
         let read = get(&cluster, 0, bounded(2_000), 5_000).await;
         let read = read.map_err(|status| status.to_string())?;
@@ -325,7 +325,8 @@ async fn a_write_that_misses_its_level_stands_and_reaches_it_after_healing() {
     cluster.expect_no_panic();
 }
 
-/// Writes go on until a zone that is cut off is too far behind, and again once it has caught up.
+/// Checks that a keyspace rejects writes once a partitioned zone exceeds the lag limit, and accepts
+/// them again after the zone has caught up.
 async fn expect_bounded_lag(on_breach: &str) {
     let cluster = three_zones();
     let create = admin::KeyspaceCreateRequest {

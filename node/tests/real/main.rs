@@ -1,4 +1,6 @@
-//! Real processes: what no simulation shows, namely sockets, files, signals and exit codes.
+//! Integration tests that run real `kv-node` processes.
+//!
+//! They cover the parts that the simulator cannot: sockets, files, signals and exit codes.
 
 #[cfg(test)]
 mod access;

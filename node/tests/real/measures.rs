@@ -1,4 +1,5 @@
-//! Lag and digests, as each of three zones tells them: of the keyspaces that it has a part in, whatever else there is.
+//! The `Lag` and `Digest` RPCs in three zones. Each zone reports on the keyspaces that it stores,
+//! regardless of any other keyspaces.
 
 use meridian_proto::admin::v1 as admin;
 
@@ -22,7 +23,7 @@ async fn create(cluster: &Cluster, name: &str, mode: &str, zones: &[&str]) {
     made.unwrap();
 }
 
-/// `from>to keyspace` for each row.
+/// Returns the lag rows of `node`, each formatted as `from>to keyspace`.
 async fn lag(cluster: &Cluster, node: usize, keyspace: &str) -> Result<Vec<String>, tonic::Status> {
     let keyspace = keyspace.to_owned();
     let asked = admin::LagRequest { keyspace };
@@ -31,7 +32,8 @@ async fn lag(cluster: &Cluster, node: usize, keyspace: &str) -> Result<Vec<Strin
     Ok(told.rows.into_iter().map(row).collect())
 }
 
-/// Once a mirror that is being made shows something.
+/// Returns the digests of `node`. Retries because the call fails until a new mirror has data to
+/// serve.
 async fn digests(cluster: &Cluster, node: usize) -> Vec<admin::DigestRow> {
     let told = eventually(async || {
         let asked = admin::DigestRequest::default();
@@ -40,13 +42,13 @@ async fn digests(cluster: &Cluster, node: usize) -> Vec<admin::DigestRow> {
     told.await.unwrap().into_inner().rows
 }
 
-/// The keyspaces that a node tells a digest of.
+/// Returns the keyspaces for which `node` reports a digest.
 async fn told(cluster: &Cluster, node: usize) -> Vec<String> {
     let rows = digests(cluster, node).await.into_iter();
     rows.map(|row| row.keyspace).collect()
 }
 
-/// Once every node has the last change.
+/// Waits until every node knows the keyspace `name`, and therefore all earlier catalog changes.
 async fn expect_known(cluster: &Cluster, name: &str) {
     for node in ALL {
         let request = admin::KeyspaceShowRequest {

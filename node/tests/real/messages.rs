@@ -1,4 +1,4 @@
-//! Messages of Redis' clients on real nodes.
+//! Redis pub/sub on real nodes.
 
 use meridian_proto::admin::v1 as pb;
 

@@ -1,4 +1,5 @@
-//! With `--conflicts newest`, concurrent writes of one value with different TTLs are one version for every kind of client.
+//! With `--conflicts newest`, concurrent writes of the same value with different TTLs appear as one
+//! version to every kind of client.
 
 use meridian_client::Client;
 use meridian_proto::admin::v1 as admin;

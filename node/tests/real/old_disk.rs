@@ -1,4 +1,4 @@
-//! A data directory that was replaced is put back.
+//! Starting a node from an old data directory that a newer one has already replaced.
 
 use meridian_proto::admin::v1::{StatusRequest, StatusResponse};
 
@@ -9,7 +9,10 @@ async fn status(cluster: &Cluster, node: usize) -> StatusResponse {
     asked.unwrap().into_inner()
 }
 
-/// Stops a node, and lets it have another data directory; the one that it had is kept.
+/// Restarts a node with another data directory.
+///
+/// The current directory is saved under the extension `save_as`. The node starts with the directory
+/// saved under `restore`, or with an empty one if `restore` is `None`.
 fn change_disk(cluster: &mut Cluster, node: usize, keep: &str, take: Option<&str>) {
     assert!(cluster.terminate(node).success());
     let data = cluster.nodes[node].data.clone();

@@ -1,4 +1,4 @@
-//! One zone of three nodes, as real processes.
+//! Node failures in a single zone of three nodes.
 
 use crate::cluster::Cluster;
 

@@ -1,4 +1,5 @@
-//! A mirror is promoted after its home zone was killed, as real processes: what it shows, what comes back, and the way back.
+//! Promoting a mirror after its home zone is killed: the data that it serves, the recovery of
+//! unreplicated writes, and failback.
 
 use std::time::Duration;
 
@@ -11,11 +12,12 @@ use crate::cluster::{Cluster, eventually};
 const KEYSPACE: &str = "s";
 const SHARDS: u32 = 3;
 
-/// The home zone that is lost, and the zone that is promoted.
+/// `OLD` is the node of the home zone that fails, and `NEW` is the node of the zone that is
+/// promoted.
 const OLD: usize = 0;
 const NEW: usize = 1;
 
-/// An interval that does not pass during the test: cuts are taken when asked for.
+/// A mirror interval that never elapses during a test, so that cuts are taken only on request.
 const NEVER_MS: u64 = 3_600_000;
 
 async fn create(cluster: &Cluster) {
@@ -96,7 +98,7 @@ async fn promote(cluster: &Cluster) {
     alter(cluster, NEW, request).await;
 }
 
-/// Waits until a node knows the keyspace to be as wanted.
+/// Waits until the keyspace, as reported by `node`, satisfies `matches`.
 async fn until(cluster: &Cluster, node: usize, wanted: impl Fn(&admin::Keyspace) -> bool) {
     let seen = eventually(async || {
         let request = admin::KeyspaceShowRequest {
@@ -124,7 +126,8 @@ fn is_whole(keyspace: &admin::Keyspace) -> bool {
     divergence.is_some_and(|divergence| divergence.returned == "whole")
 }
 
-/// Keys that writes came back to, and what the last of them became.
+/// Returns the keys that have writes recovered from the old home zone, each with the outcome of its
+/// last recovered write.
 async fn returned(cluster: &Cluster) -> Vec<(String, String)> {
     let mut listed = Vec::new();
     for shard in 0..SHARDS {
@@ -133,7 +136,7 @@ async fn returned(cluster: &Cluster) -> Vec<(String, String)> {
             shard,
             ..admin::ReturnedRequest::default()
         };
-        // Asked anywhere: the home zone answers.
+        // Any node accepts this request, but the response comes from the home zone.
         let page = cluster.admin(OLD).await.returned(request).await;
         for row in page.unwrap().into_inner().rows {
             let key = String::from_utf8(row.key.to_vec()).unwrap();
@@ -191,7 +194,7 @@ async fn a_killed_home_is_replaced_by_its_mirror_and_its_last_writes_come_back()
         ("NOT_HOME_ZONE", "b")
     );
 
-    // The way back: the old home mirrors the new one, and takes over from it.
+    // Failback: the old home zone mirrors the new one and then takes over from it.
     mirror_now(&cluster, NEW).await;
     let failback = admin::KeyspaceAlterRequest {
         name: KEYSPACE.into(),

@@ -1,4 +1,5 @@
-//! The door for clients of Redis, over sockets: their words go in, and what comes out is compared as it is written.
+//! The Redis front end, tested over sockets with a minimal client that sends commands and compares
+//! the replies as text.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -8,7 +9,7 @@ use meridian_proto::admin::v1 as pb;
 use crate::cluster::{Cluster, TIMEOUT, eventually};
 use crate::grants::with_user;
 
-/// One connection.
+/// A blocking connection to a node's Redis port.
 pub(crate) struct Client(BufReader<TcpStream>);
 
 impl Client {
@@ -22,7 +23,10 @@ impl Client {
         self.0.get_mut().write_all(format!("{line}\r\n").as_bytes())
     }
 
-    /// The next reply: a text as it is, all else with the mark in front; nothing once the connection has ended.
+    /// Reads the next reply as text, or returns `None` if the connection is closed.
+    ///
+    /// A bulk string is returned unchanged, and a null bulk string as `nothing`. An array is
+    /// returned in square brackets. Every other type keeps its RESP type prefix.
     pub(crate) fn reply(&mut self) -> Option<String> {
         let mut line = String::new();
         let bytes = self.0.read_line(&mut line).unwrap_or(0);
@@ -53,7 +57,8 @@ impl Client {
         self.reply().unwrap()
     }
 
-    /// The same with words that may have anything in them.
+    /// Sends a command as an array of bulk strings, so that its arguments may contain any
+    /// characters, and returns the reply.
     pub(crate) fn call(&mut self, words: &[&str]) -> String {
         let bulk = |word: &&str| format!("${}\r\n{word}\r\n", word.len());
         let bulks: String = words.iter().map(bulk).collect();
@@ -62,7 +67,7 @@ impl Client {
         self.reply().unwrap()
     }
 
-    /// Asks until it is answered so.
+    /// Repeats the command `line` until its reply is `expected`.
     pub(crate) async fn expect(&mut self, line: &str, expected: &str) {
         let seen = eventually(async || match self.ask(line) {
             found if found == expected => Ok(()),
@@ -90,7 +95,8 @@ async fn all_zones_add_to_one_number_and_each_takes_every_key() {
     assert_eq!(clients[0].ask("set shared x"), "+OK");
     assert_eq!(clients[0].ask("wait 1 30000"), ":1");
     clients[2].expect("get shared", "x").await;
-    // What the limit of requests needs, as one: it ends in all zones.
+    // A rate limiter increments a counter and sets its TTL in one transaction. The counter must
+    // expire in all zones.
     assert_eq!(clients[0].ask("multi"), "+OK");
     assert_eq!(clients[0].ask("incr hits"), "+QUEUED");
     assert_eq!(clients[0].ask("pexpire hits 1500"), "+QUEUED");
@@ -144,7 +150,7 @@ async fn a_slow_command_holds_back_no_reply_to_those_before_it() {
     let mut client = Client::of(&cluster, 0);
     client.expect("incr a", ":1").await;
     cluster.kill(1);
-    // The other zone will not have it while somebody waits.
+    // The other zone is down and cannot receive the write, so `WAIT` blocks until its timeout.
     let lines = "incr a\r\nwait 1 3000\r\necho last";
     client.send(lines).unwrap();
     let mut first = [0; 512];
@@ -162,7 +168,7 @@ async fn what_took_effect_is_answered_though_the_node_stops() {
     let writing = client.0.get_ref().try_clone().unwrap();
     let sending = std::thread::spawn(move || {
         let mut writing = writing;
-        // Until the node is gone.
+        // Keep sending until the node closes the connection.
         while writing.write_all(&b"incr a\r\n".repeat(8)).is_ok() {}
     });
     let (added, sums) = std::sync::mpsc::channel();

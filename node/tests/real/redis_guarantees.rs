@@ -1,4 +1,5 @@
-//! Guarantees of the Redis front end that need a store or several nodes: counters, expiry, mirrors and shared scripts.
+//! Guarantees of the Redis front end that need a store or several nodes: counters, expiry, mirrors
+//! and shared scripts.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use crate::cluster::{Cluster, TIMEOUT, eventually};
 use crate::redis::Client;
 use crate::scripts::{loaded, patient};
 
-/// The name of the script `return 7`.
+/// The SHA-1 digest of the script `return 7`.
 const SEVEN: &str = "59b6ab2fbe0ee4b25733de0f62e6cda4899ef8e9";
 
 async fn create(cluster: &Cluster, name: &str, mode: &str) {

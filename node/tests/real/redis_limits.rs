@@ -1,9 +1,10 @@
-//! The memory that Redis commands and scripts may take on a real node.
+//! Limits on the memory that Redis commands and scripts use on a real node.
 
 use crate::redis::Client;
 use crate::scripts::patient;
 
-/// How much a node's peak memory may grow: a script's budget, one batch of values, and the allocator's overhead.
+/// How much a node's peak memory may grow: a script's budget, one batch of values, and the
+/// allocator's overhead.
 const GROWTH_MIB_MAX: u64 = 128;
 
 #[tokio::test]
@@ -39,7 +40,7 @@ async fn commands_that_need_no_value_do_not_load_large_values() {
         assert_eq!(client.call(&["SET", key, &format!("{key}{filler}")]), "+OK");
     }
     let all = keys.join(" ");
-    // The restart resets the peak.
+    // Restart the node to reset its peak memory.
     assert!(cluster.terminate(0).success());
     cluster.spawn(0);
     cluster.wait_ready(0);

@@ -1,4 +1,4 @@
-//! What tools find out about a node without our files.
+//! gRPC server reflection, which lets tools discover a node's services without the `.proto` files.
 
 use std::future::Future;
 
@@ -7,7 +7,8 @@ use tonic::{Response, Status, Streaming};
 
 use crate::cluster::Cluster;
 
-/// The services listed, sorted. `$version` is a version of the protocol, whose messages are types of their own.
+/// Returns the sorted names of the services that the node lists. This is a macro because each
+/// `$version` of the reflection protocol has its own message types.
 macro_rules! listed {
     ($cluster:expr, $version:ident) => {{
         use pb::server_reflection_client::ServerReflectionClient;

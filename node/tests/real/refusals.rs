@@ -1,4 +1,5 @@
-//! What a node refuses, and that it goes on serving afterwards.
+//! Invalid requests, connections and data directories. A node must reject each with the right
+//! error, and a running node must keep serving.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -11,7 +12,7 @@ use meridian_proto::peer::v1::peer_client::PeerClient;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-/// Code, reason and effect of a failure.
+/// Returns the code, reason and effect of an error.
 fn facts(status: &Status) -> (Code, String, String) {
     let details = status.get_error_details();
     let info = details
@@ -184,7 +185,7 @@ async fn operators_are_refused_by_reason() {
         .unwrap();
     let cases = [
         (create("no spaces", ""), argument("INVALID_ARGUMENT")),
-        // Two zones: one of them would have half of the voters.
+        // `sync` is invalid with two zones, because one zone would have half of the voters.
         (create("s", "sync"), argument("INVALID_ARGUMENT")),
         (create("s", "quorum"), unsupported("MODE_UNSUPPORTED")),
         (
@@ -211,7 +212,8 @@ async fn bytes_that_make_no_sense_on_any_port_leave_the_node_serving() {
             if round % 2 == 1 {
                 socket.write_all(preface).unwrap();
             }
-            // The node may have closed the socket already, which is as good an answer as any.
+            // Ignore errors: the node may already have closed the socket, which is a valid
+            // rejection.
             drop(socket.write_all(&noise));
             drop(socket.shutdown(std::net::Shutdown::Write));
             drop(socket.read_to_end(&mut Vec::new()));
@@ -236,11 +238,11 @@ fn handshake(cluster: &str, node: u64) -> peer::Frame {
     }
 }
 
-/// How a link that sends these frames ends.
+/// Opens a peer link, sends `frames`, and returns the status with which the node closes the link.
 async fn link_ends(cluster: &Cluster, frames: Vec<peer::Frame>) -> Status {
     let address = format!("http://{}:7401", cluster.nodes[0].ip);
     let mut client = PeerClient::connect(address).await.unwrap();
-    // The stream stays open behind its last frame: the node ends the link, not we.
+    // Keep the stream open after the last frame, so that only the node can close the link.
     let frames = futures::StreamExt::chain(tokio_stream::iter(frames), futures::stream::pending());
     let mut answers = match client.link(frames).await {
         Ok(answers) => answers.into_inner(),
@@ -286,7 +288,8 @@ async fn a_link_that_does_not_fit_or_makes_no_sense_is_closed_with_its_reason() 
     let nonsense = batch(Some(peer::peer_message::Message::Forward(
         peer::Forward::default(),
     )));
-    // What only newer nodes know is passed over, and the link goes on to what follows.
+    // The node skips frames and messages that only newer versions know, and processes the next
+    // frame.
     let newer = [batch(None), peer::Frame::default()];
     let frames = [handshake("test", 2)].into_iter().chain(newer);
     let refused = link_ends(&cluster, frames.chain([nonsense]).collect()).await;

@@ -1,4 +1,5 @@
-//! Scripts of Redis' clients on real nodes: what programs do with them, and what no script may do.
+//! Redis Lua scripts on real nodes: common application patterns, and the limits on a misbehaving
+//! script.
 
 use std::thread::scope;
 use std::time::{Duration, Instant};
@@ -6,13 +7,14 @@ use std::time::{Duration, Instant};
 use crate::cluster::Cluster;
 use crate::redis::Client;
 
-/// Lets a lock go if it is still one's own.
+/// A script that releases a lock only if the caller still holds it.
 const RELEASE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
 
-/// Counts a request, and says how many there were in this window.
+/// A rate-limiter script that counts a request and returns the number of requests in the current
+/// window.
 const LIMIT: &str = "local n = redis.call('incr', KEYS[1]) if n == 1 then redis.call('pexpire', KEYS[1], ARGV[1]) end return n";
 
-/// Nodes that try for long: machines of CI are slow.
+/// Starts a cluster with a long timeout for Redis commands, because CI machines are slow.
 pub(crate) fn patient(zones: &[usize]) -> Cluster {
     let cluster = Cluster::prepare(zones, &[]);
     cluster.set("redis_answer_ms = 30000");
@@ -34,7 +36,7 @@ async fn a_lock_is_let_go_by_its_holder_alone() {
     assert_eq!(client.ask("get lock"), "mine");
     assert_eq!(client.call(&["EVAL", RELEASE, "1", "lock", "mine"]), ":1");
     assert_eq!(client.ask("exists lock"), ":0");
-    // As one with what stands beside it.
+    // The script runs atomically with the other commands of a transaction.
     assert_eq!(client.ask("multi"), "+OK");
     assert_eq!(client.ask("set lock mine"), "+QUEUED");
     assert_eq!(

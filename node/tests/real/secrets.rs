@@ -1,10 +1,11 @@
-//! A broken key in any file that a node reads: its log says what is wrong, and nothing that stands in the file.
+//! A malformed private key in any file that a node reads. The log must describe the problem without
+//! revealing the file's contents.
 
 use crate::broken::{expect_unsaid, kinds};
 use crate::certs::Certs;
 use crate::cluster::{Cluster, eventually, run_to_end};
 
-/// Files of the cluster's folder that are replaced, one at a time.
+/// The files in the cluster's directory that the test replaces with a malformed key, one at a time.
 const FILES: [&str; 5] = [
     "certs/n1.key",
     "certs/n1.crt",

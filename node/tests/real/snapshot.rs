@@ -1,5 +1,5 @@
-//! A keyspace of mode `snapshot` over three zones, one node each, as real processes: writes in the home zone, reads of the
-//! mirrors, and mirrors that are killed while they receive.
+//! A `snapshot` keyspace in three zones of one node each: writes in the home zone, reads from the
+//! mirrors, and mirrors that are killed while they receive a cut.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ const KEYSPACE: &str = "s";
 const HOME: usize = 0;
 const MIRROR: usize = 1;
 
-/// Keys that are written together in each round, spread over all shards.
+/// Number of keys written in each round. They are spread over all shards.
 const KEYS: usize = 64;
 
-/// How often the mirror is killed.
+/// Number of times that the mirror is killed.
 const KILLS: usize = 5;
 
-/// An interval that does not pass during the test: cuts are taken when asked for.
+/// A mirror interval that never elapses during a test, so that cuts are taken only on request.
 const NEVER_MS: u64 = 3_600_000;
 
 async fn create(cluster: &Cluster, interval_ms: u64) {
@@ -95,7 +95,7 @@ async fn get_from(
     Ok(answer.into_inner())
 }
 
-/// Takes a cut and waits until every mirror shows it.
+/// Takes a cut and waits until every mirror serves it.
 async fn mirror_now(cluster: &Cluster) -> admin::MirrorResponse {
     let told = eventually(async || {
         let request = admin::MirrorRequest {
@@ -109,7 +109,8 @@ async fn mirror_now(cluster: &Cluster) -> admin::MirrorResponse {
     told.await.unwrap().into_inner()
 }
 
-/// All that a mirror shows, page by page, and the generation; small pages, so that there are several.
+/// Scans the mirror and returns its generation and all values. The page size is small, so that the
+/// scan takes several pages.
 async fn scan(cluster: &Cluster) -> Result<(u64, Vec<String>), tonic::Status> {
     let mut values = Vec::new();
     let mut generation = None;
@@ -211,7 +212,8 @@ async fn a_mirror_that_is_killed_while_it_receives_never_shows_a_mixed_cut() {
     let padding = "x".repeat(20_000);
     let mut last = 0;
     for round in 0..=KILLS {
-        // Every key of a round is written before any of the next: a cut shows at most two rounds, in the order of keys.
+        // Each round writes every key before the next round starts, so a cut contains at most two
+        // rounds, in key order.
         for key in 0..KEYS {
             put_at_home(
                 &cluster,
@@ -243,8 +245,10 @@ async fn a_mirror_that_is_killed_while_it_receives_never_shows_a_mixed_cut() {
     cluster.expect_no_panic();
 }
 
-/// Keys are written one after the other, in their order: a point in time shows a new round up to some key, the round before
-/// from there on, and nothing else.
+/// Asserts that `values` come from a single point in time.
+///
+/// Keys are written sequentially in key order. A consistent cut therefore has one round up to some
+/// key, the previous round from there on, and nothing else.
 fn expect_one_cut(values: &[String]) {
     let rounds: Vec<u64> = values
         .iter()

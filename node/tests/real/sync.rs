@@ -1,4 +1,5 @@
-//! A sync keyspace over three zones, as real processes: one store for all zones, and what a zone that is cut off says.
+//! A `sync` keyspace in three zones: all zones see a single copy of the data, and a partitioned
+//! zone rejects requests with the right error.
 
 use meridian_proto::admin::v1 as admin;
 use meridian_proto::kv::v1 as kv;
@@ -44,7 +45,7 @@ async fn put(
     Ok(answer.into_inner().receipt.unwrap())
 }
 
-/// Puts until it is acknowledged.
+/// Retries a write until it is acknowledged.
 async fn put_at_last(cluster: &Cluster, node: usize, key: &str, value: &str) -> kv::Receipt {
     let done = eventually(async || put(cluster, node, key, value).await);
     done.await
@@ -83,14 +84,14 @@ async fn linearizable(
     get(cluster, node, key, kv::read_level::Kind::Linearizable).await
 }
 
-/// Why something was refused, and what of it took effect.
+/// Returns the reason and the effect of an error.
 fn facts(status: &tonic::Status) -> (String, String) {
     let info = status.get_error_details().error_info().unwrap().clone();
     let effect = info.metadata.get("effect").cloned().unwrap_or_default();
     (info.reason, effect)
 }
 
-/// Cuts zone `a` off, at every node.
+/// Partitions zone `a` from the other zones by blocking the links at every node.
 async fn cut_off_a(cluster: &Cluster) {
     for node in ALL {
         for other in ["b", "c"] {
@@ -111,7 +112,7 @@ async fn heal(cluster: &Cluster) {
     }
 }
 
-/// Asks until it is refused with this reason and surely without effect.
+/// Retries a write until it is rejected with `reason` and the effect `none`.
 async fn expect_refused(cluster: &Cluster, node: usize, key: &str, reason: &str) {
     let refused = eventually(async || match put(cluster, node, key, "refused").await {
         Err(status) if facts(&status) == (reason.to_owned(), "none".to_owned()) => Ok(()),
@@ -211,7 +212,8 @@ async fn a_keyspace_that_degrades_says_so_and_returns_by_itself() {
     cluster.expect_no_panic();
 }
 
-/// Every zone reads the value, has the same digest, and lag is told as behind the store, not behind a zone.
+/// Asserts that every zone reads `value` and has the same digest, and that lag is reported relative
+/// to the `global` store instead of another zone.
 async fn expect_one_store(cluster: &Cluster, key: &str, value: &str) {
     for node in ALL {
         let read = eventually(async || linearizable(cluster, node, key).await).await;

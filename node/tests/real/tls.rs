@@ -1,4 +1,4 @@
-//! A cluster that moves to TLS, and renews its certificates, while clients write.
+//! Enabling TLS in a running cluster and renewing its certificates while clients write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use crate::certs::{Certs, call};
 use crate::cluster::{Cluster, eventually};
 
-/// Writes one key after the other until it is told to stop.
+/// A background task that writes keys sequentially until it is stopped.
 struct Load {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
@@ -40,14 +40,15 @@ impl Load {
         Self { stop, done, task }
     }
 
-    /// No write has failed; how many there were.
+    /// Stops the task, asserts that no write failed, and returns the number of writes.
     async fn end(self) -> u64 {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await.unwrap().unwrap();
         self.done.load(Ordering::Relaxed)
     }
 
-    /// So many more were written: what has changed is in use.
+    /// Waits for 50 more writes, so that the preceding change has been exercised. Returns early if
+    /// the task has exited.
     async fn go_on(&self) {
         let wanted = self.done.load(Ordering::Relaxed) + 50;
         let more = eventually(async || {
@@ -114,7 +115,7 @@ async fn a_running_cluster_moves_to_tls_and_renews_its_certificates_without_a_fa
     cluster.expect_no_panic();
 }
 
-/// Waits until every node has taken what now lies in its files.
+/// Waits until every node has reloaded its certificate files.
 async fn taken_by_all(cluster: &Cluster) {
     for index in 0..cluster.nodes.len() {
         let mut log = String::new();
@@ -182,7 +183,8 @@ async fn a_certificate_that_no_other_node_would_take_is_not_used_and_status_says
     let before = status().await;
     assert_eq!(before.certificate_trouble, "");
 
-    // With its own CA beside it, it makes sense, and is still nobody's but this node's.
+    // The node must reject a certificate from a foreign CA. Installing that CA as well makes the
+    // files consistent, but the other nodes still would not trust it.
     let kept = cluster.folder.path().join("certs");
     let stranger = cluster.folder.path().join("stranger");
     Certs::new(&stranger).make(Role::Node, "n1", Duration::from_mins(30));
@@ -264,7 +266,8 @@ async fn connections_end_in_order_before_their_certificate_and_no_request_is_los
     cluster.speak("required");
     let cluster = cluster.started();
     let alice = meridian_tls::Identity::new("test", Role::User, "alice").unwrap();
-    // Each connection has half of this, as there is less than the usual time.
+    // This lifetime is shorter than the usual margin for closing a connection before its
+    // certificate expires, so each connection stays open for half of it.
     let lasts = Duration::from_secs(4);
     let renew = || certs.signed(&alice, SystemTime::now() + lasts);
     let channel = call(&format!("{}:7400", cluster.nodes[0].ip), renew());
@@ -273,7 +276,8 @@ async fn connections_end_in_order_before_their_certificate_and_no_request_is_los
     while began.elapsed() < lasts + lasts / 2 {
         renew();
         let served = admin.status(StatusRequest {}).await;
-        // One that finds the connection gone is given back by this channel before any of it has left.
+        // If the connection has already closed, the channel cancels the request before sending any
+        // of it.
         let is_unsent = |status: &tonic::Status| status.code() == tonic::Code::Cancelled;
         assert!(served.as_ref().err().is_none_or(is_unsent), "{served:?}");
     }

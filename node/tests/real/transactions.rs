@@ -1,4 +1,5 @@
-//! What the shell adds to transactions: stamps, validations and refusals, through any node of a zone.
+//! The server's part of transactions, through any node of a zone: version stamps, read validation
+//! and the rejection of invalid requests.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use tonic_types::StatusExt as _;
 
 use crate::cluster::{Cluster, eventually};
 
-/// Sends operations in one message and takes their outcomes, by their place.
+/// Sends `operations` in one message and returns their outcomes, keyed by index.
 async fn operate(
     cluster: &Cluster,
     index: usize,
@@ -40,7 +41,7 @@ async fn operate(
     outcomes
 }
 
-/// Asks one thing until it is answered without an error that a retry helps.
+/// Runs one operation, retrying it as long as it fails with a retryable error.
 async fn ask(cluster: &Cluster, index: usize, operation: Operation) -> Outcome {
     let answered = eventually(async || {
         let mut outcomes = operate(cluster, index, vec![operation.clone()]).await;
@@ -208,7 +209,8 @@ fn absent(key: &str) -> kv::Compare {
     }
 }
 
-/// Writes every key, if the first one is absent; otherwise reads it, if asked to.
+/// Returns a transaction that writes all keys if the first key is absent. If that key exists and
+/// `otherwise` is set, the transaction reads it instead.
 fn fill(value: &str, otherwise: bool) -> kv::Transact {
     let get = kv::Action {
         action: Some(kv::action::Action::Get(kv::Get {

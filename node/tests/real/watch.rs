@@ -1,4 +1,4 @@
-//! Watching real nodes: every change once, in order, whoever dies.
+//! Watches on real nodes deliver every change exactly once and in order, whichever node is killed.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use tonic_types::StatusExt as _;
 
 use crate::cluster::{Cluster, TIMEOUT, eventually};
 
-/// A watcher that goes on by hand.
+/// A watch stream that the test resumes explicitly, without the client library's reconnection.
 struct Watcher {
     prefix: &'static str,
     revision: Bytes,
@@ -38,20 +38,20 @@ impl Watcher {
         })
     }
 
-    /// A watch from now on, once the node serves it.
+    /// Starts a watch at the current revision, retrying until the node accepts it.
     async fn start(cluster: &Cluster, index: usize, prefix: &'static str) -> Self {
         let begun = eventually(async || Self::begin(cluster, index, prefix, Bytes::new()).await);
         begun.await.unwrap()
     }
 
-    /// The same watch at another node.
+    /// Resumes the watch from its last revision at node `index`.
     async fn go_on(self, cluster: &Cluster, index: usize) -> Self {
         let (prefix, from) = (self.prefix, self.revision);
         let begun = eventually(async || Self::begin(cluster, index, prefix, from.clone()).await);
         begun.await.unwrap()
     }
 
-    /// The next changes, until there are `count`; the revision is that of the last one.
+    /// Receives the next `count` events and sets `revision` to that of the last one.
     async fn take(&mut self, count: usize) -> Result<Vec<kv::WatchEvent>, Status> {
         let mut events = Vec::new();
         while events.len() < count {
@@ -61,7 +61,8 @@ impl Watcher {
             self.revision = message.revision;
             events.extend(message.events);
         }
-        // What came with them is seen again by whoever goes on from here.
+        // Surplus events from the last message are dropped. A watch that resumes from this revision
+        // receives them again.
         if let Some(last) = events.get(count.saturating_sub(1)) {
             self.revision = last.revision.clone();
         }
@@ -70,7 +71,7 @@ impl Watcher {
     }
 }
 
-/// Writes until the write is acknowledged, under one op id.
+/// Retries a write, with the same op id, until it is acknowledged.
 async fn put_once(cluster: &Cluster, index: usize, key: &str, value: &str) {
     let mut client = cluster.kv(index).await;
     let stamp = client.hello(kv::HelloRequest {}).await.unwrap();
@@ -119,7 +120,8 @@ async fn a_watcher_sees_each_write_once_and_in_order_when_its_node_is_killed_and
             let writer = if round == 1 { 2 } else { 1 };
             put_once(&cluster, writer, &key, &value).await;
             if round == 0 && n == 10 {
-                // Fewer than have come: the rest comes again.
+                // Consume fewer events than have arrived. The rest must be delivered again after
+                // the watch resumes.
                 seen.extend(watcher.take(7).await.unwrap());
             }
         }

@@ -1,4 +1,4 @@
-//! Three zones, one node each, as real processes.
+//! Asynchronous replication, conflicts and recovery in three zones of one node each.
 
 use crate::cluster::{Cluster, eventually};
 use meridian_proto::admin::v1 as admin;
@@ -30,7 +30,7 @@ async fn a_write_in_one_zone_is_read_in_every_zone_and_survives_kill_and_restart
     cluster.expect_no_panic();
 }
 
-/// Cuts zone `a` off from both others.
+/// Partitions zone `a` from the other two zones.
 async fn cut_off(cluster: &Cluster) {
     for node in ALL {
         let mut operator = cluster.admin(node).await;
@@ -46,7 +46,7 @@ async fn heal(cluster: &Cluster) {
     }
 }
 
-/// Writes a value in place of all siblings that a node shows.
+/// Replaces all siblings of `k` that `node` returns with `value`.
 async fn resolve(cluster: &Cluster, node: usize, value: &'static str) {
     let get = kv::Get {
         key: "k".into(),
@@ -72,7 +72,8 @@ async fn resolve(cluster: &Cluster, node: usize, value: &'static str) {
     client.put(request).await.unwrap();
 }
 
-/// Two zones that have not heard of one another's writes, and then have.
+/// Creates a conflict on `k`: writes it in two zones during a partition, heals the partition, and
+/// waits until every zone has both siblings.
 async fn conflict(cluster: &Cluster) {
     cut_off(cluster).await;
     cluster.put(0, "k", "left").await.unwrap();
@@ -94,7 +95,7 @@ async fn concurrent_writes_across_a_block_are_siblings_everywhere_after_healing_
     cluster.expect_no_panic();
 }
 
-/// What the list of conflicts says of each key: how many versions it has.
+/// Returns the number of siblings of each key that `node` lists as being in conflict.
 async fn conflicts(cluster: &Cluster, node: usize) -> Vec<usize> {
     let scan = kv::Scan {
         keys_only: true,
@@ -128,7 +129,7 @@ async fn a_conflict_that_two_zones_settle_alike_is_settled() {
     expect_equal_digests(&cluster).await;
     cluster.expect(&ALL, "k", &["settled"]).await;
     assert_eq!(conflicts(&cluster, 0).await, [0; 0]);
-    // Nor does a plain write bring it back.
+    // A later plain write must not bring the conflict back either.
     cluster.put(2, "k", "next").await.unwrap();
     cluster.expect(&ALL, "k", &["next"]).await;
     cluster.expect_no_panic();

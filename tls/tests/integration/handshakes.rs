@@ -1,4 +1,4 @@
-//! Both ends of a connection, with certificates that fit and that do not.
+//! Tests of both sides of a TLS handshake, with valid and invalid certificates.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ fn soon() -> SystemTime {
     SystemTime::now() + HOUR
 }
 
-/// A CA in a folder of its own.
+/// A CA in its own temporary directory.
 struct Ca {
     folder: TempDir,
     authority: Authority,
@@ -38,7 +38,7 @@ impl Ca {
         self.folder.path()
     }
 
-    /// A certificate for `identity`, beside the CA's.
+    /// Issues a certificate for `identity` in the CA's directory, and returns its path.
     fn made(&self, identity: &Identity, ends: SystemTime) -> PathBuf {
         let made = self.authority.sign(identity, &[], ends).unwrap();
         write(self.path(), identity.name(), &made, true).unwrap()
@@ -57,7 +57,8 @@ fn trouble(error: &io::Error) -> Trouble {
     Trouble::of(error).unwrap_or_else(|| panic!("{error:?}"))
 }
 
-/// What both ends make of a call: who the server saw, or what was wrong, and what the caller heard.
+/// Connects a client to a server. Returns the server's result, which is the client's certificate or
+/// an error, and the client's result.
 async fn call(
     server: &Files,
     caller: &Files,
@@ -110,7 +111,7 @@ async fn a_caller_leaves_when_another_answers_than_was_meant() {
         (seen, heard),
         (Err(Trouble::RefusedHere), Err(Trouble::OtherName))
     );
-    // A user cannot pose as a node.
+    // A user cannot impersonate a node.
     let (_, heard) = call(&alice, &alice, None).await;
     assert!(heard.is_err());
 }
@@ -169,7 +170,7 @@ async fn a_machine_that_is_off_is_given_up() {
     let ca = Ca::new("demo");
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    // Nobody takes callers out of its queue, which is soon full.
+    // The listener never accepts, so its backlog soon fills up.
     let full = socket.listen(0).unwrap();
     let address = full.local_addr().unwrap();
     let mut queue = Vec::new();

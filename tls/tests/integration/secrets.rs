@@ -1,4 +1,5 @@
-//! Whatever is wrong with a key's file: it is said, with a way out, and nothing of the key is.
+//! Tests that the error for a broken key file names the problem and a remedy, and never contains
+//! any part of the key.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -11,7 +12,7 @@ use tempfile::TempDir;
 use crate::broken;
 use crate::broken::{expect_unsaid, kinds};
 
-/// A folder with a CA and the certificate of n1.
+/// A temporary directory with a CA and the certificate of node `n1`.
 struct Certs {
     folder: TempDir,
 }
@@ -40,7 +41,7 @@ impl Certs {
     }
 }
 
-/// All that an error may say.
+/// Returns the `Display` and `Debug` forms of the error in `result`.
 fn said<T>(result: Result<T, TlsError>) -> String {
     let error = result.err().unwrap();
     format!("{error} {error:?}")
@@ -106,7 +107,7 @@ fn what_stands_in_a_file_is_not_repeated_when_it_is_given_for_its_name() {
         let Ok(content) = String::from_utf8(broken.bytes) else {
             continue;
         };
-        // Of a path, the folder is made absolute or put in front.
+        // Programs may make a path absolute or prepend a directory to it.
         for path in [content.clone(), format!("/etc/meridian/{content}")] {
             let loads = [Files::beside(path.clone()), Files::ca_only(path)];
             for files in loads {
@@ -126,7 +127,7 @@ fn the_command_that_is_told_mends_the_file() {
     for broken in kinds(&certs.read("n1.key")) {
         std::fs::write(certs.path("n1.key"), &broken.bytes).unwrap();
         let told = certs.load().unwrap_err().to_string();
-        // What needs a password, or a program that is not on every machine, is left out.
+        // Skip commands that need a password, or a program that is not installed everywhere.
         let command = told.split_once("; to fix the file, run `");
         let command = command.and_then(|(_, rest)| rest.strip_suffix('`'));
         let Some(command) = command.filter(|command| !needs_more(command)) else {
@@ -162,7 +163,8 @@ fn a_key_with_line_breaks_of_windows_or_among_other_keys_is_taken() {
 #[test]
 fn credentials_and_a_ca_keep_their_keys_to_themselves() {
     let certs = Certs::new();
-    // Certificates begin and end with the same dashes.
+    // Check only a line of the key's body, because certificates have the same dashes in their first
+    // and last lines.
     let body = |name: &str| certs.read(name).lines().nth(1).unwrap().to_owned();
     let shown = format!("{:?}", certs.load().unwrap());
     expect_unsaid(&shown, body("n1.key").as_bytes());

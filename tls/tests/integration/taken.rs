@@ -1,4 +1,5 @@
-//! Which certificates other nodes take, of whatever CA: the rules of docs/operations/tls.md.
+//! Tests which certificates other nodes accept, from any CA, according to the rules in
+//! `docs/operations/tls.md`.
 
 use std::time::{Duration, SystemTime};
 
@@ -7,7 +8,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, SanType,
 };
 
-/// A CA of somebody else's making: nothing in it is about Meridian.
+/// A third-party CA, whose certificate has nothing specific to Meridian.
 struct Ca {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
@@ -23,7 +24,8 @@ impl Ca {
         Self { pem, issuer }
     }
 
-    /// What a node reads that trusts `trusted` and shows this certificate.
+    /// Issues a certificate with `params`, and returns the credentials of a node that presents it
+    /// and trusts the CAs in `trusted`.
     fn credentials(&self, made: CertificateParams, trusted: &[&Self]) -> Credentials {
         let folder = tempfile::tempdir().unwrap();
         let key = KeyPair::generate().unwrap();
@@ -41,7 +43,8 @@ impl Ca {
     }
 }
 
-/// As the manual says: the URI, and both usages.
+/// Returns the parameters that the documentation requires for a node certificate: the identity URI
+/// and both extended key usages.
 fn node() -> CertificateParams {
     let mut params = CertificateParams::default();
     let uri = "meridian://demo/node/n1".try_into().unwrap();

@@ -1,4 +1,5 @@
-//! Faults as a file has them: `at`, one thing that goes wrong, and `for` how long.
+//! Parses the `[[fault]]` tables. Each has a start time (`at`), exactly one fault type, and a
+//! duration (`for`).
 
 use serde::Deserialize;
 use toml::Spanned;
@@ -8,13 +9,14 @@ use super::units::{LENGTH_MS_MAX, duration_ms, listed, offset_ms};
 use crate::lab::experiment::{Deed, Fault, Place, Whom};
 use meridian_core::catalog::Mode;
 
-/// One after the other is started anew at this distance: each is there again, and heard, before the next one goes.
+/// The interval between the nodes of a rolling restart. It is long enough for each node to be
+/// running and reachable again before the next one stops.
 pub(in crate::lab) const RESTART_EVERY_MS: u64 = 5_000;
 
-/// A node that loses its disk comes back after this time when nothing else is said.
+/// The default downtime of a node that loses its disk.
 const REPLACED_AFTER_MS: u64 = 2_000;
 
-/// Faults at most.
+/// Maximum number of faults in an experiment.
 const FAULTS_MAX: usize = 100;
 
 const DEEDS: &str =
@@ -48,14 +50,14 @@ pub(super) struct RawFault {
     promote: Option<Spanned<String>>,
 }
 
-/// How long a fault lasts, as its kind wants it.
+/// How a fault type determines its duration.
 #[derive(Clone, Copy)]
 enum Lasts {
-    /// The file says.
+    /// The file must specify the duration.
     AsLong,
-    /// This long when the file says nothing.
+    /// The file may specify the duration, which defaults to this many milliseconds.
     Or(u64),
-    /// By itself: the file says nothing.
+    /// The duration is this many milliseconds, and the file must not specify one.
     Fixed(u64),
 }
 
@@ -106,7 +108,7 @@ fn fault(spanned: &Spanned<RawFault>, place: &Place) -> Result<Fault, Mistake> {
 }
 
 impl RawFault {
-    /// Everything that goes wrong in it; one thing, if it is right.
+    /// Returns every fault type that this table specifies. A valid table has exactly one.
     fn deeds(&self, place: &Place) -> Result<Vec<(Deed, Lasts)>, Mistake> {
         let mut deeds = self.of_links(place)?;
         deeds.extend(self.of_nodes(place)?);
@@ -208,7 +210,8 @@ impl RawFault {
         Ok(deeds)
     }
 
-    /// What says nothing of this kind of fault is a mistake: somebody expects something of it.
+    /// Rejects settings that do not apply to this fault type, because the file's author would
+    /// expect them to have an effect.
     fn check_extras(&self, deed: &Deed) -> Result<(), Mistake> {
         let (of_links, flaps, by) = match deed {
             Deed::Cut(..) => (true, true, false),
@@ -247,7 +250,8 @@ impl RawFault {
     }
 }
 
-/// The links between the zones named; of one zone, those to all others.
+/// Returns the links between the listed zones. If only one zone is listed, returns its links to all
+/// other zones.
 fn links(
     field: &str,
     zones: &Spanned<Vec<String>>,
@@ -290,7 +294,7 @@ fn links(
     Ok(links)
 }
 
-/// The same without the leader.
+/// Parses a list of target nodes like `parse_target`, but rejects `leader`.
 fn nodes(field: &str, names: &Spanned<Names>, place: &Place) -> Result<Vec<usize>, Mistake> {
     match whom(field, names, place)? {
         Whom::Nodes(nodes) => Ok(nodes),
@@ -303,7 +307,8 @@ fn nodes(field: &str, names: &Spanned<Names>, place: &Place) -> Result<Vec<usize
     }
 }
 
-/// Nodes by name, zones with all of their nodes, `all`, or `leader`.
+/// Parses the target of a fault: node names, zone names (which select all nodes of the zone),
+/// `all`, or `leader`.
 fn whom(field: &str, names: &Spanned<Names>, place: &Place) -> Result<Whom, Mistake> {
     let given = match names.get_ref() {
         Names::One(name) => std::slice::from_ref(name),

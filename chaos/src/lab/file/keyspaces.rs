@@ -1,4 +1,4 @@
-//! The keyspaces that are tried, and what is to hold of each.
+//! Parses the `[[keyspace]]` tables: the keyspaces to test, and the guarantees to check for each.
 
 use meridian_causal::ZoneId;
 use meridian_core::catalog::{Ack, Mode, OnZoneLoss, Policy};
@@ -10,7 +10,7 @@ use super::units::duration_ms;
 use crate::lab::experiment::{Keyspace, Load, Place, Reads};
 use crate::lab::promise::Promise;
 
-/// Keyspaces at most: a report shows them side by side.
+/// Maximum number of keyspaces, because the report displays them side by side.
 const KEYSPACES_MAX: usize = 6;
 
 #[derive(Debug, Deserialize)]
@@ -119,7 +119,8 @@ fn label_of(policy: &Policy) -> String {
     format!("{}{all}", policy.mode.name())
 }
 
-/// A field that says nothing in the keyspace's mode is a mistake: somebody expects something of it.
+/// Rejects a setting unless `mode` is one of the `modes` that it applies to, because the file's
+/// author would expect it to have an effect.
 fn only<T>(
     field: &str,
     given: Option<&Spanned<T>>,
@@ -138,7 +139,8 @@ fn only<T>(
     }
 }
 
-/// What the file wants to hold, or all that the mode promises to reads of that level.
+/// Returns the guarantees listed in `hold`. Without `hold`, returns all guarantees that `mode`
+/// provides at the load's read level.
 fn promises(
     hold: Option<&Spanned<Vec<String>>>,
     mode: Mode,

@@ -1,4 +1,4 @@
-//! What clients do.
+//! Parses the `[load]` table, which defines the client workload.
 
 use serde::Deserialize;
 use toml::Spanned;
@@ -6,7 +6,7 @@ use toml::Spanned;
 use super::mistake::{Mistake, one_of, within};
 use crate::lab::experiment::{Load, Reads};
 
-/// Clients of each zone at most, and operations a second of each.
+/// Maximum number of clients per zone. `RATE_MAX` limits the operations per second of each client.
 const CLIENTS_MAX: u16 = 64;
 const RATE_MAX: u64 = 1_000;
 
@@ -22,7 +22,8 @@ pub(super) struct RawLoad {
 }
 
 impl RawLoad {
-    /// Where it says how much is asked.
+    /// Returns the position of the setting that determines the volume of the load: `rate`, or else
+    /// `clients`.
     pub(super) fn at(&self) -> Option<std::ops::Range<usize>> {
         let rate = self.rate.as_ref().map(Spanned::span);
         rate.or_else(|| self.clients.as_ref().map(Spanned::span))

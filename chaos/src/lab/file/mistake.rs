@@ -1,21 +1,21 @@
-//! What is wrong with a file, and where; and the values that are checked for it.
+//! The error type for invalid experiment files, and helpers that validate individual values.
 
 use std::fmt;
 use std::ops::Range;
 
 use toml::Spanned;
 
-/// What is wrong with a file.
+/// An error in an experiment file, with its byte position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Mistake {
-    /// Where, in bytes.
+    /// The byte range of the invalid value in the file.
     pub(super) at: Range<usize>,
-    /// What, and what would be right.
+    /// A description of the problem and of the expected input.
     pub(super) what: String,
 }
 
 impl Mistake {
-    /// A mistake in something that was read.
+    /// Creates an error at the position of a parsed value.
     pub(super) fn at<T>(place: &Spanned<T>, what: impl Into<String>) -> Self {
         Self {
             at: place.span(),
@@ -24,7 +24,8 @@ impl Mistake {
     }
 }
 
-/// A number that lies between bounds, or the one for none.
+/// Returns the given number if it is within the inclusive bounds, or `default` if the setting is
+/// absent.
 pub(super) fn within<T: PartialOrd + Copy + fmt::Display>(
     field: &str,
     given: Option<&Spanned<T>>,
@@ -42,7 +43,7 @@ pub(super) fn within<T: PartialOrd + Copy + fmt::Display>(
     Ok(value)
 }
 
-/// The value that is named, of those there are.
+/// Returns the value in `choices` that has the given name, or an error that lists the valid names.
 pub(super) fn one_of<T: Copy>(
     field: &str,
     given: &Spanned<String>,

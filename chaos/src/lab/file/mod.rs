@@ -1,6 +1,8 @@
-//! The file of an experiment: TOML, read with the line of everything, so that a mistake is named where it stands.
+//! Parses experiment files. The TOML is read with the position of every value, so that an error can
+//! report its line.
 //!
-//! Read `place`, `load`, `keyspaces`, `faults` for the parts of a file, each with its bounds.
+//! The modules `topology`, `load`, `keyspaces` and `faults` each parse one part of the file and
+//! enforce its limits.
 
 mod faults;
 mod keyspaces;
@@ -26,18 +28,18 @@ use mistake::Mistake;
 use place::{RawLink, place};
 use units::{LENGTH_MS_MAX, duration_ms};
 
-/// Operations at most: checkers hold all of them in memory.
+/// Maximum number of operations in an experiment. The checkers keep all of them in memory.
 const OPERATIONS_MAX: u64 = 2_000_000;
-/// After the last fault, so much load follows when the file names no length.
+/// How long the load continues after the last fault, if the file specifies no `length`.
 const AFTER_MS: u64 = 10_000;
 const LENGTH_MS_MIN: u64 = 20_000;
 
-/// A mistake, and the line it stands in.
+/// An error in an experiment file, with its line number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadFile {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong, and what would be right.
+    /// A description of the problem and of the expected input.
     pub what: String,
 }
 
@@ -65,12 +67,12 @@ struct RawFile {
     fault: Vec<Spanned<RawFault>>,
 }
 
-/// Reads an experiment.
+/// Parses and validates the experiment file `text`.
 pub fn read(name: &str, text: &str) -> Result<Experiment, BadFile> {
     read_as(name, text, None)
 }
 
-/// The same experiment with so many nodes in each zone.
+/// Parses `experiment` again, with `nodes` nodes in each zone.
 #[cfg(feature = "local")]
 pub(super) fn with_nodes(of: &Experiment, nodes: u16) -> Result<Experiment, BadFile> {
     read_as(&of.name, &of.text, Some(nodes))
@@ -139,7 +141,8 @@ fn experiment(
     let mut keyspaces = keyspaces(&raw.keyspace, &place, &load)?;
     let is_moved = |fault: &Fault| matches!(fault.deed, Deed::Alter(_) | Deed::Promote(_));
     if !faults.iter().any(is_moved) {
-        // Nothing would have tried it. Whoever names it is told so.
+        // No fault would exercise `moves`, so omit it by default. If the file lists it explicitly,
+        // it is reported as not tried.
         let unnamed = keyspaces.iter_mut().filter(|keyspace| !keyspace.is_named);
         unnamed.for_each(|keyspace| keyspace.promises.retain(|one| *one != Promise::Moves));
     }

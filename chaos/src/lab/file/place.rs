@@ -1,4 +1,5 @@
-//! Who is there: zones, nodes, and how far apart they are.
+//! Parses the topology of an experiment: its zones, its nodes, and the network delays between the
+//! zones.
 
 use serde::Deserialize;
 use toml::Spanned;
@@ -8,9 +9,9 @@ use super::mistake::{Mistake, within};
 use super::units::{duration_ms, listed};
 use crate::lab::experiment::Place;
 
-/// Zones at most: what the simulator and one machine carry.
+/// Maximum number of zones, limited by the capacity of the simulator and of a single machine.
 const ZONES_MAX: usize = 5;
-/// Nodes of each zone at most.
+/// Maximum number of nodes per zone.
 const NODES_MAX: u16 = 3;
 
 #[derive(Debug, Deserialize)]
@@ -71,7 +72,8 @@ fn delay_of(delay: &Spanned<String>) -> Result<u64, Mistake> {
     Ok(ms)
 }
 
-/// Letters alone, so that `a1` is a node and never a zone; and `all` and `leader` say something else in faults.
+/// Validates the zone names. A name may contain only letters, so that `a1` always denotes a node
+/// and never a zone. `all` and `leader` are reserved as fault targets.
 fn check_zones(zones: &Spanned<Vec<String>>) -> Result<(), Mistake> {
     let names = zones.get_ref();
     if names.is_empty() || names.len() > ZONES_MAX {

@@ -1,4 +1,4 @@
-//! Files as people write them, right and wrong.
+//! Tests that parse valid and invalid experiment files.
 
 use super::*;
 use crate::lab::experiment::{Deed, Whom};
@@ -32,14 +32,16 @@ fn ten_lines_are_an_experiment() {
     );
 }
 
-/// A file with one line of `MINE` replaced, and what is said of it.
+/// Replaces `line` in `EXAMPLE` with `replacement` and returns the parse error, or an empty string
+/// if the file is still valid.
 fn said(line: &str, other: &str) -> String {
     assert!(MINE.contains(line), "{line}");
     let text = MINE.replacen(line, other, 1);
     read("mine", &text).map_or_else(|bad| bad.to_string(), |_right| String::new())
 }
 
-/// A line, what stands there instead, and how what is said begins.
+/// Invalid variants of `EXAMPLE`: the original text, its replacement, and the expected start of the
+/// error message.
 const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "of = \"bank\"",

@@ -1,10 +1,10 @@
-//! Times and names as they stand in the file of an experiment.
+//! Parses the durations, clock offsets and zone names in an experiment file.
 
 use toml::Spanned;
 
 use super::mistake::Mistake;
 
-/// The longest experiment: an hour.
+/// Maximum duration of an experiment: one hour.
 pub(super) const LENGTH_MS_MAX: u64 = 3_600_000;
 
 const UNITS: [(&str, u64); 5] = [
@@ -15,7 +15,7 @@ const UNITS: [(&str, u64); 5] = [
     ("d", 86_400_000),
 ];
 
-/// A time such as `500ms`, `20s`, `2m`.
+/// Parses a duration such as `500ms`, `20s` or `2m` into milliseconds.
 pub(super) fn duration_ms(field: &str, text: &Spanned<String>) -> Result<u64, Mistake> {
     parse_ms(text.get_ref()).ok_or_else(|| {
         let what = format!(
@@ -26,7 +26,7 @@ pub(super) fn duration_ms(field: &str, text: &Spanned<String>) -> Result<u64, Mi
     })
 }
 
-/// The same, forwards or backwards: `+2h`, `-300ms`.
+/// Parses a signed duration such as `+2h` or `-300ms` into milliseconds.
 pub(super) fn offset_ms(field: &str, text: &Spanned<String>) -> Result<i64, Mistake> {
     let given = text.get_ref();
     let signed = match given.strip_prefix('-') {
@@ -50,7 +50,7 @@ fn parse_ms(text: &str) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(*ms)
 }
 
-/// The places of names in a list, in the order in which they are given.
+/// Returns the index in `zones` of each of `names`, in the order of `names`.
 pub(super) fn listed(
     field: &str,
     names: &Spanned<Vec<String>>,

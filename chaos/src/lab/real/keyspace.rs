@@ -1,4 +1,4 @@
-//! The keyspace of an experiment: made for it, and marked as its own.
+//! Creates the keyspace for an experiment and marks it as owned by the experiment's process.
 
 use meridian_client::proto::admin::v1 as admin;
 use meridian_client::{Client, ReadLevel, ReadOptions, WriteOptions};
@@ -8,17 +8,18 @@ use super::load::stores;
 use super::{POLL, SERVES_WITHIN, text};
 use crate::lab::experiment::Keyspace;
 
-/// Its name, whatever its mode.
+/// The name of the experiment's keyspace, in every replication mode.
 pub(super) const KEYSPACE: &str = "lab";
 
-/// Says in the keyspace of an experiment which process has made it.
+/// The key in the experiment's keyspace that stores the id of the process that created the
+/// keyspace.
 pub(super) const OWNER_KEY: &str = "made-by-process";
 
 const SHARDS: u32 = 4;
-/// Enough keys that each shard has one.
+/// The number of keys that a readiness probe reads, which is enough to cover every shard.
 const PROBE_KEYS: u32 = 32;
 
-/// Creates it in these zones, and waits until each serves it.
+/// Creates the keyspace in `zones` and waits until every zone serves it.
 pub(super) async fn create(
     keyspace: &Keyspace,
     zones: Vec<String>,
@@ -64,7 +65,7 @@ pub(super) async fn create(
     Ok(())
 }
 
-/// Writes down whose keyspace it is, as soon as writes are taken.
+/// Stores this process's id under `OWNER_KEY`, as soon as the keyspace accepts writes.
 async fn mark(keyspace: &Keyspace, clients: &[Client]) -> Result<(), String> {
     let writers = stores(keyspace, clients.len()).concat();
     let client = writers.first().and_then(|zone| clients.get(*zone));
@@ -75,7 +76,7 @@ async fn mark(keyspace: &Keyspace, clients: &[Client]) -> Result<(), String> {
     marked.map(drop).map_err(text)
 }
 
-/// Waits until a zone answers for every shard.
+/// Waits until the client's zone serves reads at `level` for every shard.
 pub(super) async fn serves(client: &Client, level: ReadLevel) -> Result<(), String> {
     let until = tokio::time::Instant::now() + SERVES_WITHIN;
     loop {

@@ -1,4 +1,5 @@
-//! Which kind an operation on real nodes was: the history of its workload has it under the same time.
+//! Determines the kind of each operation on real nodes, by looking up its call time in the
+//! workloads' histories.
 
 use std::collections::BTreeSet;
 
@@ -8,16 +9,18 @@ use crate::lab::experiment::Reads;
 use crate::lab::outcome::Kind;
 use crate::lab::tried::Tried;
 
-/// When operations were called that are not plain writes or linearizable reads.
+/// Classifies operations by their call time. It stores the call times of the operations that are
+/// neither plain writes nor linearizable reads.
 pub(super) struct Kinds {
     transactions: BTreeSet<u64>,
     eventual: BTreeSet<u64>,
-    /// Zones of which only the mirror is read.
+    /// The zones whose clients only read from the mirror.
     mirrors: Vec<usize>,
 }
 
 impl Kinds {
-    /// Reads of registers are as fresh as the experiment asks; chains of writes always read the newest.
+    /// Builds a classifier from the clients' history. Register reads use the experiment's read
+    /// level, `reads`; the write-chain clients always use linearizable reads.
     pub(super) fn of(told: &Told, reads: Reads, mirrors: Vec<usize>) -> Self {
         let txns = told.txns.iter().flatten().map(|one| one.invoke_ns);
         let banks = told.banks.iter().flatten().map(|one| one.invoke_ns);
@@ -30,7 +33,7 @@ impl Kinds {
         }
     }
 
-    /// The operation with its kind.
+    /// Returns `sample` together with its kind.
     pub(super) fn tried(&self, sample: Sample) -> Tried {
         let is_eventual =
             self.eventual.contains(&sample.call_ns) || self.mirrors.contains(&sample.zone);

@@ -1,8 +1,9 @@
-//! What an experiment on processes leaves that is killed without warning: its nodes run on. The next one ends them, and so does
-//! `kv-chaos heal`.
+//! Cleans up orphaned nodes. If an experiment on local processes is killed, its nodes keep running
+//! until the next experiment or `kv-chaos heal` stops them.
 //!
-//! Each experiment has a folder that names its owner, written before anything is started; every node that belongs to it names
-//! that folder on its command line. Only such processes are ended.
+//! Before it starts any node, each experiment creates a directory that records the id of its own
+//! process, the owner. Every node of the experiment has that directory on its command line. Only
+//! such processes are killed.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +16,7 @@ fn text(error: impl ToString) -> String {
     error.to_string()
 }
 
-/// A folder for an experiment of this process.
+/// Creates a temporary directory for an experiment, with this process as its owner.
 pub(super) fn folder() -> Result<tempfile::TempDir, String> {
     let folder = tempfile::Builder::new()
         .prefix(PREFIX)
@@ -25,12 +26,13 @@ pub(super) fn folder() -> Result<tempfile::TempDir, String> {
     Ok(folder)
 }
 
-/// Ends what experiments have left whose owner is gone; how many processes that were.
+/// Kills the nodes and removes the directories of experiments whose owner has exited. Returns the
+/// number of processes killed.
 pub(in crate::lab) fn end_all() -> Result<usize, String> {
     let mut ended = 0;
     for folder in abandoned(&std::env::temp_dir()) {
         for pid in nodes_of(&folder) {
-            // One that has ended meanwhile is no error.
+            // It is not an error if the process has exited in the meantime.
             ended += usize::from(kill_process(pid, Signal::KILL).is_ok());
         }
         std::fs::remove_dir_all(&folder).map_err(text)?;
@@ -48,8 +50,10 @@ fn abandoned(parent: &Path) -> Vec<PathBuf> {
     folders.collect()
 }
 
-/// Whether a process with this number runs, and is one of ours: numbers are given again, and one that has ended may be listed until
-/// somebody asks for its exit code.
+/// Returns whether `pid` is a running `kv-chaos` or Meridian process.
+///
+/// The name is checked because process ids are reused. The state is checked because a process that
+/// has exited remains listed as a zombie until it is reaped.
 pub(super) fn runs(pid: &str) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{}/status", pid.trim()));
     let status = status.unwrap_or_default();
@@ -63,7 +67,7 @@ pub(super) fn runs(pid: &str) -> bool {
     is_ours && !field("State:").starts_with('Z')
 }
 
-/// The processes that name a folder on their command line.
+/// Returns the `kv-node` processes that have `dir` on their command line.
 fn nodes_of(folder: &Path) -> Vec<Pid> {
     let folder = folder.to_string_lossy().into_owned();
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();

@@ -1,8 +1,10 @@
-//! How links between zones are to be, told to every node that can hear it.
+//! Tracks the intended state of the links between zones, and sends it to every reachable node.
 //!
-//! Each node disturbs what it sends. One that was started anew knows of nothing, and is told everything.
+//! Each node injects faults into the messages that it sends. A restarted node has forgotten these
+//! faults, so the complete state is always sent.
 //!
-//! Invariant: whatever is told ends by itself, soon after the experiment, should nobody be there to take it back.
+//! Invariant: every injected fault expires soon after the experiment's scheduled end, even if the
+//! experiment is no longer running to remove it.
 
 use std::collections::BTreeMap;
 
@@ -11,23 +13,24 @@ use meridian_client::{Admin, Error, NodeAdmin};
 
 use crate::lab::experiment::Experiment;
 
-/// What a disturbed link loses.
+/// The fraction of messages that a lossy link drops.
 const LOSS: f64 = 0.25;
 
-/// Longer than the experiment, so that zones are as far apart while it is judged.
+/// How much longer than the experiment the injected faults last. This keeps the delays between
+/// zones in effect while the final state is verified.
 const LONGER_MS: u64 = 60_000;
 
-/// One direction between two zones.
+/// The state of the link from one zone to another, in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Link {
     delay_ms: u64,
     slower_ms: u64,
-    /// Several faults may cut the same link.
+    /// The number of active partitions on this link. Several faults may partition the same link.
     cuts: u32,
     losses: u32,
 }
 
-/// All links.
+/// The state of all links between zones.
 pub(super) struct Links {
     names: Vec<String>,
     all: BTreeMap<(usize, usize), Link>,
@@ -35,7 +38,7 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// Zones of these names, as far apart as those of the experiment.
+    /// Creates the links between the zones `zone_names`, with the base delays of `experiment`.
     pub(super) fn new(names: Vec<String>, experiment: &Experiment) -> Self {
         let rows = experiment.place.delays_ms.iter().enumerate();
         let links = rows.flat_map(|(from, row)| {
@@ -73,7 +76,7 @@ impl Links {
         }
     }
 
-    /// Takes back everything but the distance.
+    /// Clears every fault and keeps only the base delays.
     pub(super) fn heal(&mut self) {
         for link in self.all.values_mut() {
             *link = Link {
@@ -83,9 +86,9 @@ impl Links {
         }
     }
 
-    /// Tells every node that answers of all links.
+    /// Sends the state of all links to every node that responds.
     pub(super) async fn tell(&self, admin: &Admin) {
-        // Whoever is down or stands still hears of it later.
+        // Errors are ignored: a node that is down or paused receives the state later.
         drop(admin.each_node(|node| self.tell_node(node)).await);
     }
 

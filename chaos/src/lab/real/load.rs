@@ -1,7 +1,9 @@
-//! What clients do in an experiment on processes: registers, chains of writes, and transactions, in every zone that takes writes.
+//! The client workload of an experiment on real nodes: register operations, write chains and
+//! transactions, in every zone that accepts writes.
 //!
-//! Where all zones are one store its clients share all keys, whatever their zone; else the keys that are judged by their order
-//! belong to a zone, and only chains are written from everywhere.
+//! If all zones form a single store, all clients share all keys, regardless of their zone.
+//! Otherwise each key whose order of operations is checked belongs to one zone, and only the write
+//! chains are written from every zone.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,31 +25,32 @@ use crate::processes::ledger::{Attempt, Ledger};
 use crate::processes::workload::Writer;
 use crate::serial::Txn;
 
-/// Accounts of a bank.
+/// The number of accounts in the bank workload.
 const ACCOUNTS: u64 = 12;
-/// A reader of a mirror goes round so many keys.
+/// The number of keys that a mirror reader cycles through.
 const MIRRORED_KEYS: u64 = 25;
 
-/// Everything that clients were told.
+/// Everything that the clients observed during a run.
 #[derive(Default)]
 pub(super) struct Told {
     pub(super) tried: Vec<Tried>,
-    /// One for each store that orders its operations: each zone, or all together.
+    /// One register history for each store that orders its operations: one per zone, or one for all
+    /// zones together.
     pub(super) registers: Vec<Vec<Record>>,
     pub(super) txns: Vec<Vec<Txn>>,
     pub(super) banks: Vec<Vec<Entry>>,
     pub(super) ledger: Ledger,
-    /// Keys that a writer found with versions of several zones.
+    /// The keys in which a writer found versions from several zones.
     pub(super) in_conflict: BTreeSet<String>,
-    /// Answers that no checker can take in.
+    /// Unexpected responses that no checker can interpret.
     pub(super) strange: Vec<String>,
-    /// What could not be read when everything had ended.
+    /// Errors from the final reads, after all other operations had ended.
     pub(super) unread: Vec<String>,
 }
 
-/// Clients at work.
+/// The running clients of an experiment.
 pub(super) struct Load {
-    /// The clock of all of them, and how they end.
+    /// The root session, which provides the clock and the stop signal for all clients.
     pub(super) session: Session,
     sessions: Vec<Session>,
     registers: Vec<JoinHandle<Result<Vec<Record>, String>>>,
@@ -56,11 +59,11 @@ pub(super) struct Load {
     writers: JoinSet<Vec<Attempt>>,
     stop: Arc<AtomicBool>,
     reads: Reads,
-    /// Zones that take no writes.
+    /// The zones that do not accept writes.
     mirrors: Vec<usize>,
 }
 
-/// The zones whose clients share a store.
+/// Groups the zones that accept writes by the store that their clients share.
 pub(super) fn stores(keyspace: &Keyspace, zones: usize) -> Vec<Vec<usize>> {
     let home = keyspace.policy.home.map(|home| usize::from(home.0) - 1);
     match keyspace.policy.mode {
@@ -71,7 +74,7 @@ pub(super) fn stores(keyspace: &Keyspace, zones: usize) -> Vec<Vec<usize>> {
 }
 
 impl Load {
-    /// Lets them begin.
+    /// Starts all clients.
     pub(super) fn begin(
         experiment: &Experiment,
         keyspace: &Keyspace,
@@ -114,8 +117,10 @@ impl Load {
         Ok(begun)
     }
 
-    /// The clients of one store. Half of those on keys are at registers, half write chains, and at least one does; none where the
-    /// experiment only reads.
+    /// Starts the clients of one store.
+    ///
+    /// Half of the single-key clients run register operations, and the other half write chains. At
+    /// least one client writes chains, unless the experiment only reads.
     fn at_store(
         &mut self,
         number: usize,
@@ -161,7 +166,7 @@ impl Load {
         Ok(())
     }
 
-    /// A session of the clients of these zones, so many in each.
+    /// Creates a session with `clients_per_zone` clients in each of `zones`.
     fn session_of(
         &self,
         name: &str,
@@ -183,12 +188,13 @@ impl Load {
         Ok(self.session.beside(name, first, all.collect(), settings))
     }
 
-    /// How long it goes on.
+    /// Returns the time since the load started.
     pub(super) fn now_ns(&self) -> u64 {
         self.session.now_ns()
     }
 
-    /// Lets them end what they have begun, and gives everything they were told.
+    /// Stops the clients, waits for their pending operations, and returns everything that they
+    /// observed.
     pub(super) async fn end(mut self) -> Result<Told, String> {
         self.session.stop();
         self.stop.store(true, Ordering::Relaxed);
@@ -222,14 +228,16 @@ impl Load {
     }
 }
 
-/// Values begin with the zone of their writer.
+/// Returns whether `values` were written in more than one zone. Each value starts with the zone of
+/// its writer.
 fn is_of_several_zones(values: &[String]) -> bool {
     let zones = values.iter().map(|value| value.split_once('.'));
     let zones: BTreeSet<&str> = zones.flatten().map(|(zone, _)| zone).collect();
     zones.len() > 1
 }
 
-/// Reads a mirror as its clients would; it writes nothing.
+/// Reads from a mirror, as an application in its zone would, until `stop` is set. Writes nothing,
+/// so the returned list is empty.
 async fn look(session: Session, home: usize, stop: Arc<AtomicBool>) -> Vec<Attempt> {
     let options = ReadOptions::level(ReadLevel::Eventual);
     for number in 0.. {

@@ -1,10 +1,17 @@
-//! An experiment on real nodes, wherever they run: processes of this machine, or the containers of a cluster.
+//! Runs an experiment on real nodes: either processes on this machine or the containers of a
+//! cluster.
 //!
-//! Not repeatable to the byte: the seed decides what clients ask, the machine the rest. Only what clients see is judged.
+//! Runs are not exactly reproducible. The seed determines the clients' requests, and the machine
+//! determines everything else. Only behavior that clients can observe is checked.
 //!
-//! Invariant: whatever ends it, nothing of it is left; of one that was killed, the next one undoes the rest.
+//! Invariant: an experiment leaves nothing behind, however it ends. If it is killed, the next
+//! experiment finishes the cleanup.
 //!
-//! Read `timeline` (what happens when), `world` (to whom), `site` (where), `load` (who asks), `verdicts`.
+//! * `timeline`: the schedule of fault steps;
+//! * `live_cluster`: applies the steps to the nodes;
+//! * `backend`: the interface to the processes or containers;
+//! * `load`: the clients;
+//! * `verdicts`: checks the guarantees.
 #![expect(
     clippy::print_stderr,
     reason = "whoever waits for an experiment sees how it goes"
@@ -45,11 +52,12 @@ use timeline::Step;
 use verdicts::{End, verdicts};
 use world::World;
 
-/// Deadline of a client's operation.
+/// Timeout of a client operation.
 const CALL_TIME_MAX: Duration = Duration::from_secs(3);
-/// Deadline of the calls that judge.
+/// Timeout of the calls that verify the final state.
 const JUDGE_TIME_MAX: Duration = Duration::from_secs(30);
-/// Until every zone serves a new keyspace, and serves again after healing.
+/// How long to wait for every zone to serve a new keyspace, or to serve it again after the faults
+/// end.
 const SERVES_WITHIN: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(100);
 const PROGRESS: Duration = Duration::from_secs(1);
@@ -58,14 +66,14 @@ fn text(error: impl ToString) -> String {
     error.to_string()
 }
 
-/// One keyspace of an experiment.
+/// One run of an experiment on real nodes, for one keyspace.
 pub(super) struct Trial<'a> {
     pub(super) experiment: &'a Experiment,
     pub(super) keyspace: &'a Keyspace,
     pub(super) seed: u64,
 }
 
-/// Lets it come to an end, or to somebody's interruption.
+/// Runs a future on a new runtime until it completes or a signal interrupts it.
 fn until_interrupted<T>(run: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -84,7 +92,7 @@ impl Trial<'_> {
         eprintln!("{}: {what}", self.keyspace.label);
     }
 
-    /// Runs it on nodes that serve.
+    /// Runs the trial on the nodes of `backend`, which must already be serving requests.
     async fn run_on(&self, site: impl Site, steps: Vec<(u64, Step)>) -> Result<Run, String> {
         let mut world = World::new(self.experiment, site).await?;
         let clients = world.clients(CALL_TIME_MAX).await?;
@@ -118,7 +126,8 @@ impl Trial<'_> {
             let own = lags.iter().map(|lags| lags.get(name).copied());
             series.lag_ms = own.take(series.lag_ms.len()).collect();
         }
-        // Elsewhere all zones write to one store: what conflicts there has old contexts, not zones that were apart.
+        // Conflicts are counted only in `async` mode. In the other modes all zones write to one
+        // store, so a conflict comes from a stale context and not from a partition between zones.
         let is_apart = self.keyspace.policy.mode == Mode::Async && self.experiment.load.clients > 0;
         let in_conflict = u64::try_from(told.in_conflict.len()).ok();
         Ok(Run {
@@ -135,7 +144,11 @@ impl Trial<'_> {
         })
     }
 
-    /// Lets time pass, and what is to go wrong go wrong. What was asked before the first fault had taken hold does not count.
+    /// Applies each of `steps` at its scheduled time, and returns when the experiment's duration
+    /// has elapsed.
+    ///
+    /// Moves the start of `period` to the moment at which the first fault has taken effect, so that
+    /// earlier operations do not count as evidence.
     async fn disturb(
         &self,
         world: &mut World<impl Site>,
@@ -180,7 +193,8 @@ impl Trial<'_> {
         );
     }
 
-    /// Once healed: every zone serves, all become equal, and have what was acknowledged.
+    /// Verifies the cluster after the faults have ended: every zone serves requests, all zones
+    /// converge, and they store every acknowledged write.
     async fn judge(&self, world: &World<impl Site>, ledger: &Ledger) -> Result<End, String> {
         let mut end = End::default();
         let clients = world.clients(JUDGE_TIME_MAX).await?;
@@ -227,7 +241,7 @@ impl Trial<'_> {
     }
 }
 
-/// How far each zone is behind the others, once for each step of the report.
+/// Samples how far each zone lags behind the others, once per step of the report.
 async fn watch_lag(
     clients: Vec<Client>,
     length_ms: u64,

@@ -1,4 +1,5 @@
-//! Nodes that are started for the experiment on this machine, with links that may be disturbed.
+//! The backend that starts the experiment's nodes as processes on this machine, with fault
+//! injection enabled on their links.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,7 +15,8 @@ use crate::processes::cluster::{Cluster, Setting};
 use crate::processes::plan::{Node, Shape};
 
 impl Trial<'_> {
-    /// Runs it on processes, which end with it. `program` is `kv-node`.
+    /// Runs the trial on local processes, which stop when the trial ends. `program` is the path of
+    /// `kv-node`.
     pub(in crate::lab) fn on_processes(&self, program: Option<PathBuf>) -> Result<Run, String> {
         left::end_all()?;
         let steps = steps(&self.experiment.faults)?;

@@ -1,39 +1,43 @@
-//! The seam between an experiment and the place where its nodes run: `processes` of this machine, or `containers`.
+//! The interface between an experiment and the environment that runs its nodes: local `processes`
+//! or `containers`.
 
 use std::time::Duration;
 
 use meridian_client::Client;
 
-/// Where nodes run, and how they are struck there. Zones and nodes are told by their names.
+/// An environment that runs nodes and can inject faults into them. Zones and nodes are identified
+/// by name.
 pub(super) trait Site {
-    /// Zones, in the order of the experiment.
+    /// Returns the names of the zones, in the order of the experiment.
     fn zones(&self) -> Vec<String>;
 
-    /// Nodes, zone after zone.
+    /// Returns the names of all nodes, ordered by zone.
     fn nodes(&self) -> Vec<String>;
 
-    /// A client of one zone, which never asks another for data.
+    /// Connects a client to `zone`. The client never sends data requests to another zone.
     async fn client(&self, zone: &str, timeout: Duration) -> Result<Client, String>;
 
-    /// Cuts the links between zones that can be cut from outside, or mends them; the others are left to the nodes' own faults.
+    /// Cuts (`is_start`) or restores those of `links` that the backend can control from outside the
+    /// nodes. Returns the other links, which the nodes' own fault injection must handle.
     fn cut(
         &mut self,
         links: &[(usize, usize)],
         begins: bool,
     ) -> Result<Vec<(usize, usize)>, String>;
 
-    /// Ends nodes without warning.
+    /// Kills `nodes` without a graceful shutdown.
     fn kill(&mut self, nodes: &[String]) -> Result<(), String>;
 
-    /// Starts nodes that were killed, and waits until they answer; with empty disks, if that is asked.
+    /// Restarts killed nodes and waits until they respond. If `wipe_disks` is true, they start with
+    /// empty disks.
     async fn start(&mut self, nodes: &[String], empty: bool) -> Result<(), String>;
 
-    /// Lets nodes stand still, or go on.
+    /// Pauses `nodes` if `paused` is true, and resumes them otherwise.
     fn pause(&mut self, nodes: &[String], still: bool) -> Result<(), String>;
 
-    /// Nodes that ended by themselves.
+    /// Returns the nodes that exited unexpectedly.
     fn ended(&mut self) -> Result<Vec<String>, String>;
 
-    /// What a node has logged since the experiment began.
+    /// Returns the log output of `node` since the start of the experiment.
     fn log(&self, node: &str) -> String;
 }

@@ -1,30 +1,32 @@
-//! Faults in the order in which they begin and end.
+//! Converts faults into a chronological list of the steps that start and end them.
 //!
-//! Pure: what a step does to processes is `world`'s.
+//! This module has no side effects. The `live_cluster` module applies the steps to the nodes.
 
 use crate::lab::experiment::{Deed, Fault, Whom};
 use crate::lab::file::RESTART_EVERY_MS;
 
-/// A node that is started anew is away so long.
+/// The downtime of each node in a rolling restart.
 const RESTART_MS: u64 = 500;
 
-/// What happens at one time. The number is that of the fault: whom it struck is remembered under it.
+/// One action in the fault schedule. A `usize` argument is the index of the fault, under which the
+/// affected nodes are recorded.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Step {
     Cut(Vec<(usize, usize)>, bool),
     Loss(Vec<(usize, usize)>, bool),
     Slow(Vec<(usize, usize)>, u64),
     Kill(usize, Whom),
-    /// Starts what a fault has killed.
+    /// Restarts the nodes that the fault killed.
     Start(usize),
-    /// The same, with empty disks.
+    /// Restarts the nodes that the fault killed, with empty disks.
     Replace(usize),
     Stop(usize, Whom),
     Continue(usize),
     Alter(meridian_core::catalog::Mode),
 }
 
-/// The steps of all faults, each with its time.
+/// Returns the steps of all faults with their times in milliseconds, sorted by time. Fails if a
+/// fault is supported only by the simulator.
 pub(super) fn steps(faults: &[Fault]) -> Result<Vec<(u64, Step)>, String> {
     let mut steps = Vec::new();
     for (number, fault) in faults.iter().enumerate() {

@@ -1,6 +1,7 @@
-//! What was told to clients of real processes, held against what was promised.
+//! Checks the observations of clients on real nodes against the guarantees.
 //!
-//! What needs to see the disks, or every single effect, is left to the simulator, and said to be.
+//! A guarantee whose check needs access to the disks or to every single effect is left to the
+//! simulator, and the verdict states this.
 
 use meridian_core::catalog::Mode;
 
@@ -17,31 +18,34 @@ use crate::serial;
 use crate::serial::Status;
 use crate::serial::finding::Finding;
 
-/// Of what is wrong, so many lines are kept.
+/// Maximum number of counterexample lines that are kept.
 const PROOF_MAX: usize = 50;
 
-/// What is judged of chains of writes.
+/// The report's description of the write-chain operations that are checked.
 const READ_AGAIN: &str = "acknowledged writes (verified after recovery)";
 
-/// What the end of a run has shown, besides what clients were told.
+/// The problems found by verifying the cluster after a run, in addition to the clients'
+/// observations.
 #[derive(Default)]
 pub(super) struct End {
-    /// What zones lack of what was acknowledged, or hold though it was replaced.
+    /// Acknowledged writes that a zone has lost. `mismatched` lists the other discrepancies, such
+    /// as replaced versions that a zone still stores.
     pub(super) lost: Vec<String>,
     pub(super) unlike: Vec<String>,
-    /// Why zones did not become equal.
+    /// The error if the zones did not converge.
     pub(super) apart: Option<String>,
-    /// Nodes that ended by themselves, panicked, or did not come back.
+    /// Messages about nodes that exited unexpectedly, panicked or did not recover.
     pub(super) gone: Vec<String>,
 }
 
-/// What is wrong with a promise, and how many operations would have shown it.
+/// The violations of one guarantee, and the number of operations that could have revealed one.
 struct Judged {
     shown: Shown,
     wrong: Vec<String>,
 }
 
-/// Times are told from `begin_ns` on.
+/// Returns the verdict for each guarantee of the trial's keyspace. Times in counterexamples are
+/// relative to `begin_ns`.
 pub(super) fn verdicts(
     trial: &Trial<'_>,
     told: &Told,
@@ -59,7 +63,7 @@ pub(super) fn verdicts(
     };
     let verdict = |promise: &Promise| {
         let judged = seen.judged(*promise);
-        // What can only be tried elsewhere is asked for by its name alone.
+        // A guarantee that cannot be checked on real nodes is required only if the file lists it.
         let asked = keyspace.is_named || (judged.is_some() && keyspace.asks(*promise, load));
         let said = match judged {
             None => Said::untried(elsewhere(*promise).to_owned()),
@@ -85,7 +89,7 @@ const fn elsewhere(promise: Promise) -> &'static str {
     }
 }
 
-/// A run that is over.
+/// The observations from a finished run.
 struct Seen<'a> {
     mode: Mode,
     reads: Reads,
@@ -133,13 +137,16 @@ impl Seen<'_> {
         Some(Judged { shown, wrong })
     }
 
-    /// Acknowledged writes that were read again once everything was healed.
+    /// Counts the writes that were acknowledged during the fault period and read back after
+    /// recovery.
     fn chained(&self) -> usize {
         let covers = |call, told| self.during.covers(call, Some(told));
         self.told.ledger.acknowledged_when(covers)
     }
 
-    /// Eventual reads may show that reads are not linearizable, never that they are.
+    /// Checks the register histories, and returns the number of reads that count as evidence,
+    /// together with the violations. Eventual reads can disprove linearizability, but never count
+    /// as evidence for it.
     fn registers(&self) -> (usize, Vec<String>) {
         let stores = self.told.registers.iter();
         let judged: Vec<Registers> = stores.map(|records| judge(records, self.during)).collect();
@@ -188,14 +195,15 @@ fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<String> {
     told.cloned().collect()
 }
 
-/// What registers say of linearizability.
+/// The result of the linearizability check of one store's registers.
 struct Registers {
-    /// Reads that found what somebody had written, on keys of which something can be said.
+    /// The number of reads that returned a written value, on keys for which the check was
+    /// conclusive.
     reads: usize,
     findings: Vec<Finding>,
 }
 
-/// Judges the registers of one store.
+/// Checks the registers of one store for linearizability.
 fn judge(records: &[Record], during: During) -> Registers {
     let judged = registers::check(records);
     let shows = |one: &&Record| {

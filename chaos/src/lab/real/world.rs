@@ -1,4 +1,4 @@
-//! The nodes of an experiment, and what the steps of its timeline do to them.
+//! Applies the steps of an experiment's timeline to its running nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,23 +13,23 @@ use super::text;
 use super::timeline::Step;
 use crate::lab::experiment::{Experiment, Whom};
 
-/// Deadline of an operator's call: whoever stands still holds nobody up for longer.
+/// Timeout of an admin call, so that a paused node cannot block the experiment for longer.
 const ADMIN_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The nodes, and what is wrong with them at present.
+/// The running nodes of an experiment, and the faults that currently affect them.
 pub(super) struct World<S> {
     pub(super) site: S,
     nodes: Vec<String>,
     links: Links,
     admin: Admin,
-    /// Whom each fault has struck.
+    /// The nodes that each fault affected, by fault index.
     struck: BTreeMap<usize, Vec<usize>>,
     down: BTreeSet<usize>,
     paused: BTreeSet<usize>,
 }
 
 impl<S: Site> World<S> {
-    /// Moves the zones apart.
+    /// Connects to the cluster and applies the experiment's network delays between the zones.
     pub(super) async fn new(experiment: &Experiment, site: S) -> Result<Self, String> {
         let zones = site.zones();
         let first = zones.first().ok_or("the cluster has no zones")?;
@@ -47,7 +47,7 @@ impl<S: Site> World<S> {
         Ok(world)
     }
 
-    /// A client of each zone, for the keyspace of the experiment.
+    /// Returns one client per zone, each bound to the experiment's keyspace.
     pub(super) async fn clients(&self, timeout: Duration) -> Result<Vec<Client>, String> {
         let mut clients = Vec::new();
         for zone in self.site.zones() {
@@ -57,7 +57,7 @@ impl<S: Site> World<S> {
         Ok(clients)
     }
 
-    /// Does what the timeline says.
+    /// Applies one step of the timeline.
     pub(super) async fn step(&mut self, step: Step) -> Result<(), String> {
         match step {
             Step::Cut(links, begins) => {
@@ -83,7 +83,7 @@ impl<S: Site> World<S> {
         Ok(())
     }
 
-    /// Everything is as it was at first.
+    /// Ends all faults: resumes or restarts every node and restores the links.
     pub(super) async fn heal(&mut self) -> Result<(), String> {
         for fault in self.struck.keys().copied().collect::<Vec<_>>() {
             self.go_on(fault)?;
@@ -101,7 +101,7 @@ impl<S: Site> World<S> {
         }
     }
 
-    /// The node that leads the first shard, as the first node says that answers.
+    /// Returns the node that leads the first shard, according to the first node that responds.
     async fn leader(&self) -> Option<usize> {
         let asked = self
             .admin
@@ -117,7 +117,7 @@ impl<S: Site> World<S> {
         let nodes = self.whom(whom).await;
         let mut alive = nodes.clone();
         alive.retain(|node| self.down.insert(*node));
-        // Whoever is killed does not go on.
+        // A killed node is no longer paused, and must not be resumed later.
         self.paused.retain(|node| !alive.contains(node));
         self.struck.insert(fault, nodes);
         self.site.kill(&self.names(&alive))
@@ -153,7 +153,8 @@ impl<S: Site> World<S> {
         self.site.pause(&self.names(&again), false)
     }
 
-    /// Whoever asks in a cut may have to wait: the timeline goes on.
+    /// Requests a change of the keyspace's policy. During a partition the request may have to wait,
+    /// and the timeline continues.
     async fn alter(&self, policy: admin::Policy) -> Result<(), String> {
         let request = admin::KeyspaceAlterRequest {
             name: KEYSPACE.to_owned(),

@@ -1,6 +1,8 @@
-//! An experiment on the simulator: the core that ships, on virtual clocks, networks and disks. One seed is one run.
+//! Runs an experiment on the simulator: the production core with virtual clocks, networks and
+//! disks. The seed fully determines the run.
 //!
-//! Everything that the simulator's checkers know is held against it, whatever the experiment asks for besides.
+//! All of the simulator's checkers are applied, in addition to any checks that the experiment
+//! requires.
 
 mod samples;
 mod strokes;
@@ -27,13 +29,14 @@ use samples::{keys_in_conflict, samples};
 use strokes::strokes;
 use verdicts::verdicts;
 
-/// A cluster is founded by all of its nodes together: the first faults, and what is told, come after that.
+/// The time reserved for bootstrap, which needs all nodes of the cluster. Faults and reported
+/// measurements start after this time.
 const FOUNDED_NS: u64 = 3 * SEC;
 
-/// Clients give an operation up after so long.
+/// The time after which a client gives up on an operation.
 const OPERATION_NS: u64 = 3 * SEC;
 
-/// A keyspace of an experiment with one seed.
+/// One simulated run of an experiment, for one keyspace and one seed.
 pub(super) struct Trial<'a> {
     pub(super) experiment: &'a Experiment,
     pub(super) keyspace: &'a Keyspace,
@@ -42,7 +45,7 @@ pub(super) struct Trial<'a> {
 }
 
 impl Trial<'_> {
-    /// Runs it.
+    /// Runs the simulation and returns its results.
     pub(super) fn run(&self, trace: Trace) -> Run {
         let Experiment {
             place, length_ms, ..
@@ -140,7 +143,8 @@ impl Trial<'_> {
     }
 }
 
-/// What clients do, with everything that the experiment leaves open as the seed has drawn it.
+/// Builds the simulator's workload from `load`. Parameters that the experiment does not specify
+/// keep the random values in `drawn`.
 fn workload(drawn: WorkloadProfile, load: Load) -> WorkloadProfile {
     let think_ns = SEC / load.rate.max(1);
     WorkloadProfile {
@@ -235,7 +239,8 @@ mod tests {
         }
     }
 
-    /// The verdicts on an experiment with such a load, keyspace and faults, by name; and that on the whole.
+    /// Runs the experiment whose load, keyspace and faults are defined in `definition`. Returns the
+    /// verdicts by guarantee name, and the overall verdict.
     fn verdicts_of(rest: &str) -> (BTreeMap<String, Held>, Held) {
         let run = run(&format!("about = \"x\"\n{rest}"), 1);
         let verdicts = run.verdicts.iter();
@@ -291,7 +296,7 @@ mod tests {
 
     #[test]
     fn eventual_reads_do_not_show_that_reads_are_linearizable() {
-        // With one node even those are the newest.
+        // With a single node, even eventual reads return the latest value.
         let one = "zones = [\"a\"]\nlength = \"10s\"\n[load]\nreads = \"eventual\"";
         let hold = "[[keyspace]]\nmode = \"async\"\nhold = [\"linearizable\"]";
         let (verdicts, whole) = verdicts_of(&format!("{one}\n{hold}"));

@@ -1,4 +1,4 @@
-//! Simulated operations as their clients saw them.
+//! Extracts the operations of a simulated run, as their clients observed them.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::sim::history::{Action, Operation, Outcome};
 use crate::sim::run::Report;
 use crate::sim::transact::judge::Record;
 
-/// What clients have seen, operations and transactions alike.
+/// Returns all operations and transactions that the clients observed.
 pub(super) fn samples(report: &Report, mode: Mode) -> Vec<Tried> {
     let operation = |one: &Operation| {
         let error = match &one.outcome {
@@ -48,7 +48,7 @@ pub(super) fn samples(report: &Report, mode: Mode) -> Vec<Tried> {
             zone: one.ran_in,
             is_write: one.program.writes(),
             call_ns: one.invoke_ns,
-            // Without an answer, its client has given up when the time for it was over.
+            // Without a response, the client gave up when the operation timed out.
             return_ns: one.complete_ns.unwrap_or(one.invoke_ns + OPERATION_NS),
             error,
             conflict: false,
@@ -61,11 +61,15 @@ pub(super) fn samples(report: &Report, mode: Mode) -> Vec<Tried> {
     operations.chain(transactions).collect()
 }
 
-/// One write in so many asks an async keyspace for two zones, by its op id (`sim::world::names`).
+/// In an `async` keyspace, one in this many writes requests two zones. The op id selects these
+/// writes (see `sim::world::names`).
 const AT_LEVELS_EVERY: u128 = 8;
 
-/// What asks for more than its own zone tries promises, and tells of no outage: writes that two zones are to have, and visitors, who may wait
-/// for what their session has seen elsewhere.
+/// Returns the kind under which outages count an operation, or `None` if they ignore it.
+///
+/// Operations that depend on other zones exercise guarantees, but do not indicate an outage of
+/// their own zone. These are writes that must reach two zones, and reads by a client that visits
+/// another zone, which may have to wait for data that its session saw elsewhere.
 fn kind(one: &Operation, mode: Mode) -> Option<Kind> {
     let is_for_two = match &one.action {
         Action::Write { op_id, .. } => {
@@ -90,7 +94,8 @@ fn kind(one: &Operation, mode: Mode) -> Option<Kind> {
     }
 }
 
-/// How many keys have shown live versions that were written in different zones; none if nobody has read.
+/// Counts the keys for which a read returned live versions written in different zones. Returns
+/// `None` if there were no reads.
 pub(super) fn keys_in_conflict(report: &Report) -> Option<u64> {
     let operations = report.history.operations.iter();
     let found = operations.flat_map(Operation::found).collect::<Vec<_>>();

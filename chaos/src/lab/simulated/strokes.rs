@@ -1,4 +1,4 @@
-//! What a fault does to the simulated world.
+//! Translates an experiment's faults into the simulator's scripted faults.
 
 use meridian_causal::ZoneId;
 use meridian_core::api::fitness::Fitness;
@@ -13,10 +13,10 @@ use crate::sim::node::zone_id;
 use crate::sim::rng::{MS, SEC};
 use crate::sim::script::Stroke;
 
-/// A node that is started anew is away so long.
+/// The downtime of each node in a rolling restart.
 const RESTART_NS: u64 = SEC;
 
-/// The strokes of a fault, each with its time.
+/// Returns the scripted faults that implement `fault`, each with its time.
 pub(super) fn strokes(fault: &Fault, place: &Place) -> Vec<(u64, Stroke)> {
     let at = FOUNDED_NS + fault.at_ms * MS;
     let for_ns = fault.for_ms * MS;
@@ -85,7 +85,7 @@ fn on(whom: &Whom, act: fn(usize, u64) -> Act, at: u64, for_ns: u64) -> Vec<(u64
     }
 }
 
-/// All links between the nodes of these zones.
+/// Expands links between zones into all links between the nodes of those zones.
 fn between_nodes(links: &[(usize, usize)], place: &Place) -> Vec<(usize, usize)> {
     let pairs = links.iter().flat_map(|(a, b)| {
         let from = place.nodes_of(*a);
@@ -94,7 +94,8 @@ fn between_nodes(links: &[(usize, usize)], place: &Place) -> Vec<(usize, usize)>
     pairs.collect()
 }
 
-/// Links that go and come again, each time for so long.
+/// Returns the partitions that make `links` flap: down for `flap_ns`, then up for `flap_ns`,
+/// repeatedly.
 fn flaps(links: &[(usize, usize)], each_ns: u64, at: u64, for_ns: u64) -> Vec<(u64, Stroke)> {
     let each_ns = each_ns.max(MS);
     let both = usize::try_from(each_ns * 2).unwrap_or(usize::MAX);
@@ -108,7 +109,8 @@ fn flaps(links: &[(usize, usize)], each_ns: u64, at: u64, for_ns: u64) -> Vec<(u
     cuts.collect()
 }
 
-/// The first zone is the home of what gets one.
+/// Returns the policy change that switches a keyspace to `mode`. If the mode needs a home zone, the
+/// first zone is used.
 fn to_mode(mode: Mode) -> PolicyChange {
     let is_snapshot = mode == Mode::Snapshot;
     PolicyChange {

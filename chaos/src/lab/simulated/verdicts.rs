@@ -1,4 +1,5 @@
-//! What a simulated run says of each promise: whatever a checker has found, else how many operations would have shown it broken.
+//! Derives the verdict for each guarantee from a simulated run: the violation that a checker found,
+//! or else the number of operations that could have revealed one.
 
 use meridian_causal::Content;
 use meridian_core::api::request::ReadLevel;
@@ -21,7 +22,8 @@ use crate::sim::node::zone_id;
 use crate::sim::run::Report;
 use crate::sim::violation::Violation;
 
-/// The simulator stops at the first promise that it finds broken: of the others nothing can be said then.
+/// Returns the verdict for each guarantee. The simulator stops at the first violation, so all other
+/// guarantees are then reported as not tried.
 pub(super) fn verdicts(trial: &Trial<'_>, report: &Report, samples: &[Tried]) -> Vec<Verdict> {
     let found = report.violation.as_deref();
     let broken = found.map(|violation| Promise::broken_by(violation.check));
@@ -57,7 +59,7 @@ fn by_checker(violation: &Violation) -> Said {
     Said::broken(why, proof.collect())
 }
 
-/// A run in which no checker of the simulator has found anything.
+/// The observations from a run in which none of the simulator's checkers found a violation.
 struct Seen<'a> {
     report: &'a Report,
     samples: &'a [Tried],
@@ -67,7 +69,8 @@ struct Seen<'a> {
 }
 
 impl Seen<'_> {
-    /// Registers are judged by the reads that the experiment asked for, however fresh these were to be.
+    /// Assesses one guarantee. Linearizability is checked with the register reads at the
+    /// experiment's read level, even if that level is `eventual`.
     fn said(&self, promise: Promise) -> Said {
         match self.findings.first() {
             Some(finding) if promise == Promise::Linearizable => {
@@ -79,7 +82,7 @@ impl Seen<'_> {
         }
     }
 
-    /// The operations that would have shown a promise broken.
+    /// Counts the operations that could have revealed a violation of `guarantee`.
     fn shown(&self, promise: Promise) -> Shown {
         let (count, what) = match promise {
             Promise::Durable | Promise::Receipts => (self.writes(|_| true), "acknowledged writes"),
@@ -141,15 +144,18 @@ impl Seen<'_> {
         self.during.succeeded(self.samples, is_write)
     }
 
-    /// Whether it is a linearizable read of a register. The simulator judges each of these, also where a search would be given up; after a
-    /// promotion they are another register's.
+    /// Returns whether `op` is a linearizable read of a register that returned a value.
+    ///
+    /// The simulator checks every such read, even where a linearizability search would give up.
+    /// Reads after a promotion are excluded, because they belong to a different register.
     fn is_of_register(&self, one: &Operation) -> bool {
         let is_register = one.key().is_some_and(|key| key.starts_with(REGISTERS));
         let is_judged = is_of_first_era(one.keyspace, self.report.promoted);
         is_register && is_judged && one.level() == Some(ReadLevel::Linearizable) && has_found(one)
     }
 
-    /// Whether a read was answered by a mirror: as long as no other keyspace has taken over, all zones but the home have one.
+    /// Returns whether a mirror served the read `op`. Until another keyspace replaces the original
+    /// one, every zone except the home zone has a mirror.
     fn is_of_mirror(&self, one: &Operation) -> bool {
         let is_mirrored = self.policy.mode == Mode::Snapshot && one.keyspace == KeyspaceId::DEFAULT;
         let is_away = self.policy.home != Some(zone_id(one.zone));
@@ -161,7 +167,7 @@ fn has_found(one: &Operation) -> bool {
     one.found().iter().any(|(_, set)| !set.is_empty())
 }
 
-/// One that has seen or written something before.
+/// Returns whether `op` is a read in a session that has already read or written data.
 fn is_of_session(one: &Operation) -> bool {
     matches!(&one.action, Action::Visit { level: ReadLevel::Session, after, .. } if !after.is_empty())
 }

@@ -1,7 +1,13 @@
-//! What came of a keyspace in a sentence, for whoever reads nothing else.
+//! Summarizes the results for one keyspace in a single sentence, for readers who skip the rest of
+//! the report.
 //!
-//! Invariants: it claims only what the run has shown. A broken promise comes first, and then nobody is said to go on; nothing is lost only
-//! where the promise `durable` held; a number that the run does not know is left out.
+//! Invariants:
+//!
+//! * The summary claims only facts that the run demonstrated.
+//! * A broken guarantee comes first, and the summary then does not claim that the zones had no
+//!   outage.
+//! * The summary states that no write was lost only if the guarantee `durable` held.
+//! * A number that the run did not measure is omitted.
 
 mod unserved;
 
@@ -9,10 +15,10 @@ use super::outcome::{Held, Kind, Run, ZoneSeries};
 use super::promise::Promise;
 use unserved::unserved;
 
-/// Writes of one zone alone are told from here on.
+/// The shortest period of unreplicated writes that the summary mentions.
 const ONE_ZONE_MS_MIN: u64 = 1_000;
 
-/// The sentence, without the keyspace's name.
+/// Returns the summary sentence for `run`, without the keyspace's name.
 pub(super) fn of(run: &Run) -> String {
     let parts = [broken(run), served(run), exposed(run), untried(run)];
     let parts = parts.iter().filter(|part| !part.is_empty());
@@ -20,7 +26,7 @@ pub(super) fn of(run: &Run) -> String {
     format!("{}.", parts.join("; "))
 }
 
-/// "a, b and c".
+/// Joins `words` into a list such as "a, b and c", with `conjunction` before the last word.
 fn list(words: &[&str], last: &str) -> String {
     match words {
         [] => String::new(),
@@ -35,7 +41,7 @@ fn zone_list(names: &[&str]) -> String {
     format!("{noun} {}", list(names, "and"))
 }
 
-/// "15 s", "1.4 s".
+/// Formats a duration in seconds, such as "15 s" or "1.4 s".
 fn seconds(ms: u64) -> String {
     let tenths = (ms + 50) / 100;
     if tenths < 100 && !tenths.is_multiple_of(10) {
@@ -68,7 +74,7 @@ fn durable(run: &Run) -> Held {
     durable.map_or(Held::NotTried, |one| one.verdict)
 }
 
-/// Who could not do what, and whether anything is lost.
+/// Returns the phrases about outages, and about whether acknowledged writes survived.
 fn served(run: &Run) -> Vec<String> {
     let mut parts = unserved(&run.zones);
     let was_asked = run.zones.iter().any(|zone| !zone.outages.is_empty());
@@ -81,7 +87,8 @@ fn served(run: &Run) -> Vec<String> {
     parts
 }
 
-/// What would be lost with a zone, and what there is to merge.
+/// Returns the phrases about writes that the loss of a zone would have lost, and about conflicts
+/// that need to be resolved.
 fn exposed(run: &Run) -> Vec<String> {
     let alone = run.one_zone_only_ms.filter(|ms| *ms >= ONE_ZONE_MS_MIN);
     let alone = alone.map(|ms| {
@@ -100,7 +107,7 @@ fn exposed(run: &Run) -> Vec<String> {
 
 fn untried(run: &Run) -> Vec<String> {
     if is_any(run, Held::Broken) && !is_any(run, Held::Held) {
-        // The simulator ends at the first broken promise.
+        // The simulator stops at the first broken guarantee.
         return vec!["checks of the other guarantees were not tried".to_owned()];
     }
     let mut parts = Vec::new();
@@ -137,7 +144,8 @@ mod tests {
 
     const ALL: [Kind; 3] = [Kind::Writes, Kind::Linearizable, Kind::Eventual];
 
-    /// A zone that was asked for all of these, and did not serve some for so long.
+    /// Creates a zone that received operations of the kinds `sent`, and had the outages in
+    /// `unavailable`, each given as a kind and a duration.
     fn zone(name: &str, asked: &[Kind], unserved: &[(Kind, u64)]) -> ZoneSeries {
         let outages = asked.iter().map(|kind| {
             let times = unserved.iter().filter(|(of, _)| of == kind);

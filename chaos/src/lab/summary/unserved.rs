@@ -1,21 +1,23 @@
-//! Who could not do what, and for how long: one phrase for zones that fared alike.
+//! Describes which zones could not serve which operations, and for how long. Zones with similar
+//! outages share one phrase.
 
 use super::{list, seconds, zone_list};
 use crate::lab::outcome::{Gap, Kind, Outages, ZoneSeries};
 
-/// Clients have the patience for an outage that is no longer: to them it is a delay.
+/// The longest outage that clients wait out. They experience such an outage as a delay and not as a
+/// failure.
 const WAIT_MS_MAX: u64 = 5_000;
 
-/// What zones did not do for their clients.
+/// The operations that a group of zones could not serve, and for how long.
 struct Unserved<'a> {
     zones: Vec<&'a str>,
-    /// None where clients only had to wait.
+    /// The unavailable operations as verbs, such as "write". Empty if clients were only delayed.
     verbs: Vec<&'static str>,
-    /// The shortest and the longest time that counts here.
+    /// The durations of the shortest and the longest of these outages.
     times_ms: (u64, u64),
 }
 
-/// The phrases, in the order of zones.
+/// Returns one phrase for each group of zones with similar outages, in zone order.
 pub(super) fn unserved(zones: &[ZoneSeries]) -> Vec<String> {
     let mut all: Vec<Unserved<'_>> = Vec::new();
     for one in zones.iter().filter_map(of_zone) {
@@ -49,8 +51,11 @@ fn of_zone(zone: &ZoneSeries) -> Option<Unserved<'_>> {
     unserved(times.map(|one| one.ms()).collect(), verbs)
 }
 
-/// What clients could not do for longer than they wait. Who cannot write is not said to lack transactions, too; nor who cannot read at all to
-/// lack the newest.
+/// Returns the operations that were unavailable for longer than clients wait, as verbs with their
+/// outages.
+///
+/// Implied outages are omitted: transactions are not mentioned if writes failed, and reads of the
+/// latest value are not mentioned if all reads failed.
 fn refused(zone: &ZoneSeries) -> Vec<(&'static str, &Outages)> {
     let long = |kind| {
         let outages = zone.outages_of(kind)?;
@@ -63,7 +68,8 @@ fn refused(zone: &ZoneSeries) -> Vec<(&'static str, &Outages)> {
     refused.into_iter().flatten().collect()
 }
 
-/// Nobody is said to be unable to read who still reads on one of both levels.
+/// Returns the verb and the outages for unavailable reads. The verb is a plain "read" only if
+/// neither of the two read levels was still served.
 fn unread<'a>(
     zone: &'a ZoneSeries,
     long: impl Fn(Kind) -> Option<&'a Outages>,
@@ -86,7 +92,8 @@ fn spanned(times_ms: [(u64, u64); 2]) -> (u64, u64) {
 }
 
 impl Unserved<'_> {
-    /// The same, for as long but for a second or a tenth.
+    /// Returns whether both have the same unavailable operations for about the same time, within
+    /// one second or 10%. All stalls are similar, regardless of their duration.
     fn is_like(&self, other: &Self) -> bool {
         let (own_ms, other_ms) = (self.times_ms.1, other.times_ms.1);
         let is_as_long = own_ms.abs_diff(other_ms) <= (own_ms.max(other_ms) / 10).max(1_000);

@@ -1,4 +1,5 @@
-//! Writers who count keys up, and a reader who asks the cache for one after the other and never waits for the store.
+//! The load of the cache experiment: writers that write increasing numbers to each key, and a
+//! reader that cycles through the keys in the cache without ever waiting for the store.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,11 +10,12 @@ use tokio::task::{JoinSet, yield_now};
 use super::report::Phase;
 use crate::processes::zones::text;
 
-/// Each begins a put so often at most, and has keys of its own.
+/// The number of writers. Each writer has its own keys, and starts at most one put per
+/// `WRITE_INTERVAL`.
 const WRITERS: usize = 16;
 const WRITE_EVERY: Duration = Duration::from_millis(80);
 
-/// For each key, when each of its numbers from 1 on was acknowledged.
+/// For each key, the times at which its numbers 1, 2, … were acknowledged.
 #[derive(Debug)]
 struct Acknowledged(Mutex<Vec<Vec<Instant>>>);
 
@@ -22,7 +24,8 @@ impl Acknowledged {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How long before `asked` an answer had been replaced.
+    /// Returns how long before `read_at` the value in `entry` had been replaced, or zero if it was
+    /// still current.
     fn age(&self, key: usize, entry: &Entry, asked: Instant) -> Duration {
         let numbers = entry
             .values()
@@ -38,12 +41,13 @@ impl Acknowledged {
     }
 }
 
-/// See the module. Writers end with it.
+/// The running writers and the state of the reader. Dropping it stops the writers.
 pub(super) struct Load {
     cache: Cache,
     keys: Arc<[String]>,
     acknowledged: Arc<Acknowledged>,
-    /// Reads that wait for the store, one for each key at most: the key, and the age of its answer.
+    /// The reads that missed the cache and are waiting for the store, at most one per key. Each
+    /// returns the index of its key, and the staleness of the value if the read succeeded.
     asking: JoinSet<(usize, Option<Duration>)>,
     is_asked: Vec<bool>,
     _writers: JoinSet<()>,
@@ -125,7 +129,8 @@ impl Load {
     }
 }
 
-/// A number that is not acknowledged is written again.
+/// Writes increasing numbers to every `WRITERS`-th key, starting at index `first`. A number whose
+/// put is not acknowledged is written again.
 async fn write(
     keyspace: Keyspace,
     keys: Arc<[String]>,

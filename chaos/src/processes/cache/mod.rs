@@ -1,11 +1,19 @@
-//! `kv-chaos cache`: a cache is read while others write, through a cut and a restart.
+//! `kv-chaos cache`: reads through a client-side cache while other clients write, during a network
+//! partition and a node restart.
 //!
-//! Three zones of one node; the cache is in zone 3. Of a `sync` keyspace the writers are in zone 1, with its leaders, and go on while zone 3 is
-//! cut off: its node runs and learns nothing, which is where a cache that trusts an open connection grows old. Of an `async` one they are in
-//! zone 3, as the promise is of one zone. Writers count each key up. An answer's age is how long before it was asked for the next number was
-//! acknowledged, by this process's one clock: the cache's own word is not looked at.
+//! The cluster has three zones of one node each, and the cache is in zone 3.
+//! * For a `sync` keyspace, the writers are in zone 1 with the leaders, and continue while zone 3
+//!   is partitioned. The node of zone 3 keeps running but receives no writes. In this situation, a
+//!   cache that trusts an open connection would become stale.
+//! * For an `async` keyspace, the writers are in zone 3, because the staleness bound applies only
+//!   within one zone.
 //!
-//! Broken: an answer older than the bound. Missed: in quiet and after the faults, most reads are not answered from memory.
+//! The writers write increasing numbers to each key. The staleness of a read is the time from the
+//! acknowledgment of the next number to the start of the read. It is measured on this process's
+//! clock, and does not rely on any age that the cache reports.
+//!
+//! The guarantee is broken if a read is staler than the bound. The target is missed if most reads
+//! are not served from memory, either before the faults or after them.
 
 mod load;
 mod report;
@@ -25,10 +33,11 @@ use report::Report;
 
 const KEYSPACE: &str = "cached";
 const SHARDS: u32 = 8;
-/// The zone of the cache.
+/// The index of the zone in which the cache runs.
 const HERE: usize = 2;
 const CACHE_BYTES: usize = 16 << 20;
-/// Of the reader's calls: it is to ask the cache often while the store does not answer.
+/// The timeout of the reader's calls. It is short, so that the reader keeps querying the cache
+/// often while the store does not respond.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Reads through a cache while others write, and measures how old its answers are.
@@ -71,7 +80,8 @@ impl CacheArgs {
     }
 }
 
-/// Runs the experiment: 0 the bound was kept, 1 it was not, 2 it could not be made.
+/// Runs the experiment. The exit code is 0 if the staleness bound held, 1 if it did not, and 2 if
+/// the experiment could not be run.
 pub fn main(args: &CacheArgs) -> ExitCode {
     let experiment = Experiment {
         name: "cache",
@@ -125,7 +135,8 @@ async fn measure(args: &CacheArgs, folder: &Path) -> Result<Report, String> {
     Ok(Report::of(phases, max_age))
 }
 
-/// The cluster with its keyspace, and a client of the writers' zone.
+/// Starts the cluster and creates the keyspace. Returns the cluster and a client in the writers'
+/// zone.
 async fn start(args: &CacheArgs, folder: &Path) -> Result<(Zones, Client), String> {
     let zones = Zones::start(Start {
         folder,

@@ -1,4 +1,5 @@
-//! What the reader has seen in each phase, and whether the bound was kept.
+//! The report of the cache experiment: the reader's statistics for each phase, and whether the
+//! staleness bound held.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use serde::Serialize;
 use crate::processes::experiment::{Findings, Wrong};
 use crate::processes::table;
 
-/// One phase.
+/// The read and write statistics of one phase.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Phase {
     name: &'static str,
@@ -33,7 +34,8 @@ impl Phase {
         self.oldest = self.oldest.max(age);
     }
 
-    /// With the age of its answer, if there was one.
+    /// Records a read that missed the cache. `age` is the staleness of the value that the store
+    /// returned, or `None` if the read failed.
     pub(super) fn asked_store(&mut self, age: Option<Duration>) {
         self.from_store += u64::from(age.is_some());
         self.failed += u64::from(age.is_none());
@@ -41,7 +43,7 @@ impl Phase {
     }
 }
 
-/// See the module.
+/// The statistics of all phases, and the failures found in them.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     phases: Vec<Phase>,

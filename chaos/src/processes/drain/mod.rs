@@ -1,15 +1,21 @@
-//! `kv-chaos drain`: what was held back by a block is caught up with, and how much those notice who write meanwhile.
+//! `kv-chaos drain`: measures how fast the zones catch up after a network partition, and how much
+//! this slows concurrent writes.
 //!
-//! Three zones of one node, delays between them, the async keyspace `default`, puts in all zones at a quarter of the maximal
-//! rate, in an open loop that goes on throughout. First in quiet; then one zone is blocked for a time, in which a backlog
-//! builds up on both sides; then the links are healed. That is one run; there are several.
+//! The cluster has three zones of one node each, with network delays, and the experiment uses the
+//! `async` keyspace `default`. An open loop sends puts to all zones at a quarter of the maximum
+//! rate throughout each run. The experiment makes several runs, each with three phases:
+//! 1. A baseline without faults.
+//! 2. One zone is partitioned, and a backlog builds up on both sides.
+//! 3. The partition is healed, and the backlog drains.
 //!
-//! The backlog is the number of effects that some zone lacks, as the zones say, over all pairs. It has drained when it is
-//! not above what it was at most in quiet. Effects keep coming in meanwhile, so what is judged is the net rate: the backlog
-//! at the end of the block over the time it took.
+//! The backlog is the number of effects that some zone is missing, as reported by the zones and
+//! summed over all pairs. It counts as drained when it is no larger than its maximum during the
+//! baseline. New effects keep arriving meanwhile, so the measured rate is the net rate: the backlog
+//! at the end of the partition, divided by the time that it took to drain.
 //!
-//! Told are how much faster than it built up the backlog drains, and how long puts take meanwhile, beside those in quiet.
-//! Judged is that it drains, that puts go on beside it, and that all zones hold the same afterwards.
+//! The report gives the ratio of the drain rate to the growth rate, and the put latency during
+//! draining compared with the baseline. The experiment checks that the backlog drains, that puts
+//! succeed meanwhile, and that all zones have the same data afterwards.
 
 mod report;
 mod run;
@@ -31,16 +37,18 @@ use super::zones::{Start, Zones, three};
 use report::Report;
 use run::{Run, Stolen, Times};
 
-/// The load is that many times smaller than the maximal one.
+/// The load, as a fraction of the maximum rate.
 const SHARE: f64 = 0.25;
-/// The zone that is blocked.
+/// The index of the zone that is partitioned.
 const BLOCKED: usize = 2;
-/// Not counted when the load begins.
+/// The initial period of each run that is excluded from the measurements.
 const WARM_UP: Duration = Duration::from_secs(2);
 const DRAIN_TIME_MAX: Duration = Duration::from_mins(3);
-/// Beyond what is asked for: starting, finding the rate, the last look.
+/// The time that the experiment may take in addition to the requested durations, for startup,
+/// measuring the maximum rate and the final check.
 const TIME_BESIDE: Duration = Duration::from_mins(6);
-/// The same of each run: draining.
+/// The time that each run may take in addition to the requested durations, for draining the
+/// backlog.
 const TIME_OF_RUN_BESIDE: Duration = Duration::from_mins(2);
 
 /// Blocks a zone under load, heals it, and measures how the backlog drains.
@@ -120,7 +128,8 @@ impl DrainArgs {
     }
 }
 
-/// Runs the experiment: 0 it drains and puts go on, 1 a promise is broken, 2 it could not be made.
+/// Runs the experiment. The exit code is 0 if the backlog drained and puts kept succeeding, 1 if a
+/// guarantee was violated, and 2 if the experiment could not be run.
 pub fn main(args: &DrainArgs) -> ExitCode {
     let experiment = Experiment {
         name: "drain",
@@ -163,7 +172,7 @@ async fn measure(args: &DrainArgs, folder: &Path) -> Result<Report, String> {
     Ok(Report::of(maximal, runs, same.err()))
 }
 
-/// One run.
+/// Makes one run, with a load of `per_second` puts per second.
 async fn one(args: &DrainArgs, zones: &Zones, puts: &Puts, per_second: f64) -> Result<Run, String> {
     let load = puts.open(per_second);
     let times = disturb(args, zones).await;
@@ -171,7 +180,7 @@ async fn one(args: &DrainArgs, zones: &Zones, puts: &Puts, per_second: f64) -> R
     Ok(Run::of(&times?, &outcomes))
 }
 
-/// Quiet, block, heal; under load.
+/// Runs the baseline, partition and drain phases while the caller keeps the load running.
 async fn disturb(args: &DrainArgs, zones: &Zones) -> Result<Times, String> {
     tokio::time::sleep(WARM_UP).await;
     let (quiet_from, quiet_ticks) = (Instant::now(), Ticks::now());

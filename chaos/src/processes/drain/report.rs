@@ -1,4 +1,5 @@
-//! What was measured, and whether puts went on.
+//! The report of the catch-up experiment: the measurements, and whether puts kept succeeding while
+//! the backlog drained.
 
 use serde::Serialize;
 
@@ -8,15 +9,17 @@ use crate::processes::over::Over;
 use crate::processes::rate::MaximalRate;
 use crate::processes::table::print;
 
-/// Everything.
+/// The results of all runs of the catch-up experiment.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     processors: usize,
-    /// Puts per second that are in every zone.
+    /// The maximum rate at which puts are replicated to every zone, per second.
     maximal_puts_per_second: f64,
-    /// Puts per second that are acknowledged while a load lasts that is more than that.
+    /// The rate at which puts are acknowledged, per second, during a load that exceeds the
+    /// replicated rate.
     taken_puts_per_second: f64,
-    /// See [`Run`]. So are the next two.
+    /// This field and the next two summarize the [`RunResult`] fields of the same names over all
+    /// runs.
     faster: Over,
     median_times: Over,
     p99_times: Over,
@@ -25,7 +28,8 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// `differs`: zones did not hold the same afterwards.
+    /// Builds the report and checks the runs. `divergence` is an error message if the zones did not
+    /// have the same data afterwards.
     pub(super) fn of(maximal: MaximalRate, runs: Vec<Run>, differs: Option<String>) -> Self {
         let over = |figure: fn(&Run) -> f64| Over::of(runs.iter().map(figure).collect());
         let mut report = Self {
@@ -113,7 +117,8 @@ mod tests {
 
     const S: Duration = Duration::from_secs(1);
 
-    /// A second of quiet, six blocked, two draining; one put in each with these latencies.
+    /// Builds a run with a baseline of one second, a partition of six seconds and a drain of two
+    /// seconds. Each phase has one put, with the given latency.
     fn run(latencies_ms: [u64; 3]) -> Run {
         let quiet_from = Instant::now();
         let (blocked, healed) = (quiet_from + S, quiet_from + 7 * S);

@@ -1,4 +1,5 @@
-//! One run: what a backlog did, and what those noticed who wrote meanwhile.
+//! The measurements of one run of the catch-up experiment: how the backlog grew and drained, and
+//! the put latencies in each phase.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,20 +8,20 @@ use serde::Serialize;
 
 use crate::processes::puts::{Answered, Outcomes, percentile};
 
-/// When what began, and the backlog at that time.
+/// The start time of each phase of a run, and the size of the backlog.
 pub(super) struct Times {
     pub(super) quiet_from: Instant,
     pub(super) blocked: Instant,
     pub(super) healed: Instant,
     pub(super) drained: Instant,
-    /// The most in quiet.
+    /// The largest backlog during the baseline phase.
     pub(super) quiet_backlog: u64,
-    /// At the end of the block.
+    /// The backlog at the end of the partition.
     pub(super) backlog: u64,
     pub(super) stolen: Stolen,
 }
 
-/// Of the processors' time, what the host gave to others (`steal`).
+/// The CPU steal time during the baseline phase and the drain phase, in percent.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Stolen {
     pub(super) quiet_percent: f64,
@@ -28,7 +29,7 @@ pub(super) struct Stolen {
 }
 
 impl Stolen {
-    /// In quiet, and while it drained.
+    /// Formats the steal time of the baseline phase and of the drain phase.
     pub(super) fn told(&self) -> String {
         let Self {
             quiet_percent,
@@ -38,7 +39,7 @@ impl Stolen {
     }
 }
 
-/// Latencies of puts, in milliseconds.
+/// The number of puts in a period, and their latency percentiles in milliseconds.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Latencies {
     pub(super) puts: usize,
@@ -65,7 +66,7 @@ impl Latencies {
         }
     }
 
-    /// Median, 99th percentile and most.
+    /// Formats the p50, p99 and maximum latency.
     pub(super) fn told(&self) -> String {
         let Self {
             puts: _,
@@ -77,7 +78,7 @@ impl Latencies {
     }
 }
 
-/// The puts of one zone, or of all.
+/// The put latencies in each phase, for one zone or for all zones.
 #[derive(Debug, Serialize)]
 pub(super) struct Puts {
     zone: String,
@@ -98,7 +99,7 @@ impl Puts {
     }
 }
 
-/// What one run came to.
+/// The results of one run.
 #[derive(Debug, Serialize)]
 pub(super) struct Run {
     pub(super) quiet_backlog: u64,
@@ -106,17 +107,18 @@ pub(super) struct Run {
     pub(super) stolen: Stolen,
     pub(super) blocked_s: f64,
     pub(super) drained_s: f64,
-    /// Effects per second.
+    /// The rate at which the backlog grew, in effects per second.
     built_up_per_s: f64,
     drained_per_s: f64,
-    /// How many times as fast as it built up it drained.
+    /// The drain rate of the backlog divided by its growth rate.
     pub(super) faster: f64,
-    /// How many times what they were in quiet latencies were while it drained.
+    /// The median put latency during the drain phase divided by that during the baseline phase.
+    /// `p99_times` is the same ratio for p99.
     pub(super) median_times: f64,
     pub(super) p99_times: f64,
     pub(super) all: Puts,
     zones: Vec<Puts>,
-    /// Of all zones, of each second since the links were healed.
+    /// The put latencies of all zones, for each second after the partition was healed.
     draining_by_second: Vec<Latencies>,
     pub(super) errors: BTreeMap<String, u64>,
 }

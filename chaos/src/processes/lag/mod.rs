@@ -1,17 +1,23 @@
-//! `kv-chaos lag`: how long a write takes from one zone to another, at half of what the cluster can take.
+//! `kv-chaos lag`: measures how long a write takes to reach another zone, at half of the cluster's
+//! maximum load.
 //!
-//! Three zones of one node, delays between them, the async keyspace `default`. First the maximal rate of puts, all zones
-//! together, in a short closed loop; then runs of an open loop at half of that. Beside the load, samples: a put of a key of
-//! its own, which is then looked for in each other zone until it is there.
+//! The cluster has three zones of one node each, with network delays, and the experiment uses the
+//! `async` keyspace `default`. It first measures the maximum put rate of all zones combined, with a
+//! short closed loop. It then makes several runs with an open loop at half of that rate.
+//! Concurrently with the load it takes samples: each sample puts a new key, and polls every other
+//! zone until the key is visible there.
 //!
-//! How it is measured: everything is on one machine, so one monotonic clock serves. A sample begins when its put is
-//! acknowledged in its own zone, and ends when an `eventual` read in the other zone has answered with it. So the reply to the
-//! writer is left out (it left after the commit), and the answer to the reader and the time between two looks, 1 ms, are
-//! added. From when the put was *asked for* is told too: that adds the whole put, and is never too short.
+//! All processes run on one machine, so one monotonic clock is sufficient. A sample starts when its
+//! put is acknowledged in its own zone, and ends when an `eventual` read in the other zone returns
+//! the key. The measured lag therefore excludes the response to the writer, which is sent after the
+//! commit. It includes the response to the reader and the polling delay, which averages 1 ms. The
+//! report also gives the time from the *start* of the put. That time includes the complete put, so
+//! it never underestimates the lag.
 //!
-//! A sample that never comes is a broken promise; how long the others take is told.
+//! A sample that never becomes visible is a violation. The lag of the other samples is only
+//! reported.
 //!
-//! Read `samples` for the measurement.
+//! The measurement is implemented in `samples`.
 
 mod report;
 mod samples;
@@ -33,12 +39,13 @@ use super::zones::{Start, Zones, three};
 use report::{Report, Run};
 use samples::Sampler;
 
-/// The load is that many times smaller than the maximal one.
+/// The load, as a fraction of the maximum rate.
 const SHARE: f64 = 0.5;
-/// Not sampled at the beginning of a run.
+/// The initial period of each run, during which no samples are taken.
 const WARM_UP: Duration = Duration::from_secs(1);
 const DRAIN_TIME_MAX: Duration = Duration::from_mins(2);
-/// Beyond what is asked for: starting, finding the rate, draining.
+/// The time that the experiment may take in addition to the requested durations, for startup,
+/// measuring the maximum rate and draining the backlog.
 const TIME_BESIDE: Duration = Duration::from_mins(4);
 
 /// Measures how long writes take between zones under half of the maximal load.
@@ -118,7 +125,8 @@ impl LagArgs {
     }
 }
 
-/// Runs the experiment: 0 every write came, 1 one did not, 2 it could not be made.
+/// Runs the experiment. The exit code is 0 if every sampled write was replicated, 1 if one was not,
+/// and 2 if the experiment could not be run.
 pub fn main(args: &LagArgs) -> ExitCode {
     let experiment = Experiment {
         name: "lag",
@@ -160,7 +168,7 @@ async fn measure(args: &LagArgs, folder: &Path) -> Result<Report, String> {
     Ok(Report::of(&zones, maximal, runs))
 }
 
-/// One run: load, and samples beside it.
+/// Makes one run: starts a load of `per_second` puts per second, and takes samples concurrently.
 async fn one(
     args: &LagArgs,
     zones: &Zones,

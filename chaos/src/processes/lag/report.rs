@@ -1,4 +1,5 @@
-//! What was measured, and whether every write came.
+//! The report of the lag experiment: the measurements, and whether every sampled write was
+//! replicated.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,12 +14,12 @@ use crate::processes::rate::MaximalRate;
 use crate::processes::table::print;
 use crate::processes::zones::Zones;
 
-/// One run.
+/// The raw measurements of one run.
 pub(super) struct Run {
     samples: Vec<Sample>,
     latencies: Vec<Duration>,
     errors: BTreeMap<String, u64>,
-    /// See [`Report`].
+    /// The CPU steal time during the run, in percent. [`Report`] summarizes it over all runs.
     stolen_percent: f64,
 }
 
@@ -34,34 +35,36 @@ impl Run {
     }
 }
 
-/// From one zone to another.
+/// The replication lag from one zone to another, over all runs.
 #[derive(Debug, Serialize)]
 struct Pair {
     from: String,
     to: String,
     delay_ms: f64,
     samples: usize,
-    /// Samples that were never seen.
+    /// The number of samples that never became visible.
     lost: usize,
-    /// From acknowledged to seen.
+    /// The median time from a put's acknowledgment until it was visible. The next two fields are
+    /// the p99 and the maximum.
     median_ms: Over,
     p99_ms: Over,
     most_ms: Over,
-    /// From asked for to seen.
+    /// The p99 of the time from the start of a put until it was visible.
     since_asked_p99_ms: Over,
 }
 
-/// Everything.
+/// The results of all runs of the lag experiment.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     processors: usize,
-    /// Puts per second that are in every zone.
+    /// The maximum rate at which puts are replicated to every zone, per second.
     maximal_puts_per_second: f64,
-    /// Puts per second that are acknowledged while a load lasts that is more than that.
+    /// The rate at which puts are acknowledged, per second, during a load that exceeds the
+    /// replicated rate.
     taken_puts_per_second: f64,
-    /// Of the processors' time, what the host gave to others (`steal`).
+    /// The CPU steal time, in percent.
     stolen_percent: Over,
-    /// Answered in the runs, over their time.
+    /// The total number of puts that were acknowledged during the runs.
     puts: usize,
     put_p50_ms: f64,
     put_p99_ms: f64,

@@ -1,4 +1,5 @@
-//! Samples: a put in one zone, looked for in each other.
+//! Takes replication lag samples: puts a key in one zone, and polls the other zones until the key
+//! is visible.
 
 use std::time::{Duration, Instant};
 
@@ -13,25 +14,28 @@ use crate::processes::ask::level;
 use crate::processes::puts::put;
 use crate::processes::zones::Zones;
 
-/// From one look to the next, at most: what is measured is too long by half of it. Looking is work for the same processors.
+/// The pause between two polls. On average it adds half of this time to the measured lag. It is not
+/// shorter because polling uses the same CPUs as the nodes.
 const LOOK: Duration = Duration::from_millis(2);
-/// The first look is so much before a sample can be there: what is seen at the first look might have been there before.
+/// How long before the earliest possible arrival the first poll is sent. Polling starts early
+/// because a key that the first poll finds may have been visible for an unknown time.
 const EARLY: Duration = Duration::from_millis(3);
-/// A sample that is not there by then does not come.
+/// A key that is not visible within this time counts as lost.
 const COMES_WITHIN: Duration = Duration::from_secs(20);
 
-/// One put, seen in one other zone.
+/// The replication lag of one put to one other zone.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     pub(super) from: usize,
     pub(super) to: usize,
-    /// From its acknowledgement until it was seen; `None`: it was not.
+    /// The time from the put's acknowledgment until it was visible, or `None` if it never became
+    /// visible.
     pub(super) lag: Option<Duration>,
-    /// From when it was asked for.
+    /// The time from the start of the put until it was visible.
     pub(super) since_asked: Option<Duration>,
 }
 
-/// Takes samples from every zone to every other.
+/// Takes lag samples from every zone to every other zone.
 pub(super) struct Sampler<'a> {
     zones: &'a Zones,
     clients: &'a [Client],
@@ -47,7 +51,8 @@ impl<'a> Sampler<'a> {
         }
     }
 
-    /// Takes so many per second and zone, for a time; waits until all were seen.
+    /// Starts `per_second` samples per second in each zone for the duration `time`, and waits until
+    /// all of them have completed.
     pub(super) async fn take(
         &self,
         per_second: u32,
@@ -56,7 +61,8 @@ impl<'a> Sampler<'a> {
         let begun = Instant::now();
         let mut under_way = Vec::new();
         for number in 0_u32.. {
-            // Off the load's beat, and zone after zone.
+            // Samples have their own schedule, independent of the load. Each round starts one
+            // sample in each zone.
             let due = begun + Duration::from_secs(1) * number / per_second;
             if due >= begun + time {
                 break;
@@ -73,7 +79,8 @@ impl<'a> Sampler<'a> {
         Ok(samples)
     }
 
-    /// Puts a key that nobody has put before, and looks for it in the other zones.
+    /// Spawns a task that puts a new key in zone `from`, and then polls for the key in the other
+    /// zones.
     fn begin(&self, from: usize, number: u32) -> Option<JoinHandle<Vec<Sample>>> {
         let key = Bytes::from(format!("lag-{}-{from}-{number}", self.run));
         let client = self.clients.get(from)?.clone();
@@ -96,7 +103,7 @@ impl<'a> Sampler<'a> {
                 .await
                 .is_err()
             {
-                // Not acknowledged: nothing was promised.
+                // The put was not acknowledged, so it is not guaranteed to be replicated.
                 return Vec::new();
             }
             let acknowledged = Instant::now();
@@ -119,7 +126,7 @@ async fn futures_of(
     samples
 }
 
-/// Looks for a key in one zone.
+/// Polls one zone until a key is visible there.
 struct Seeker {
     client: Client,
     key: Bytes,

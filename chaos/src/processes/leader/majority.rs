@@ -1,4 +1,5 @@
-//! The side that goes on.
+//! The requests to the majority side of the partition, which must elect new leaders and accept
+//! writes again.
 
 use std::time::{Duration, Instant};
 
@@ -10,22 +11,23 @@ use super::{HOME, KEYSPACE};
 use crate::processes::ask::{Asker, level};
 use crate::processes::zones::Zones;
 
-/// From one put of a shard and zone to the next.
+/// The interval between two puts to the same shard from the same zone.
 const EVERY: Duration = Duration::from_millis(20);
 const READ_TIME_MAX: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(100);
 
-/// The zones that are not cut off.
+/// The probes for the two zones that are not partitioned.
 pub(super) struct Majority {
     askers: Vec<Asker>,
 }
 
-/// A shard that takes writes again.
+/// The failover result of one shard.
 #[derive(Clone, Debug)]
 pub(super) struct WentOn {
-    /// Since the cut began; `None`: it did not in time.
+    /// The time from the start of the partition until the shard acknowledged a put, or `None` if it
+    /// did not do so in time.
     pub(super) after: Option<Duration>,
-    /// Keys whose put was acknowledged.
+    /// The key whose put was acknowledged, if there was one.
     pub(super) acknowledged: Option<String>,
 }
 
@@ -38,7 +40,8 @@ impl Majority {
         }
     }
 
-    /// Puts each key until one put of it is acknowledged. All shards at one time.
+    /// Puts each key repeatedly until one of its puts is acknowledged or `timeout` has passed since
+    /// `start`. All keys are written concurrently, one per shard.
     pub(super) async fn go_on(
         &self,
         keys: Vec<String>,
@@ -58,7 +61,8 @@ impl Majority {
     }
 }
 
-/// Begins a put in each zone again and again, without waiting for those before.
+/// Starts a put of `key` in each zone at a fixed interval, without waiting for earlier puts, until
+/// one is acknowledged or the deadline passes.
 async fn go_on(askers: Vec<Asker>, key: String, begun: Instant, until: Instant) -> WentOn {
     let (done, mut first) = mpsc::channel(1);
     let mut beat = interval(EVERY);
@@ -80,7 +84,8 @@ async fn go_on(askers: Vec<Asker>, key: String, begun: Instant, until: Instant) 
                     let (asker, key, done) = (asker.clone(), key.clone(), done.clone());
                     tokio::spawn(async move {
                         if asker.put(KEYSPACE, &key, "majority").await.1.is_ok() {
-                            // Only the first counts: the channel may be full, or gone.
+                            // Only the first acknowledgment matters, so ignore a full or closed
+                            // channel.
                             done.try_send(Instant::now()).ok();
                         }
                     });
@@ -90,7 +95,7 @@ async fn go_on(askers: Vec<Asker>, key: String, begun: Instant, until: Instant) 
     }
 }
 
-/// Keys whose put was acknowledged and that are not there in some zone.
+/// Returns a description of each acknowledged key that is missing in some zone.
 pub(super) async fn missing(zones: &Zones, keys: &[String]) -> Vec<String> {
     let mut lost = Vec::new();
     for (zone, asker) in zones.askers.iter().enumerate() {
@@ -103,7 +108,8 @@ pub(super) async fn missing(zones: &Zones, keys: &[String]) -> Vec<String> {
     lost
 }
 
-/// An answer is waited for; what it says counts.
+/// Returns whether `key` exists, according to the first linearizable read that succeeds. Returns
+/// `false` if no read succeeds in time.
 async fn is_there(asker: &Asker, key: &str) -> bool {
     let until = Instant::now() + READ_TIME_MAX;
     while Instant::now() < until {

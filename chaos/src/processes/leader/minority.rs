@@ -1,4 +1,5 @@
-//! The side that must refuse, and still answers what it holds.
+//! The requests to the minority side of the partition, which must reject puts and linearizable gets
+//! but still serve eventual gets.
 
 use std::time::Duration;
 
@@ -9,19 +10,20 @@ use tokio::task::JoinHandle;
 use super::KEYSPACE;
 use crate::processes::ask::{Asker, Told, level};
 
-/// From one round of questions to the next.
+/// The pause between two requests of the same kind.
 const EVERY: Duration = Duration::from_millis(50);
 
-/// What was asked on the minority side, and what came of it.
+/// The results of the requests that were sent to the minority side.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Asked {
-    /// Of strong operations that were refused: how long it took, and why.
+    /// The latency and the error reason of each strong operation (put or linearizable get) that was
+    /// rejected.
     pub(super) refused: Vec<(Duration, String)>,
-    /// Strong operations that were done.
+    /// The name of each strong operation that succeeded.
     pub(super) done: Vec<String>,
-    /// Times of eventual gets.
+    /// The latency of each eventual get that succeeded.
     pub(super) eventual: Vec<Duration>,
-    /// Reasons of eventual gets that were not answered.
+    /// The error of each eventual get that failed.
     pub(super) unanswered: Vec<String>,
 }
 
@@ -41,13 +43,13 @@ impl Asked {
     }
 }
 
-/// Questions under way.
+/// The running tasks that send requests to the minority side.
 pub(super) struct Minority {
     stop: watch::Sender<bool>,
     kinds: Vec<JoinHandle<Asked>>,
 }
 
-/// What is asked.
+/// The kind of request that one task sends.
 #[derive(Clone, Copy, Debug)]
 enum Question {
     Put,
@@ -56,7 +58,8 @@ enum Question {
 }
 
 impl Minority {
-    /// Begins to ask; each kind by itself, since a refusal may take long.
+    /// Starts sending requests. Each kind of request has its own task, because a rejection may take
+    /// a long time.
     pub(super) fn begin(asker: &Asker, keys: &[String]) -> Self {
         let (stop, stopped) = watch::channel(false);
         let questions = [Question::Put, Question::Linearizable, Question::Eventual];
@@ -69,7 +72,7 @@ impl Minority {
         }
     }
 
-    /// Ends it, and gives what came of it.
+    /// Stops the tasks, and returns their combined results.
     pub(super) async fn end(self) -> Result<Asked, String> {
         self.stop.send_replace(true);
         let mut all = Asked::default();

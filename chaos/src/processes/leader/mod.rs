@@ -1,18 +1,27 @@
-//! `kv-chaos leader`: the zone of a sync keyspace's leaders is cut off, again and again.
+//! `kv-chaos leader`: repeatedly partitions the zone that has the leaders of a `sync` keyspace, and
+//! measures the failover.
 //!
-//! Three zones of one node, delays between them, a sync keyspace at home in zone 1, which is cut off. On the majority side
-//! puts are begun every 20 ms for each shard in both zones, whatever became of those before; a shard takes writes again when
-//! the first of them is acknowledged, counted from before the first node is told of the cut. On the minority side puts,
-//! `linearizable` and `eventual` gets are asked one after the other as long as the cut lasts.
+//! The cluster has three zones of one node each, with network delays. The keyspace's home zone is
+//! zone 1, which is the zone that is partitioned.
 //!
-//! The bars: a shard takes writes again within three election timeouts (median of all shards and
-//! cuts), and never after more than five; the minority refuses a strong operation within a second.
+//! On the majority side, a put is started every 20 ms for each shard in both zones, regardless of
+//! the outcome of earlier puts. A shard has recovered when the first of these puts is acknowledged.
+//! Its failover time is measured from just before the partition is injected on the first node. On
+//! the minority side, puts, `linearizable` gets and `eventual` gets are sent in a loop for as long
+//! as the partition lasts. Puts and `linearizable` gets are called *strong* operations here.
 //!
-//! Broken promises: the minority acknowledges a strong operation, or refuses it for another reason than `NO_QUORUM` or
-//! `OUTCOME_UNKNOWN`; it does not answer an `eventual` get; a put that was acknowledged on the majority side is not there
-//! after healing.
+//! The targets are:
+//! * The median failover time, over all shards and partitions, is at most three election timeouts.
+//!   No failover takes more than five.
+//! * The minority side rejects a strong operation within one second.
 //!
-//! Read `majority` and `minority` for what is asked, `report` for the bars.
+//! A guarantee is violated if:
+//! * the minority side acknowledges a strong operation, or rejects it with a reason other than
+//!   `NO_QUORUM` or `OUTCOME_UNKNOWN`;
+//! * an `eventual` get fails on the minority side;
+//! * a put that was acknowledged on the majority side is missing after the partition is healed.
+//!
+//! `majority` and `minority` send the requests, and `report` checks the targets and guarantees.
 
 mod majority;
 mod minority;
@@ -35,18 +44,20 @@ use minority::Minority;
 use report::{Cut, Report};
 
 pub(super) const KEYSPACE: &str = "sync";
-/// The zone where leaders are, and which is cut off.
+/// The index of the home zone, which has the leaders and is partitioned.
 pub(super) const HOME: usize = 0;
-/// The election timeout of a node that is not told otherwise: ten ticks of 50 ms.
+/// The default election timeout of a node: ten ticks of 50 ms.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
-/// Beyond this no shard is waited for.
+/// The maximum time to wait for a shard to accept writes again.
 const GOES_ON_WITHIN: Duration = Duration::from_secs(15);
-/// How long a cut lasts after the majority side has gone on: the minority is asked meanwhile.
+/// How long a partition continues after the majority side has recovered. The minority side keeps
+/// receiving requests during this time.
 const LASTS: Duration = Duration::from_secs(2);
-/// Leaders come home within this.
+/// The maximum time to wait for the leaders to return to the home zone.
 const HOME_WITHIN: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(100);
-/// Before a cut, in milliseconds: heartbeats are met at any point.
+/// The range of the random pause before each partition, in milliseconds. It makes partitions start
+/// at any point in the heartbeat interval.
 const REST_MS: std::ops::RangeInclusive<u64> = 500..=1500;
 
 /// Cuts the leaders' zone of a sync keyspace off, and measures when the others go on.
@@ -99,7 +110,8 @@ impl LeaderArgs {
     }
 }
 
-/// Runs the experiment: 0 the bars hold, 1 one does not, 2 it could not be made.
+/// Runs the experiment. The exit code is 0 if all targets and guarantees held, 1 if one did not,
+/// and 2 if the experiment could not be run.
 pub fn main(args: &LeaderArgs) -> ExitCode {
     let experiment = Experiment {
         name: "leader",
@@ -135,7 +147,8 @@ async fn measure(args: &LeaderArgs, folder: &Path) -> Result<Report, String> {
     Ok(Report::of(ELECTION_TIMEOUT, &cuts))
 }
 
-/// One cut: both sides are asked, the links healed, and what was acknowledged looked for.
+/// Partitions the home zone once and sends requests to both sides. Then heals the partition, and
+/// checks that the acknowledged puts are readable.
 async fn cut_off(zones: &Zones, number: u32, shards: u32) -> Result<Cut, String> {
     let begun = Instant::now();
     zones.block(HOME).await?;
@@ -159,14 +172,14 @@ async fn cut_off(zones: &Zones, number: u32, shards: u32) -> Result<Cut, String>
     })
 }
 
-/// A key of a shard.
+/// Returns a key that starts with `name` and belongs to `shard`.
 fn key_of(shard: u32, shards: u32, name: &str) -> String {
     let mut keys = (0_u32..).map(|n| format!("{name}-{n}"));
     keys.find(|key| shard_of(key.as_bytes(), shards) == shard)
         .unwrap_or_default()
 }
 
-/// Waits until the leaders of all shards are in their home zone, as every node believes.
+/// Waits until every node reports that the leaders of all shards are in the home zone.
 async fn leaders_home(zones: &Zones, shards: u32) -> Result<(), String> {
     let until = Instant::now() + HOME_WITHIN;
     let home = zones.name(HOME)?;

@@ -1,4 +1,5 @@
-//! What was measured, and whether the bars hold.
+//! The report of the failover experiment: the measurements, and whether they meet the targets and
+//! guarantees.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,24 +11,26 @@ use crate::processes::experiment::{Findings, Wrong};
 use crate::processes::puts::percentile;
 use crate::processes::table::{median_and_most, print};
 
-/// Election timeouts until a shard takes writes again: wanted, and at most.
+/// The target for the median failover time, in election timeouts. `WORST_TIMEOUTS_MAX` is the limit
+/// for the slowest shard.
 const WANTED: f64 = 3.0;
 const AT_MOST: f64 = 5.0;
-/// A strong operation on the minority side is refused within this.
+/// The minority side must reject a put or a linearizable get within this time.
 const REFUSED_WITHIN: Duration = Duration::from_secs(1);
-/// What it may be refused with.
+/// The error reasons with which the minority side may reject a put or a linearizable get.
 const REASONS: [&str; 2] = ["NO_QUORUM", "OUTCOME_UNKNOWN"];
 
-/// One cut.
+/// The results of one partition.
 pub(super) struct Cut {
-    /// Per shard, since the cut began; `None`: it did not.
+    /// For each shard, the time from the start of the partition until it accepted a write, or
+    /// `None` if it never did.
     pub(super) went_on: Vec<Option<Duration>>,
     pub(super) asked: Asked,
-    /// Acknowledged keys that are not there after healing.
+    /// The acknowledged keys that are missing after the partition was healed.
     pub(super) lost: Vec<String>,
 }
 
-/// Refusals for one reason.
+/// The number and the latencies of the rejections with one error reason.
 #[derive(Debug, Default, Serialize)]
 struct Refusals {
     count: usize,
@@ -36,20 +39,20 @@ struct Refusals {
     most_ms: f64,
 }
 
-/// Everything.
+/// The results of all partitions of the failover experiment.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     processors: usize,
     election_timeout_ms: f64,
     cuts: usize,
-    /// Shards that took writes again, over all cuts.
+    /// The number of shards that accepted writes again, summed over all partitions.
     shards: usize,
     median_ms: f64,
     most_ms: f64,
-    /// In election timeouts.
+    /// The median failover time, in election timeouts. `most_timeouts` is the maximum.
     median_timeouts: f64,
     most_timeouts: f64,
-    /// The last shard of each cut, in milliseconds.
+    /// The failover time of the slowest shard in each partition, in milliseconds.
     last_shard_ms: Vec<f64>,
     refused: BTreeMap<String, Refusals>,
     eventual_gets: usize,

@@ -1,7 +1,9 @@
-//! One process that contends: asks whether to go on, takes the lease, acts under its token, says so, gives it up.
+//! One process that competes for the lease. In a loop, it checks with the register whether to
+//! continue, acquires the lease, sends actions with its fencing token, reports that it is done, and
+//! releases the lease.
 //!
-//! It acts as a careless program does: it looks whether it still holds the lease, and then acts, however long it was
-//! stopped in between.
+//! It deliberately behaves like a careless program: once it knows that it holds the lease, it sends
+//! its actions, no matter how long it was paused in between.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,17 +14,17 @@ use tokio::net::UnixStream;
 
 use super::ContendArgs;
 
-/// The lease everybody wants.
+/// The name of the lease for which all contenders compete.
 const NAME: &str = "the lock";
-/// How long one waits for the lease before it asks whether to go on.
+/// How long a contender waits for the lease before it checks again whether to continue.
 const WAIT: Duration = Duration::from_secs(20);
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
-/// What one holder does.
+/// The number of actions that a holder sends per acquisition.
 const ACTS: u32 = 3;
-/// After an acquisition that failed.
+/// The pause after a failed acquisition.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs one contender to its end.
+/// Runs one contender until the register signals that the experiment is over.
 #[expect(
     clippy::print_stderr,
     reason = "what a child process says of its failure"
@@ -69,17 +71,17 @@ async fn act(register: &mut Line, lease: Lease) -> Result<(), String> {
     let token = lease.token();
     register.ask(&format!("held {token}")).await?;
     for _ in 0..ACTS {
-        // The register may stop this process before it answers, or after.
+        // The register may pause this process before or after it responds.
         register.ask(&format!("act {token}")).await?;
     }
     let how = if lease.is_lost() { "lost" } else { "kept" };
     register.ask(&format!("done {token} {how}")).await?;
-    // A lease that cannot be given up ends by itself.
+    // Ignore the error: a lease that cannot be released expires.
     drop(lease.end().await);
     Ok(())
 }
 
-/// The line to the register: a question, an answer.
+/// The connection to the register. Each request and each response is one line of text.
 struct Line {
     stream: BufReader<UnixStream>,
 }

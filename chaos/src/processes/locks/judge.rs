@@ -1,20 +1,22 @@
-//! What is promised of tokens and holders, checked against what the register has written down.
+//! Checks the guarantees of leases and fencing tokens against the register's event log.
 //!
-//! * No two acquisitions get the same token, so no two holders act under one.
-//! * Of two acquisitions, the one that was asked for after the other was announced has the greater token.
-//! * No action under an older token is accepted after one under a newer.
-//! * While one holds the lease by its own clock, from when it said so until it said that it is done, nobody else gets it.
+//! * No two acquisitions get the same token, so no two holders act with the same token.
+//! * An acquisition that was requested after another was reported has the greater token.
+//! * No action with an older token is accepted after an action with a newer token.
+//! * While a contender holds the lease according to its own clock, no other contender acquires it.
+//!   This applies from the holder's report of the acquisition to its report that it is done.
 //!
-//! It trusts nothing the register concluded; it looks at the order of events alone.
+//! The checker relies only on the order of the events, not on any conclusion that the register
+//! drew.
 
 use std::collections::BTreeMap;
 
 use super::register::{Event, What};
 
-/// What was found.
+/// The violations found in an event log, and statistics about its events.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
-    /// Promises that were broken.
+    /// One message for each violated guarantee.
     pub(super) findings: Vec<String>,
     taken: usize,
     paused: usize,
@@ -24,7 +26,7 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
-    /// What happened, in one line.
+    /// Formats the statistics as one line of text.
     pub(super) fn summary(&self) -> String {
         let Self {
             findings: _,
@@ -47,17 +49,19 @@ impl Verdict {
 #[derive(Default)]
 struct Judge {
     verdict: Verdict,
-    /// Who got a token.
+    /// The contender to which each token was issued.
     holders: BTreeMap<u64, u32>,
-    /// The greatest token announced before a contender last asked.
+    /// For each contender, the greatest token that had been reported before its latest request for
+    /// the lease.
     announced_before: BTreeMap<u32, u64>,
     announced: u64,
     newest_accepted: u64,
-    /// Holders that are not done, and who else was announced meanwhile.
+    /// The token of each holder that is not done yet, with the other tokens that have been reported
+    /// since its acquisition.
     current: BTreeMap<u64, Vec<u64>>,
 }
 
-/// Judges events in their order.
+/// Checks `events`, which must be in the order in which the register recorded them.
 pub(super) fn judge(events: &[Event]) -> Verdict {
     let mut judge = Judge::default();
     for event in events {

@@ -1,13 +1,13 @@
-//! Locks under contention: processes that take one lease in turn and act under its token, some of them paused while
-//! they hold it for longer than it lasts.
+//! `kv-chaos locks`: several processes compete for one lease, and access a resource with its
+//! fencing token. Some holders are paused for longer than the lease's TTL.
 //!
-//! What it is for: a lease alone protects nothing from a holder that was stopped and does not know it. The fencing token
-//! does, if it only grows and no two holders get the same. What it is not: the register that the contenders act on is
-//! this program's own; it stands for a resource that sees tokens.
+//! A lease alone does not protect a resource from a holder that was paused and does not know that
+//! its lease has expired. The fencing token does, provided that tokens only increase and no two
+//! holders get the same token. The resource is a register inside this program, not in Meridian. It
+//! represents an external system that checks fencing tokens.
 //!
-//! Invariants checked: those of `judge`.
-//!
-//! Read `contender` (what one does), `register` (what is acted on, who is paused), `judge` (the promises).
+//! `contender` implements one competing process, `fenced_register` implements the resource and
+//! pauses the holders, and `checker` lists and checks the guarantees.
 
 mod contender;
 mod judge;
@@ -27,11 +27,11 @@ use super::plan::Shape;
 pub use contender::contend;
 use register::Register;
 
-/// Time an acquisition may take on the average before the experiment is given up, in milliseconds.
+/// The average time that an acquisition may take before the experiment is aborted, in milliseconds.
 const ACQUISITION_MS_MAX: u64 = 2_000;
-/// Time the experiment has beside that.
+/// The time that the experiment may take in addition to the time for the acquisitions.
 const TIME_MIN: Duration = Duration::from_mins(2);
-/// Of what is wrong, so many lines are shown.
+/// The maximum number of violations that are printed.
 const SHOWN_MAX: usize = 20;
 const POLL: Duration = Duration::from_millis(50);
 
@@ -65,7 +65,7 @@ pub struct LocksArgs {
 }
 
 impl LocksArgs {
-    /// The line that repeats the experiment.
+    /// Returns the command line that repeats this experiment.
     pub fn line(&self) -> String {
         let Self {
             seed,
@@ -116,7 +116,8 @@ fn millis(text: &str) -> Result<u64, String> {
         .ok_or_else(|| format!("duration {text:?} is zero or too large"))
 }
 
-/// Runs the experiment: 0 every promise held, 1 one was broken, 2 it could not be made.
+/// Runs the experiment. The exit code is 0 if all guarantees held, 1 if one was violated, and 2 if
+/// the experiment could not be run.
 #[expect(
     clippy::print_stdout,
     reason = "a command line tool reports on standard output"
@@ -196,7 +197,7 @@ async fn experiment_in(
     Ok(judge::judge(&register.events()))
 }
 
-/// The processes that contend. They end with it.
+/// The child processes that compete for the lease. Dropping this value kills them.
 struct Contenders(Vec<Child>);
 
 impl Contenders {
@@ -223,7 +224,7 @@ impl Contenders {
         Ok(started)
     }
 
-    /// Waits until all have ended by themselves.
+    /// Waits until all contenders have exited. Fails if one of them fails, or on timeout.
     async fn wait(&mut self, args: &LocksArgs, register: &Register) -> Result<(), String> {
         let time =
             TIME_MIN + Duration::from_millis(ACQUISITION_MS_MAX.saturating_mul(args.acquisitions));
@@ -259,7 +260,8 @@ impl Contenders {
 impl Drop for Contenders {
     fn drop(&mut self) {
         for child in &mut self.0 {
-            // One that has ended needs no ending; a stopped one ends all the same.
+            // Ignore errors, because the child may have exited already. SIGKILL also terminates a
+            // paused child.
             drop(child.kill());
             drop(child.wait());
         }

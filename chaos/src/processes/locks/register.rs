@@ -1,8 +1,9 @@
-//! What the contenders act on: a register that refuses a token older than the newest it has seen. It also writes down
-//! who said what in which order, and stops some of those that hold the lease.
+//! The resource that the contenders access: a register that rejects any fencing token older than
+//! the newest that it has seen. The register also logs the contenders' events in order, and pauses
+//! some of the lease holders.
 //!
-//! An answer is given after the event is written down, so what one contender says before another asks is written before
-//! it.
+//! The register logs an event before it responds. If one contender's report completes before
+//! another contender sends a request, the report therefore comes first in the log.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,31 +17,32 @@ use tokio::net::{UnixListener, UnixStream};
 
 use super::LocksArgs;
 
-/// Something that happened, in the order of the register.
+/// An entry in the register's event log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Event {
-    /// The contender.
+    /// The number of the contender.
     pub(super) holder: u32,
-    /// What it did.
+    /// The kind of the event.
     pub(super) what: What,
 }
 
-/// What a contender did.
+/// The kind of a contender's event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum What {
-    /// It is about to ask for the lease.
+    /// The contender is about to request the lease.
     Asked,
-    /// It got it.
+    /// The contender acquired the lease.
     Held { token: u64 },
-    /// It was stopped for longer than the lease stands.
+    /// The contender was paused for longer than the lease's TTL.
     Paused { token: u64 },
-    /// It acted.
+    /// The contender sent an action, which the register accepted or rejected.
     Acted { token: u64, accepted: bool },
-    /// It is done, and about to give the lease up. `kept`: by its own clock it held the lease all the time.
+    /// The contender is done and about to release the lease. `kept` is `true` if, according to its
+    /// own clock, it held the lease the entire time.
     Done { token: u64, kept: bool },
 }
 
-/// See the module.
+/// A server that checks fencing tokens, logs the contenders' events, and pauses some lease holders.
 pub(super) struct Register {
     acquisitions: u64,
     ttl_ms: u64,
@@ -55,18 +57,18 @@ struct State {
     newest: u64,
 }
 
-/// When a holder is stopped.
+/// The point at which a lease holder is paused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Pause {
     #[default]
     Never,
-    /// Before it acts the first time.
+    /// Before the holder's first action.
     BeforeActing,
-    /// After it has acted once.
+    /// After the holder's first action.
     Between,
 }
 
-/// A contender at the other end of a line.
+/// The state of the contender on one connection.
 #[derive(Default)]
 struct Contender {
     number: u32,
@@ -89,12 +91,12 @@ impl Register {
         }
     }
 
-    /// What happened so far.
+    /// Returns the events logged so far.
     pub(super) fn events(&self) -> Vec<Event> {
         self.with(|state| state.events.clone())
     }
 
-    /// How often the lease was taken so far.
+    /// Returns the number of times that the lease has been acquired so far.
     pub(super) fn taken(&self) -> u64 {
         self.with(|state| state.taken)
     }
@@ -103,11 +105,12 @@ impl Register {
         act(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Serves contenders until it is aborted.
+    /// Accepts and serves connections from contenders until the task is aborted.
     pub(super) async fn serve(self: Arc<Self>, listener: UnixListener) {
         while let Ok((stream, _)) = listener.accept().await {
             let register = Arc::clone(&self);
-            // A contender that is gone needs no answer; its process's end tells more.
+            // Ignore connection errors: a contender that has exited needs no response, and its exit
+            // status is more informative.
             tokio::spawn(async move { drop(register.converse(stream).await) });
         }
     }
@@ -171,7 +174,7 @@ impl Register {
         "go\n"
     }
 
-    /// Notes a holder, and decides whether it is to be stopped.
+    /// Logs an acquisition, and decides whether and when to pause the new holder.
     fn held(&self, contender: &Contender, token: u64) -> Pause {
         let holder = contender.number;
         self.with(|state| {
@@ -187,7 +190,8 @@ impl Register {
         })
     }
 
-    /// The fencing check: nothing older than the newest.
+    /// Logs an action, and returns whether it passes the fencing check: `token` must not be older
+    /// than the newest token seen.
     fn acted(&self, contender: &Contender, token: u64) -> bool {
         let holder = contender.number;
         self.with(|state| {
@@ -199,7 +203,8 @@ impl Register {
         })
     }
 
-    /// Stops the process for longer than the lease stands, if it is to be stopped here.
+    /// Pauses the contender's process for longer than the lease's TTL, if `point` is the point that
+    /// was chosen for its pause.
     async fn pause(&self, contender: &mut Contender, here: Pause, token: u64) -> io::Result<()> {
         let Some(pid) = contender.pid.filter(|_| contender.pause == here) else {
             return Ok(());

@@ -1,50 +1,57 @@
-//! A disk that forgets at a crash what was not synced. Pure: no FUSE, no clock.
+//! An in-memory disk that loses unsynced changes in a crash. This module uses neither FUSE nor a
+//! clock.
 //!
-//! What is modelled, as strictly as POSIX allows:
-//! * bytes, lengths and truncations of a file are durable after an fsync or fdatasync of that file;
-//! * entries of a folder (creations, removals, renames) are durable after an fsync of that folder, and only then: syncing
-//!   a file does not make its name durable;
-//! * a crash takes back, per folder, everything after some point since its last sync;
-//! * per file it does the same, and tears what is left: what had been added ends anywhere, and each sector is as it was at the last
-//!   sync, or as it should be. So writes are reordered and cut, and there are zeros where nothing had been before.
+//! The model is as strict as POSIX allows:
+//! * Writes, length changes and truncations of a file are durable after an fsync or fdatasync of
+//!   that file.
+//! * Changes to a directory's entries (creations, removals, renames) are durable only after an
+//!   fsync of that directory. Syncing a file does not make its name durable.
+//! * In each directory, a crash reverts all changes after some point since the last sync.
+//! * In each file, a crash does the same, and also tears the remaining unsynced writes. Appended
+//!   data may end at any byte, and each sector has either its contents from the last sync or its
+//!   new contents. Writes can therefore be reordered and truncated, and a range that had no data
+//!   before may contain zeros.
 //!
-//! How much stays is the caller's choice.
+//! The caller decides how much survives.
 //!
-//! What is not: sectors with other bytes, which only a broken disk leaves; permissions, links, times that survive.
+//! The model does not include corrupted sectors, which only a faulty disk produces, nor
+//! permissions, links or persistent timestamps.
 //!
-//! How: the newest state is kept whole, and beside it what would undo each change since the last sync. A sync forgets
-//! the undo log; a crash runs a part of it backwards. So the cost is that of what was written, not of what there is.
+//! The disk stores the complete latest state, plus an undo log of the changes since the last sync.
+//! A sync clears the undo log, and a crash applies part of it in reverse. The cost is therefore
+//! proportional to the data written, not to the data stored.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
-/// The number of a file or folder.
+/// The inode number of a file or directory.
 pub type Inode = u64;
-/// The number of the topmost folder.
+/// The inode number of the root directory.
 pub const ROOT: Inode = 1;
-/// What a disk writes as a whole.
+/// The number of bytes that a disk writes atomically.
 const SECTOR: usize = 512;
-/// Bytes of one file at most.
+/// The maximum size of a file.
 const FILE_SIZE_BYTES_MAX: u64 = 4 << 30;
 
-/// Why an operation was refused.
+/// The reason why a disk operation failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// No such file or folder.
+    /// The file or directory does not exist.
     Absent,
-    /// There is one already.
+    /// The name already exists.
     Exists,
-    /// The folder is not empty.
+    /// The directory is not empty.
     NotEmpty,
-    /// A folder was meant.
+    /// The operation needs a directory, but found a file.
     NotFolder,
-    /// A file was meant.
+    /// The operation needs a file, but found a directory.
     IsFolder,
-    /// Too large.
+    /// The file would exceed the maximum size.
     TooLarge,
 }
 
-/// Takes back one change of a file: the length it had, and the bytes that were there.
+/// The undo record of one change to a file: the previous length, and the bytes that the change
+/// overwrote or truncated.
 #[derive(Debug)]
 struct FileUndo {
     size: usize,
@@ -52,7 +59,8 @@ struct FileUndo {
     bytes: Vec<u8>,
 }
 
-/// Takes back one change of a folder: what the names stood for.
+/// The undo record of one change to a directory: the inode, if any, to which each affected name
+/// referred before.
 type FolderUndo = Vec<(OsString, Option<Inode>)>;
 
 #[derive(Debug)]
@@ -67,30 +75,30 @@ enum Node {
     },
 }
 
-/// What a file or folder is.
+/// The metadata of a file or directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attributes {
-    /// Its number.
+    /// The inode number.
     pub inode: Inode,
-    /// Whether it is a folder.
+    /// Whether the inode is a directory.
     pub folder: bool,
-    /// Length of a file.
+    /// The length of a file in bytes, or 0 for a directory.
     pub size: u64,
 }
 
-/// What a crash took.
+/// The number of unsynced changes that a crash discarded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lost {
-    /// Changes of files.
+    /// The number of discarded changes to files.
     pub writes: usize,
-    /// Changes of folders.
+    /// The number of discarded changes to directories.
     pub entries: usize,
 }
 
-/// What it says it can hold.
+/// The capacity that the disk reports.
 pub const TOTAL_BYTES: u64 = 64 << 30;
 
-/// The disk.
+/// An in-memory file system that tracks which changes have been synced.
 #[derive(Debug)]
 pub struct Disk {
     nodes: BTreeMap<Inode, Node>,
@@ -117,12 +125,13 @@ impl Default for Disk {
 }
 
 impl Disk {
-    /// What it says is free. It takes more all the same: who is to notice should look.
+    /// Returns the free space that the disk reports. The limit is not enforced: writes still
+    /// succeed, so a node notices a full disk only if it checks the free space.
     pub const fn free_bytes(&self) -> u64 {
         self.free_bytes
     }
 
-    /// Says from now on that so much is free.
+    /// Sets the free space that the disk reports from now on.
     pub fn leave(&mut self, free_bytes: u64) {
         self.free_bytes = free_bytes.min(TOTAL_BYTES);
     }
@@ -135,7 +144,7 @@ impl Disk {
         }
     }
 
-    /// What an inode is.
+    /// Returns the metadata of an inode.
     pub fn attributes(&self, inode: Inode) -> Result<Attributes, Refused> {
         match self.nodes.get(&inode) {
             Some(Node::File { bytes, undo: _ }) => Ok(Attributes {
@@ -152,7 +161,7 @@ impl Disk {
         }
     }
 
-    /// What a name stands for.
+    /// Returns the metadata of the entry `name` in a directory.
     pub fn lookup(&self, folder: Inode, name: &OsStr) -> Result<Attributes, Refused> {
         let inode = self
             .names(folder)?
@@ -162,7 +171,7 @@ impl Disk {
         self.attributes(inode)
     }
 
-    /// Names of a folder, in order.
+    /// Returns the entries of a directory, sorted by name.
     pub fn list(&self, folder: Inode) -> Result<Vec<(OsString, Attributes)>, Refused> {
         let entries = self.names(folder)?.iter();
         entries
@@ -170,7 +179,7 @@ impl Disk {
             .collect()
     }
 
-    /// Changes names of a folder as one step.
+    /// Applies `changes` to the entries of a directory as one atomic change.
     fn rename_to(
         &mut self,
         folder: Inode,
@@ -188,7 +197,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Makes an empty file or folder.
+    /// Creates an empty file or directory.
     pub fn create(
         &mut self,
         parent: Inode,
@@ -216,7 +225,7 @@ impl Disk {
         self.attributes(inode)
     }
 
-    /// Removes a name.
+    /// Removes a file or an empty directory from its parent directory.
     pub fn remove(&mut self, parent: Inode, name: &OsStr, folder: bool) -> Result<(), Refused> {
         let found = self.lookup(parent, name)?;
         self.check_removable(found, folder)?;
@@ -232,7 +241,9 @@ impl Disk {
         }
     }
 
-    /// Renames; what bore the new name goes. Inside one folder that is one step, between two folders it is two.
+    /// Renames an entry. An existing entry with the new name is replaced if `replace` is set. A
+    /// rename within one directory is one atomic change; a rename between two directories is two
+    /// changes.
     pub fn rename(
         &mut self,
         from: (Inode, &OsStr),
@@ -258,7 +269,7 @@ impl Disk {
         self.rename_to(from.0, vec![gone])
     }
 
-    /// Bytes of a file; fewer at its end.
+    /// Reads up to `len` bytes from a file. Returns fewer bytes at the end of the file.
     pub fn read(&self, inode: Inode, at: u64, len: usize) -> Result<&[u8], Refused> {
         match self.nodes.get(&inode) {
             Some(Node::File { bytes, undo: _ }) => {
@@ -279,7 +290,8 @@ impl Disk {
         }
     }
 
-    /// Writes; a gap before it is filled with zeros.
+    /// Writes `data` to a file at `offset`. A gap between the end of the file and `offset` is
+    /// filled with zeros.
     pub fn write(&mut self, inode: Inode, at: u64, new: &[u8]) -> Result<(), Refused> {
         let end = at.saturating_add(new.len() as u64);
         if end > FILE_SIZE_BYTES_MAX {
@@ -306,7 +318,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Cuts a file, or grows it with zeros.
+    /// Truncates a file, or extends it with zeros.
     pub fn resize(&mut self, inode: Inode, size: u64) -> Result<(), Refused> {
         if size > FILE_SIZE_BYTES_MAX {
             return Err(Refused::TooLarge);
@@ -326,13 +338,13 @@ impl Disk {
         Ok(())
     }
 
-    /// From now on it says that a file is synced and does nothing: a liar, by which an experiment shows that it would
-    /// notice. A crash ends it.
+    /// Makes every later fsync of a file report success without doing anything, until the next
+    /// crash. An experiment uses this to show that it can detect lost writes.
     pub fn deafen(&mut self) {
         self.deaf = true;
     }
 
-    /// Makes durable what was done to a file, or to the names of a folder.
+    /// Makes the changes to a file, or to the entries of a directory, durable.
     pub fn sync(&mut self, inode: Inode) -> Result<(), Refused> {
         match self.nodes.get_mut(&inode) {
             Some(Node::File { .. }) if self.deaf => {}
@@ -346,12 +358,13 @@ impl Disk {
         Ok(())
     }
 
-    /// A handle on the inode is opened: it stays readable without a name.
+    /// Records that a handle to `inode` was opened. An open file stays readable after its name is
+    /// removed.
     pub fn opened(&mut self, inode: Inode) {
         *self.open.entry(inode).or_default() += 1;
     }
 
-    /// A handle is closed.
+    /// Records that a handle to `inode` was closed.
     pub fn closed(&mut self, inode: Inode) {
         if let Some(handles) = self.open.get_mut(&inode) {
             *handles = handles.saturating_sub(1);
@@ -362,7 +375,8 @@ impl Disk {
         }
     }
 
-    /// Lets go of whatever no name stands for, now or after a crash, and nobody has open.
+    /// Frees every inode that is not open and to which no name refers, either now or after a
+    /// possible crash.
     fn forget_unnamed(&mut self) {
         let mut kept: Vec<Inode> = vec![ROOT];
         kept.extend(self.open.keys());
@@ -377,8 +391,11 @@ impl Disk {
             .retain(|inode, _| kept.binary_search(inode).is_ok());
     }
 
-    /// The machine goes. Of the `n` changes of each file and folder since its last sync, the first `keep(n)` stay; of the `n` bytes
-    /// that they add to a file, too, and each sector of it that they change if `keep(1)` is 1.
+    /// Simulates a power loss. `keep` decides which unsynced changes survive:
+    /// * Of the `n` changes to each file or directory since its last sync, the first `keep(n)`
+    ///   survive.
+    /// * Of the `n` bytes that those changes append to a file, the first `keep(n)` survive.
+    /// * Each sector that those changes modify gets its new contents if `keep(1)` is 1.
     pub fn crash(&mut self, mut keep: impl FnMut(usize) -> usize) -> Lost {
         let mut lost = Lost::default();
         self.open.clear();
@@ -411,7 +428,7 @@ impl Disk {
     }
 }
 
-/// Takes changes of a file back, the last one first.
+/// Reverts changes to a file, starting with the latest.
 fn take_back(bytes: &mut Vec<u8>, changes: std::vec::Drain<'_, FileUndo>) {
     for change in changes.rev() {
         bytes.resize(change.size, 0);
@@ -422,7 +439,9 @@ fn take_back(bytes: &mut Vec<u8>, changes: std::vec::Drain<'_, FileUndo>) {
     }
 }
 
-/// Gives a file, as it was synced, some of what was written since. A file that was cut off is as it should be.
+/// Simulates torn writes: copies some of the sectors and some of the added length of `newer` into
+/// `bytes`, the synced contents of the file. If the file was truncated, it gets exactly the
+/// contents `newer`.
 fn tear(bytes: &mut Vec<u8>, newer: &[u8], keep: &mut impl FnMut(usize) -> usize) {
     let Some(added) = newer.len().checked_sub(bytes.len()) else {
         newer.clone_into(bytes);
@@ -438,7 +457,8 @@ fn tear(bytes: &mut Vec<u8>, newer: &[u8], keep: &mut impl FnMut(usize) -> usize
     }
 }
 
-/// Lets a name stand for something or nothing; gives what it stood for.
+/// Points `name` at `inode`, or removes the name if `inode` is `None`. Returns the inode to which
+/// the name referred before.
 fn set(
     names: &mut BTreeMap<OsString, Inode>,
     name: OsString,
@@ -462,7 +482,7 @@ mod tests {
         OsStr::new(text)
     }
 
-    /// A disk with one durable file `f` that holds `durable`.
+    /// Creates a disk with one synced file `f` that contains `durable`.
     fn with_file(durable: &[u8]) -> (Disk, Inode) {
         let mut disk = Disk::default();
         let file = disk.create(ROOT, name("f"), false).unwrap().inode;
@@ -527,7 +547,8 @@ mod tests {
     fn of_unsynced_bytes_any_sectors_and_any_length_may_stay() {
         let (mut disk, file) = with_file(&[1; 100]);
         disk.write(file, 100, &[2; 4 * SECTOR]).unwrap();
-        // The write stays, of its bytes all but 100, of its sectors every other one. The folder is asked about first.
+        // The write survives, except for its last 100 bytes and every second sector. The first call
+        // of the closure is for the directory.
         let mut asked = 0;
         disk.crash(|all| {
             asked += 1;

@@ -1,10 +1,12 @@
-//! A file system of our own that loses what was not synced when the node on it is killed.
+//! A FUSE file system that simulates power loss: when the node on it is killed, it discards data
+//! that was not fsynced.
 //!
-//! A plain kill proves nothing about fsync: what a process has written is safe with the kernel. Here the bytes are kept
-//! by a [`Disk`](disk::Disk) in memory, mounted with FUSE; after the kill the file system is unmounted, so that no cache
-//! of the kernel remembers anything, the disk crashes, and is mounted again.
+//! Killing a process does not test its use of fsync, because the kernel keeps everything that the
+//! process has written. Here the data is stored in an in-memory [`Disk`](disk::Disk) that is
+//! mounted with FUSE. After a kill, the file system is unmounted, so that the kernel drops its
+//! caches. The disk then simulates a crash and is mounted again.
 //!
-//! Read `disk` for what is modelled, `mount` for the calls of the kernel.
+//! `disk` describes the crash model, and `mount` handles the FUSE requests from the kernel.
 
 pub mod disk;
 mod mount;

@@ -1,7 +1,7 @@
-//! The kernel's side of the lossy disk: FUSE calls in, calls of [`Disk`] out.
+//! The FUSE adapter of the lossy disk: translates requests from the kernel into calls of [`Disk`].
 //!
-//! Every write of the node reaches the disk before its system call returns (no write-back cache), and the kernel's cache
-//! ends with the mount.
+//! There is no write-back cache, so every write of the node reaches the disk before its system call
+//! returns. Unmounting discards the kernel's cache.
 
 use std::ffi::OsStr;
 use std::fs::OpenOptions;
@@ -19,13 +19,14 @@ use fuser::{
 
 use super::disk::{Attributes, Disk, Inode, Lost, Refused, TOTAL_BYTES};
 
-/// All changes come through this mount, so the kernel may remember for as long as it stands.
+/// How long the kernel may cache entries and attributes. All changes pass through this mount, so
+/// the cache stays valid for as long as the mount exists.
 const REMEMBER: Duration = Duration::from_mins(1);
 const BLOCK_BYTES: u32 = 4096;
 const BLOCKS: u64 = TOTAL_BYTES / BLOCK_BYTES as u64;
 const NAME_BYTES_MAX: u32 = 255;
 
-/// Why this machine cannot mount such a file system, if it cannot.
+/// Returns the reason why this machine cannot mount a FUSE file system, or `None` if it can.
 pub fn unavailable() -> Option<String> {
     let device = OpenOptions::new().read(true).write(true).open("/dev/fuse");
     device
@@ -33,7 +34,7 @@ pub fn unavailable() -> Option<String> {
         .map(|error| format!("cannot open /dev/fuse: {error}"))
 }
 
-/// A disk and where it is mounted.
+/// An in-memory disk that is mounted on a directory.
 #[derive(Debug)]
 pub struct LossyDisk {
     disk: Arc<Mutex<Disk>>,
@@ -42,7 +43,7 @@ pub struct LossyDisk {
 }
 
 impl LossyDisk {
-    /// Mounts an empty disk on a folder.
+    /// Mounts an empty disk on `dir`.
     pub fn mount(folder: &Path) -> io::Result<Self> {
         let mut mounted = Self {
             disk: Arc::default(),
@@ -64,18 +65,19 @@ impl LossyDisk {
         Ok(())
     }
 
-    /// The disk lies about syncs of files until its next crash.
+    /// Makes the disk ignore fsyncs of files until its next crash.
     pub fn deafen(&self) {
         lock(&self.disk).deafen();
     }
 
-    /// Says from now on that so much is free.
+    /// Sets the free space that the disk reports from now on.
     pub fn leave(&self, free_bytes: u64) {
         lock(&self.disk).leave(free_bytes);
     }
 
-    /// What the machine's end does to it, once the node's process is gone; then it is mounted again. `keep` says how many
-    /// of so many unsynced changes of a file or folder stay.
+    /// Simulates a power loss, and mounts the disk again. Call this after the node's process has
+    /// exited. Given the number of unsynced changes to a file or directory, `keep` returns how many
+    /// of them survive.
     pub fn crash(&mut self, keep: impl FnMut(usize) -> usize) -> io::Result<Lost> {
         if let Some(session) = self.session.take() {
             session.umount_and_join()?;
@@ -323,7 +325,7 @@ impl Filesystem for Calls {
         _lock_owner: LockOwner,
         reply: ReplyEmpty,
     ) {
-        // A close promises nothing.
+        // Closing a file does not make it durable.
         reply.ok();
     }
 
@@ -399,7 +401,8 @@ impl Filesystem for Calls {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        /// Room is set aside, the length stays: nothing to do in memory.
+        /// The flag `FALLOC_FL_KEEP_SIZE`, which reserves space without changing the file's length.
+        /// This needs no action in memory.
         const KEEP_SIZE: i32 = 1;
         if mode == KEEP_SIZE {
             reply.ok();

@@ -1,32 +1,37 @@
-//! What a point in time may show of chains and batches.
+//! Checks whether the values of chains and batches could have existed at a single point in time.
 //!
-//! *Chain*: keys 0, 1, … are written with number 1, one after the other, each when the one before is acknowledged; then all
-//! with number 2, and so on. At any point in time the keys up to some place have a number n, those from there on n - 1; the
-//! number 0 means that the key is not there. Of a mix of two cuts some key has a number too small or too large for its place.
+//! *Chain*: a writer writes the number 1 to the keys 0, 1, …, each after the previous write is
+//! acknowledged. It then writes the number 2 to all of them, and so on. At any point in time, the
+//! keys before some index have a number n, and the remaining keys have n - 1. The number 0 means
+//! that the key does not exist. In a mixture of two cuts, some key has a number that is too small
+//! or too large for its index.
 //!
-//! *Batch*: a transaction writes one number to a key of every shard. At any point in time all have the same.
+//! *Batch*: a transaction writes one number to a key in every shard. At any point in time, all
+//! these keys have the same number.
 
 use std::collections::BTreeMap;
 
 use meridian_client::proto::routing::shard_of;
 
-/// Numbers by key, as written or as shown, of one chain or batch.
+/// The number in each key of one chain or batch, by key index.
 pub(super) type Numbers = BTreeMap<usize, u64>;
 
-/// All that a mirror shows, or that was written last: by name of the chain or batch.
+/// The numbers of all chains and batches, by name. These are either the contents that a mirror
+/// returned or the last values that were written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Contents(pub(super) BTreeMap<String, Numbers>);
 
-/// Which kind a name is of.
+/// The name prefix of chains. `BATCH` is the name prefix of batches.
 pub(super) const CHAIN: &str = "chain";
 pub(super) const BATCH: &str = "batch";
 
-/// A key of a chain.
+/// Returns the key with the given index in the chain `name`.
 pub(super) fn key(name: &str, place: usize) -> String {
     format!("{name}/{place:04}")
 }
 
-/// The key of a batch that is in a shard; its place is the shard's number.
+/// Returns the key of the batch `name` that belongs to `shard`. The index of that key is the shard
+/// number.
 pub(super) fn key_in(name: &str, shard: u32, shards: u32) -> String {
     let mut keys = (0_u32..).map(|salt| format!("{name}/{shard:04}.{salt}"));
     keys.find(|key| shard_of(key.as_bytes(), shards) == shard)
@@ -34,7 +39,7 @@ pub(super) fn key_in(name: &str, shard: u32, shards: u32) -> String {
 }
 
 impl Contents {
-    /// Notes a key and its value: the number, then padding.
+    /// Parses and records a key and its value. The value is a number followed by padding.
     pub(super) fn note(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         let unknown = || {
             format!(
@@ -56,7 +61,8 @@ impl Contents {
         Ok(())
     }
 
-    /// What no point in time can have shown, when every chain has `keys` keys and every batch `shards`.
+    /// Returns a message for each chain or batch whose values cannot have existed at one point in
+    /// time. Every chain has `keys` keys, and every batch has `shards` keys.
     pub(super) fn mixed(&self, keys: usize, shards: usize) -> Vec<String> {
         let mut found = Vec::new();
         for (name, numbers) in &self.0 {
@@ -97,7 +103,8 @@ fn is_batch(numbers: &Numbers, shards: usize) -> bool {
     of_place.windows(2).all(|pair| pair.first() == pair.last()) && numbers.len() <= shards
 }
 
-/// Number and how many keys in a row have it.
+/// Run-length encodes the numbers: returns each number with the count of consecutive keys that have
+/// it.
 fn run_lengths(numbers: &Numbers) -> Vec<(u64, usize)> {
     let mut runs: Vec<(u64, usize)> = Vec::new();
     for number in numbers.values() {

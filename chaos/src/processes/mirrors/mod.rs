@@ -1,17 +1,22 @@
-//! `kv-chaos mirrors`: a mirror is killed again and again while a generation comes in, and must never show a mixed cut.
+//! `kv-chaos mirrors`: repeatedly kills a mirror while it receives a generation, and checks that it
+//! never returns a mixture of two cuts.
 //!
-//! Three zones of one node, delays between them, a snapshot keyspace at home in zone 1 with an interval so short that
-//! something is nearly always on its way. Zone 2 is killed without warning at a random moment after home says that it
-//! receives; then it is started again. Both mirrors are read whole all the time, as soon as a node answers.
+//! The cluster has three zones of one node each, with network delays. The `snapshot` keyspace has
+//! its home in zone 1, and its interval is so short that a transfer is almost always in progress.
+//! The node of zone 2 is killed with SIGKILL at a random time after the home zone reports that this
+//! mirror is receiving, and is then restarted. Both mirrors are scanned completely in a loop,
+//! whenever their nodes respond.
 //!
-//! How a mixed cut would be seen: *chains*, each a writer that writes a number to its keys in their order, one after the
-//! other, and then the next number; and *batches*, transactions that write one number to a key of every shard. Read
-//! `cut` for what a point in time may show of these.
+//! Two kinds of writers make a mixture of cuts detectable:
+//! * A *chain* writer writes one number to each of its keys in order, one key at a time, and then
+//!   continues with the next number.
+//! * A *batch* writer runs transactions that write the same number to one key in every shard.
 //!
-//! Broken promises, beside mixed cuts: one generation shown with two contents, a generation before one shown earlier, a
-//! mirror that does not show in the end what home holds.
+//! It is also a violation if a mirror returns different contents for the same generation, returns
+//! an older generation than before, or does not eventually return the final data of the home zone.
 //!
-//! Read `writers`, `readers`, `cut`.
+//! `writers` and `readers` generate the load, and `consistency` defines which contents are valid at
+//! a single point in time.
 
 mod cut;
 mod readers;
@@ -37,18 +42,20 @@ use writers::{Writers, Written};
 
 const KEYSPACE: &str = "mirrored";
 const HOME: usize = 0;
-/// The mirror that is killed.
+/// The index of the zone whose mirror is killed.
 const KILLED: usize = 1;
-/// A killed node stays down so long at most, in milliseconds.
+/// The maximum time for which a killed node stays down, in milliseconds.
 const DOWN_MS_MAX: u64 = 300;
-/// Once home says that the mirror receives, the kill comes within this, in milliseconds.
+/// The maximum delay from the home zone's report that the mirror is receiving to the kill, in
+/// milliseconds.
 const AIM_MS_MAX: u64 = 80;
-/// From one question to home to the next.
+/// The interval between two status requests to the home zone.
 const POLL: Duration = Duration::from_millis(5);
-/// A mirror that does not receive, or show anything, for so long is stuck.
+/// The maximum time to wait for a mirror to start receiving a generation. After that, it is
+/// considered stuck. `CATCH_UP_TIMEOUT` is the corresponding limit for returning the final writes.
 const RECEIVES_WITHIN: Duration = Duration::from_secs(30);
 const SHOWS_WITHIN: Duration = Duration::from_mins(1);
-/// Of each kill, at most.
+/// The time limit for one kill and restart.
 const KILL_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Kills a mirror while it receives, and reads whether it ever shows a mixed cut.
@@ -117,7 +124,8 @@ impl MirrorsArgs {
     }
 }
 
-/// Runs the experiment: 0 no mixed cut was shown, 1 a promise was broken, 2 it could not be made.
+/// Runs the experiment. The exit code is 0 if every read returned a consistent cut, 1 if a
+/// guarantee was violated, and 2 if the experiment could not be run.
 pub fn main(args: &MirrorsArgs) -> ExitCode {
     let experiment = Experiment {
         name: "mirrors",
@@ -165,7 +173,8 @@ async fn measure(args: &MirrorsArgs, folder: &Path) -> Result<Report, String> {
     Ok(report)
 }
 
-/// Kills, and of these the ones while home said that the mirror received.
+/// The number of kills, and how many of them happened while the home zone reported that the mirror
+/// was receiving.
 #[derive(Clone, Copy, Debug, Default)]
 struct Kills {
     all: u32,
@@ -193,7 +202,8 @@ async fn disturb(args: &MirrorsArgs, zones: &mut Zones) -> Result<Kills, String>
     Ok(kills)
 }
 
-/// Delays are the node's own, and gone with it. The address of a node that was killed may still be the old one at first.
+/// Applies the network delays again after a restart, because a node loses them when it is killed.
+/// The call is retried, because at first it may still use the killed node's old address.
 async fn apart_again(zones: &Zones) -> Result<(), String> {
     let until = Instant::now() + KILL_TIME_MAX;
     loop {
@@ -213,7 +223,7 @@ async fn pause(rng: &mut SmallRng, most_ms: u64) {
     tokio::time::sleep(Duration::from_millis(rng.random_range(0..=most_ms))).await;
 }
 
-/// What home says of a mirror.
+/// Returns the status of the mirror in `zone`, as reported by the home zone.
 async fn status(zones: &Zones, zone: &str) -> Option<admin::ZoneMirror> {
     let request = admin::MirrorRequest {
         keyspace: KEYSPACE.to_owned(),
@@ -233,7 +243,8 @@ async fn is_receiving(zones: &Zones, zone: &str) -> bool {
     status.is_some_and(|mirror| mirror.receiving)
 }
 
-/// Waits until the mirror shows a newer generation than at first, and then until it receives another.
+/// Waits until the mirror has switched to a newer generation than it had at the start of this call,
+/// and is receiving another one.
 async fn receives(zones: &Zones, zone: &str) -> Result<(), String> {
     let until = Instant::now() + RECEIVES_WITHIN;
     let mut first = None;
@@ -253,7 +264,7 @@ async fn receives(zones: &Zones, zone: &str) -> Result<(), String> {
     }
 }
 
-/// Waits until every mirror shows the end of what was written.
+/// Requests an immediate snapshot, and waits until every mirror returns the final writes.
 async fn shows_all(zones: &Zones, readers: &Readers, written: &Written) -> Result<(), String> {
     let until = Instant::now() + SHOWS_WITHIN;
     let request = admin::MirrorRequest {
@@ -277,7 +288,7 @@ async fn shows_all(zones: &Zones, readers: &Readers, written: &Written) -> Resul
     Ok(())
 }
 
-/// Lines of nodes' logs that tell of a panic.
+/// Returns a message for each line in the node logs that reports a panic.
 fn panics(zones: &Zones) -> Vec<String> {
     let mut found = Vec::new();
     for node in zones.cluster.plan.nodes() {

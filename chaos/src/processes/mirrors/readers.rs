@@ -1,4 +1,5 @@
-//! Readers: each reads all that one mirror shows, again and again, and judges it.
+//! The readers of the mirror experiment. Each reader scans one mirror completely in a loop, and
+//! checks every result.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,28 +11,28 @@ use tokio::task::JoinHandle;
 
 use super::cut::Contents;
 
-/// After a read, and after one that failed.
+/// The pause after each scan, whether it succeeded or failed.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Small pages, so that a read is several requests.
+/// The page size of a scan. It is small, so that one scan needs several requests.
 const PAGE: u32 = 50;
-/// Findings of one reader that are kept.
+/// The maximum number of violations that one reader keeps.
 const FOUND_MAX: usize = 20;
 
-/// What a reader has seen.
+/// The statistics, violations and latest result of one reader.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     pub(super) zone: String,
     pub(super) reads: u64,
     pub(super) generations: u64,
-    /// Reads that were not answered, by reason.
+    /// The number of failed scans, by error reason.
     pub(super) refused: BTreeMap<String, u64>,
-    /// Promises that were broken.
+    /// One message for each violated guarantee.
     pub(super) found: Vec<String>,
     last: Option<(u64, Contents)>,
 }
 
 impl Seen {
-    /// Judges what was shown as of a generation.
+    /// Checks and records the contents that the mirror returned for `generation`.
     fn note(&mut self, generation: u64, contents: Contents, keys: usize, shards: usize) {
         self.reads += 1;
         let mut found = contents.mixed(keys, shards);
@@ -59,7 +60,7 @@ impl Seen {
         self.last = Some((generation, contents));
     }
 
-    /// Notes an answer that makes no sense.
+    /// Records a response that is invalid in itself as a violation.
     fn strange(&mut self, what: String) {
         if self.found.len() < FOUND_MAX {
             self.found.push(format!("{}: {what}", self.zone));
@@ -67,7 +68,7 @@ impl Seen {
     }
 }
 
-/// Readers under way.
+/// The running reader tasks.
 pub(super) struct Readers {
     stop: watch::Sender<bool>,
     tasks: Vec<JoinHandle<()>>,
@@ -75,7 +76,7 @@ pub(super) struct Readers {
 }
 
 impl Readers {
-    /// One reader for each zone but home.
+    /// Starts one reader for each zone except the home zone.
     pub(super) fn begin(
         zones: &[String],
         clients: &[Client],
@@ -104,7 +105,7 @@ impl Readers {
         }
     }
 
-    /// Whether every mirror showed this at the last read.
+    /// Returns whether the latest scan of every mirror returned exactly `contents`.
     pub(super) fn show(&self, contents: &Contents) -> bool {
         self.seen.iter().all(|seen| {
             let seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
@@ -114,7 +115,7 @@ impl Readers {
         })
     }
 
-    /// Ends them, and gives what they have seen.
+    /// Stops the readers, and returns their results.
     pub(super) async fn end(self) -> Result<Vec<Seen>, String> {
         self.stop.send_replace(true);
         for task in self.tasks {
@@ -149,13 +150,14 @@ async fn read(
     }
 }
 
-/// Why there is nothing to judge.
+/// The reason why a scan produced no contents to check.
 enum Unread {
     Refused(String),
     Strange(String),
 }
 
-/// All that a mirror shows, and as of which generation; nothing when it shows nothing.
+/// Scans a mirror completely, and returns its generation and contents. Returns `None` if the mirror
+/// is empty.
 async fn shown(client: &Client) -> Result<Option<(u64, Contents)>, Unread> {
     let mut scan = client.scan(ScanQuery {
         page_size: PAGE,

@@ -1,4 +1,5 @@
-//! What was done and seen.
+//! The report of the mirror experiment: the kills and writes that were made, and the results of the
+//! readers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use super::writers::Written;
 use crate::processes::experiment::{Findings, Wrong};
 use crate::processes::table::print;
 
-/// Of one mirror.
+/// The read statistics of one mirror.
 #[derive(Debug, Serialize)]
 struct Mirror {
     zone: String,
@@ -20,11 +21,12 @@ struct Mirror {
     refused: BTreeMap<String, u64>,
 }
 
-/// Everything.
+/// The results of the mirror experiment.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     kills: u32,
-    /// Of these, while home said that the mirror received.
+    /// The number of kills that happened while the home zone reported that the mirror was
+    /// receiving.
     while_receiving: u32,
     seconds: f64,
     puts: u64,

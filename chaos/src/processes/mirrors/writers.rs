@@ -1,4 +1,5 @@
-//! Writers at home: chains and batches, until they are told to stop.
+//! The writers of the mirror experiment. They write chains and batches in the home zone until they
+//! are stopped.
 
 use std::time::Duration;
 
@@ -10,20 +11,21 @@ use tokio::task::JoinHandle;
 use super::MirrorsArgs;
 use super::cut::{BATCH, CHAIN, Contents, key, key_in};
 
-/// After a refusal: of a transaction that met a cut, for example.
+/// The pause before a failed write is retried, for example a transaction that conflicted with a
+/// cut.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// What was written.
+/// The combined results of all writers.
 #[derive(Debug, Default)]
 pub(super) struct Written {
-    /// The last of everything.
+    /// The last number that was written to each key.
     pub(super) last: Contents,
-    /// Puts and transactions that were acknowledged.
+    /// The number of acknowledged puts. `transactions` is the number of acknowledged transactions.
     pub(super) puts: u64,
     pub(super) transactions: u64,
 }
 
-/// Writers under way.
+/// The running writer tasks.
 pub(super) struct Writers {
     stop: watch::Sender<bool>,
     chains: Vec<JoinHandle<Writer>>,
@@ -54,7 +56,7 @@ impl Writers {
         }
     }
 
-    /// Ends them, and gives what they wrote.
+    /// Stops the writers, and returns their combined results.
     pub(super) async fn end(self) -> Result<Written, String> {
         self.stop.send_replace(true);
         let mut written = Written::default();
@@ -97,7 +99,8 @@ impl Writer {
         numbers.insert(place, number);
     }
 
-    /// Ends between two rounds only, so that the end is known.
+    /// Writes a chain of `keys` keys until it is stopped. It stops only between two rounds, so that
+    /// the final contents are known.
     async fn chain(mut self, keys: usize) -> Self {
         for number in 1.. {
             if self.is_stopped() {
@@ -111,7 +114,8 @@ impl Writer {
         self
     }
 
-    /// Until it is acknowledged: the next key must not be written before.
+    /// Retries a put until it is acknowledged, because the next key of the chain must not be
+    /// written before then.
     async fn put(&mut self, place: usize, number: u64) {
         let (key, value) = (key(&self.name, place), self.value(number));
         let options = WriteOptions::default();

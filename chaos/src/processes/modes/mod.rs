@@ -1,11 +1,17 @@
-//! `kv-chaos modes`: what each mode of a keyspace promises, measured on real processes with slow links.
+//! `kv-chaos modes`: measures the guarantees of each replication mode on real processes with slow
+//! links.
 //!
-//! Three zones of one node; delays between them; a keyspace of each mode. Measured are operations in quiet, those while a
-//! zone is cut off, and what is missing elsewhere once that zone is lost for good. The promises that are checked: a sync
-//! keyspace loses nothing, a strong operation on the minority side is refused within its bound, and each zone of an async
-//! keyspace goes on. The rest is told as it is.
+//! The cluster has three zones of one node each, with network delays, and one keyspace of each
+//! mode. The experiment measures operations on the idle cluster, operations while a zone is
+//! partitioned, and the writes that the other zones are missing after that zone is permanently
+//! lost.
 //!
-//! Read `phases` for what is done, `processes::zones` for how it is set up.
+//! It checks the following guarantees, and only reports all other results:
+//! * A `sync` keyspace loses no writes.
+//! * A put or linearizable get on the minority side is rejected within its time bound.
+//! * Every zone of an `async` keyspace stays available.
+//!
+//! `phases` has the measurements, and `processes::three_zones` sets up the cluster.
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool reports on standard output"
@@ -40,7 +46,8 @@ pub struct ModesArgs {
     pub node_bin: Option<PathBuf>,
 }
 
-/// Runs the experiment: 0 every promise held, 1 one was broken, 2 it could not be made.
+/// Runs the experiment. The exit code is 0 if all guarantees held, 1 if one was violated, and 2 if
+/// the experiment could not be run.
 pub fn main(args: &ModesArgs) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

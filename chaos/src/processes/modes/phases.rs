@@ -1,4 +1,5 @@
-//! What is measured, in order.
+//! The phases of the modes experiment, in order: the idle cluster, a partitioned zone, and the loss
+//! of that zone.
 
 use std::time::{Duration, Instant};
 
@@ -11,25 +12,28 @@ use crate::processes::ask::{Asker, Told, level, told};
 use crate::processes::table::{median_and_most, ms, print};
 use crate::processes::zones::{Zones, text};
 
-/// A strong operation that cannot be done is refused within this (at once, bounded by a second), and a little for
-/// the machine.
+/// The time within which a put or linearizable get that cannot succeed must be rejected. The
+/// guarantee is an immediate rejection, bounded by one second; the rest is a margin for a slow
+/// machine.
 const REFUSED_WITHIN: Duration = Duration::from_millis(1_500);
-/// How long the majority side may need to go on: five election timeouts of a second, at most.
+/// The maximum time to wait for the majority side to accept writes again. A failover takes at most
+/// five election timeouts of one second.
 const GOES_ON_WITHIN: Duration = Duration::from_secs(10);
 const SETTLE: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(50);
-/// How old a mirror gets between two cuts.
+/// The snapshot interval, which is how much a mirror ages between two cuts.
 const INTERVAL_MS: u64 = 1_000;
 
-/// The keyspaces, by name.
+/// The names of the keyspaces.
 const KEYSPACES: [&str; 4] = ["sync", "sync-all", "async", "snapshot"];
-/// The zone that is cut off and lost, and the home of the snapshot keyspace.
+/// The index of the zone that is partitioned and then lost. It is also the home zone of the
+/// `snapshot` keyspace.
 const LOST: usize = 2;
 
-/// A cluster under measurement.
+/// The cluster that the modes experiment measures, and the violations found so far.
 pub(super) struct Bench {
     zones: Zones,
-    /// Promises that did not hold.
+    /// One message for each violated guarantee.
     pub(super) broken: Vec<String>,
 }
 
@@ -45,7 +49,7 @@ impl Bench {
         self.zones.asker(zone)
     }
 
-    /// A keyspace of each mode, known to every node.
+    /// Creates a keyspace of each mode, and waits until every node serves it.
     pub(super) async fn create_keyspaces(&self) -> Result<(), String> {
         let home = self.zones.name(0)?;
         for name in KEYSPACES {
@@ -78,7 +82,7 @@ impl Bench {
         Ok(())
     }
 
-    /// Times of operations one after the other, in every zone.
+    /// Measures the latency of sequential operations in every zone of the idle cluster.
     pub(super) async fn quiet(&self, operations: usize) -> Result<(), String> {
         let mut rows = Vec::new();
         for keyspace in KEYSPACES {
@@ -111,13 +115,14 @@ impl Bench {
         Ok(())
     }
 
-    /// Cuts one zone off, and asks on both sides.
+    /// Partitions one zone, sends requests to both sides, and heals the partition.
     pub(super) async fn cut_off(&mut self) -> Result<(), String> {
         self.zones.block(LOST).await?;
         let mut rows = Vec::new();
         for keyspace in KEYSPACES {
             let asker = self.asker(LOST)?.clone();
-            // The first is asked right after the cut, the others when it is known.
+            // The first request is sent immediately after the partition starts. The others are sent
+            // after the node has detected it.
             let minority = async {
                 let put = asker.put(keyspace, "cut", "minority").await;
                 let get = asker
@@ -152,7 +157,8 @@ impl Bench {
         Ok(())
     }
 
-    /// Until the majority side has done a put; or why it refuses.
+    /// Retries a put on the majority side until it succeeds, fails permanently or times out.
+    /// Returns a description of the result.
     async fn goes_on(&self, keyspace: &str) -> Result<String, String> {
         let asker = self.asker(0)?;
         let begun = Instant::now();
@@ -207,7 +213,8 @@ impl Bench {
         }
     }
 
-    /// Writes in the zone that is about to be lost, then loses it, and counts what the others lack.
+    /// Writes to one zone for the duration `time`, kills that zone, and counts the acknowledged
+    /// writes that the other zones are missing.
     pub(super) async fn lose(&mut self, time: Duration) -> Result<(), String> {
         let asker = self.asker(LOST)?.clone();
         let writers = KEYSPACES.map(|keyspace| tokio::spawn(write(asker.clone(), keyspace)));
@@ -280,7 +287,8 @@ fn lost_key(n: u64) -> String {
     format!("lost-{n}")
 }
 
-/// Writes one key after the other until one is not acknowledged; how many were.
+/// Writes one key after another until a put is not acknowledged. Returns the number of acknowledged
+/// puts.
 async fn write(asker: Asker, keyspace: &'static str) -> u64 {
     let mut count = 0;
     while asker.put(keyspace, &lost_key(count), "v").await.1.is_ok() {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::workload::{Kind, Operation, Outcome, SHARED_KEY};
 
-/// Returns the violations. `values` has the final number of each key that exists.
+/// Checks each operation's reply against its effect, and returns the violations. `values` has the
+/// final value of each key that exists.
 pub(super) fn check(operations: &[Operation], values: &BTreeMap<String, i64>) -> Vec<String> {
     let value = |key: &str| values.get(key).copied().unwrap_or(0);
     let (mut violations, mut shared) = (Vec::new(), 0);

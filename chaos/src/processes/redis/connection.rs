@@ -1,4 +1,5 @@
-//! A minimal Redis client. It never resends a command, which is what the checker relies on and what client libraries do not offer.
+//! A minimal Redis client that never resends a command. The checker relies on this, and client
+//! libraries do not guarantee it.
 
 use std::fmt::Write as _;
 use std::io;
@@ -8,10 +9,11 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Longer than a node retries a command.
+/// The timeout for connecting and for a reply. It is longer than the time for which a node retries
+/// a command.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// One connection.
+/// A connection to the Redis port of one node.
 pub(super) struct Connection(BufReader<TcpStream>);
 
 impl Connection {
@@ -20,8 +22,9 @@ impl Connection {
         Ok(Self(BufReader::new(stream)))
     }
 
-    /// Sends commands as one pipeline, and returns the elements of all replies. A string is returned as it is, and any other element
-    /// with its type prefix. Strings must not contain line breaks.
+    /// Sends commands as one pipeline, and returns the elements of all replies. A bulk string is
+    /// returned without its header, and any other element is returned with its type prefix. Strings
+    /// must not contain line breaks.
     pub(super) async fn call(&mut self, commands: &[Vec<String>]) -> io::Result<Vec<String>> {
         let mut request = String::new();
         for command in commands {

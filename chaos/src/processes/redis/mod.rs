@@ -1,7 +1,10 @@
-//! `kv-chaos redis`: Redis commands on a `sync` keyspace in three zones, while its leaders are killed and partitioned.
+//! `kv-chaos redis`: runs Redis commands on a `sync` keyspace in three zones, while its leaders are
+//! killed and partitioned.
 //!
-//! The simulator does not run the Redis front end, so this workload does. Clients in every zone send increments, `MULTI` transfers and
-//! script transfers. An acknowledged command must take effect once, `UNAVAILABLE` and `CONTENDED` never, and any other at most once.
+//! The simulator does not run the Redis front end, so this workload tests it. Clients in every zone
+//! send increments, `MULTI` transfers and script transfers. An acknowledged command must take
+//! effect exactly once. A command that fails with `UNAVAILABLE` or `CONTENDED` must have no effect,
+//! and any other command must take effect at most once.
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool reports on standard output"
@@ -41,16 +44,17 @@ const SHARDS: u32 = 4;
 /// How long a killed node stays down: long enough for an election.
 const DOWNTIME: Duration = Duration::from_millis(1500);
 
-/// How long a partition lasts: longer than a node retries a command.
+/// How long a partition lasts. It is longer than the time for which a node retries a command.
 const PARTITION_TIME: Duration = Duration::from_secs(3);
 
 /// The time without faults before each fault, in milliseconds.
 const REST_MS: std::ops::Range<u64> = 1000..2000;
 
-/// How long a step of the experiment itself is retried.
+/// How long the experiment retries one of its own steps, such as finding a leader or reading the
+/// final values.
 const STEP_TIME_MAX: Duration = Duration::from_mins(1);
 
-/// Keys that one `MGET` reads at the end.
+/// The maximum number of keys in one `MGET` of the final read.
 const READ_KEYS_MAX: usize = 500;
 
 /// The arguments of `kv-chaos redis`.
@@ -113,7 +117,8 @@ impl Findings for Report {
     }
 }
 
-/// Runs the workload. The exit code is 0 without violations, 1 with violations, and 2 if the run could not be completed.
+/// Runs the workload. The exit code is 0 without violations, 1 with violations, and 2 if the run
+/// could not be completed.
 pub fn main(args: &RedisArgs) -> ExitCode {
     let experiment = Experiment {
         name: "redis",
@@ -203,7 +208,8 @@ async fn start(args: &RedisArgs, folder: &Path) -> Result<Zones, String> {
     Ok(zones)
 }
 
-/// Injects a fault at the leader of the shard of `key`, and ends it again.
+/// Injects a fault at the leader of the shard of `key`, waits, and then restarts the node or heals
+/// the partition.
 async fn inject(zones: &mut Zones, fault: Fault, key: &str) -> Result<(), String> {
     let (zone, node) = retried(async || leader_of(zones, key).await).await?;
     match fault {
@@ -222,7 +228,7 @@ async fn inject(zones: &mut Zones, fault: Fault, key: &str) -> Result<(), String
     }
 }
 
-/// The index of the zone that leads the shard of `key`, and its node.
+/// Returns the zone index and the node of the current leader of the shard of `key`.
 async fn leader_of(zones: &Zones, key: &str) -> Result<(usize, Node), String> {
     let (_, response) = zones
         .asker(0)?
@@ -235,7 +241,7 @@ async fn leader_of(zones: &Zones, key: &str) -> Result<(usize, Node), String> {
         .ok_or_else(|| format!("the reported leader {leader:?} is not a node of the cluster"))
 }
 
-/// Reads the keys of all operations, and returns those that exist.
+/// Reads the keys of all operations, and returns the values of those that exist.
 async fn read_values(
     node: &Node,
     operations: &[Operation],

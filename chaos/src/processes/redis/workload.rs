@@ -1,6 +1,7 @@
 //! The operations of the Redis workload, and the clients that send them.
 //!
-//! Each operation increments a key of its own, so the final value of that key is the number of times that it took effect.
+//! Each operation increments its own key, so the final value of that key is the number of times
+//! that the operation took effect.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,18 +20,19 @@ pub(super) const SHARED_KEY: &str = "shared";
 const TRANSFER: &str = "redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])";
 const COUNT: &str = "redis.call('INCR', 'shared') return redis.call('INCR', KEYS[1])";
 
-/// The pause of a client between two operations.
+/// The range of a client's pause between two operations, in milliseconds.
 const PAUSE_MS: Range<u64> = 0..300;
 
 /// The type of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Increment,
-    /// `MULTI` that moves 1 between two keys, which are usually in different shards.
+    /// A `MULTI` transaction that moves 1 between two keys, which are usually in different shards.
     MultiTransfer,
-    /// The same as a script.
+    /// A script that moves 1 between two keys, like `MultiTransfer`.
     ScriptTransfer,
-    /// A script that also increments [`SHARED_KEY`], and so conflicts with others.
+    /// A script that also increments [`SHARED_KEY`], and therefore conflicts with other operations
+    /// of this kind.
     SharedScript,
 }
 
@@ -39,9 +41,9 @@ pub(super) enum Kind {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Outcome {
     Acknowledged,
-    /// `UNAVAILABLE` or `CONTENDED`.
+    /// The reply was `UNAVAILABLE` or `CONTENDED`, so the operation had no effect.
     NoEffect,
-    /// `UNKNOWN`, or the connection was lost.
+    /// The reply was `UNKNOWN`, or the connection was lost.
     Unknown,
     /// An error that this workload must never cause.
     Unexpected,
@@ -52,17 +54,17 @@ pub(super) enum Outcome {
 pub(super) struct Operation {
     pub(super) id: String,
     pub(super) kind: Kind,
-    /// The last element of its reply, or `None` if the connection was lost.
+    /// The last element of the operation's reply, or `None` if the connection was lost.
     pub(super) reply: Option<String>,
 }
 
 impl Operation {
-    /// The key that it increments.
+    /// Returns the key that the operation increments.
     pub(super) fn target(&self) -> String {
         format!("to/{}", self.id)
     }
 
-    /// The key that it decrements, if it is a transfer.
+    /// Returns the key that the operation decrements, if it is a transfer.
     pub(super) fn source(&self) -> Option<String> {
         let is_transfer = matches!(self.kind, Kind::MultiTransfer | Kind::ScriptTransfer);
         is_transfer.then(|| format!("from/{}", self.id))
@@ -98,7 +100,8 @@ impl Operation {
     }
 }
 
-/// Sends operations to one node until `stop` is set, each only once.
+/// Sends random operations to one node until `stop` is set, and returns them with their replies. No
+/// operation is sent twice.
 pub(super) async fn run_client(
     addr: String,
     client: u64,
@@ -110,7 +113,7 @@ pub(super) async fn run_client(
     while !stop.load(Ordering::Relaxed) {
         tokio::time::sleep(Duration::from_millis(rng.random_range(PAUSE_MS))).await;
         if connection.is_none() {
-            // The node may be down; then nothing is sent.
+            // The node may be down. In that case, no operation is sent in this iteration.
             connection = Connection::open(&addr).await.ok();
         }
         let Some(open) = &mut connection else {

@@ -1,4 +1,4 @@
-//! Writers of numbered values.
+//! The writers of the watch experiment, which write consecutive numbers to their keys.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -6,28 +6,29 @@ use std::time::Duration;
 
 use meridian_client::{Client, Effect, WriteOptions};
 
-/// Keys each writer goes round.
+/// The number of keys that each writer cycles through.
 const KEYS: usize = 8;
 
-/// After a failure nobody may lead.
+/// The pause after a failed write, because the shard may have no leader.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What all writers share.
+/// The progress counters that all writers share.
 #[derive(Debug)]
 pub(super) struct Progress {
-    /// Writes not begun.
+    /// The number of writes that have not been started yet.
     left: AtomicI64,
-    /// Writes acknowledged.
+    /// The number of acknowledged writes.
     acknowledged: AtomicU64,
 }
 
-/// One key of a writer.
+/// One key of a writer, with the last number that was acknowledged for it.
 struct Chain {
     key: String,
     acknowledged: u64,
 }
 
-/// What became of a key: its name, the last number acknowledged, whether one more may have been written.
+/// The final result of one key: its name, its last acknowledged number, and whether the next number
+/// may also have been written.
 pub(super) type Written = (String, u64, bool);
 
 impl Progress {
@@ -43,7 +44,8 @@ impl Progress {
     }
 }
 
-/// Writes until nothing is left to write; gives what became of every key.
+/// Writes until no writes remain, and returns the final result of every key that this writer used.
+/// A key is abandoned after a write with an unknown outcome.
 pub(super) async fn write(name: String, client: Client, progress: Arc<Progress>) -> Vec<Written> {
     let mut done = Vec::new();
     let mut made = 0_u64;
@@ -76,7 +78,7 @@ pub(super) async fn write(name: String, client: Client, progress: Arc<Progress>)
                 done.push((left.key, left.acknowledged, true));
             }
         }
-        // It is to be made up for.
+        // The write was not acknowledged, so another write must take its place.
         progress.left.fetch_add(1, Ordering::Relaxed);
         tokio::time::sleep(PAUSE).await;
     }

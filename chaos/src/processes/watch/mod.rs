@@ -1,8 +1,9 @@
-//! A watcher that must be shown every change once and in order, while the nodes that lead are killed.
+//! `kv-chaos watch`: checks that a watcher receives every change exactly once and in order while
+//! shard leaders are killed.
 //!
-//! One zone of three nodes. Writers number the values of each key; a watcher, which is dropped in the middle of a batch
-//! and begun again many times, checks the numbers as they come; the node that leads a shard is killed and restarted as
-//! often as asked.
+//! The cluster has one zone of three nodes. Writers write consecutive numbers to each key, and a
+//! watcher checks the numbers as they arrive. The watch is repeatedly dropped in the middle of a
+//! batch and resumed. The node that leads a shard is killed and restarted `--leader-changes` times.
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool reports on standard output"
@@ -32,15 +33,15 @@ const SHAPE: Shape = Shape {
     zones: 1,
     nodes_per_zone: 3,
 };
-/// Deadline of a writer's operation, retries included: a change of leader fits in.
+/// The timeout of a writer's operation, including retries. It is long enough for a leader change.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(15);
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
-/// Another node must lead within this time.
+/// The maximum time to wait for a shard to elect a new leader.
 const LEADER_TIME_MAX: Duration = Duration::from_secs(30);
-/// The watcher gets on at least this often.
+/// The maximum time to wait for the next batch of watch events.
 const STALL_TIME_MAX: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(20);
-/// Of what is wrong, so many lines are shown.
+/// The maximum number of violations that are printed.
 const SHOWN_MAX: usize = 20;
 const PREFIX: &str = "watched-";
 
@@ -67,7 +68,8 @@ pub struct WatchArgs {
     node_bin: Option<PathBuf>,
 }
 
-/// Runs the experiment: 0 the sequence was exact, 1 it was not, 2 it could not be made.
+/// Runs the experiment. The exit code is 0 if the watcher received the exact sequence, 1 if it did
+/// not, and 2 if the experiment could not be run.
 pub fn main(args: &WatchArgs) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -158,7 +160,8 @@ async fn join(writers: Vec<JoinHandle<Vec<Written>>>) -> Result<Vec<Written>, St
     Ok(written)
 }
 
-/// Kills the leader of a shard after equal shares of the writes, and waits each time until another node leads it.
+/// Kills a shard leader at evenly spaced points of the workload, and waits each time until another
+/// node leads the shard. Returns the number of leader changes.
 async fn change_leaders(
     cluster: &mut Cluster,
     args: &WatchArgs,
@@ -174,7 +177,8 @@ async fn change_leaders(
         while progress.acknowledged() < due {
             tokio::time::sleep(POLL).await;
         }
-        // Asked anew: the client of the writers has its own beliefs.
+        // Look up the leader with a new client, because the writers' client has its own cached view
+        // of the leaders.
         let client = cluster.client(&zone, CALL_TIME_MAX).await;
         let client = client.map_err(|error| error.to_string())?;
         let shard = u32::try_from(number % 4).unwrap_or(0);
@@ -205,7 +209,7 @@ async fn replace(
     Ok(next)
 }
 
-/// The leader of a shard, other than `former`, as soon as there is one.
+/// Waits until `shard` has a leader other than `former`, and returns the leader's name.
 async fn leader(client: &Client, shard: u32, former: Option<&str>) -> Result<String, String> {
     let until = Instant::now() + LEADER_TIME_MAX;
     while Instant::now() < until {
@@ -232,23 +236,23 @@ async fn leader(client: &Client, shard: u32, former: Option<&str>) -> Result<Str
     ))
 }
 
-/// The watcher.
+/// A client that watches the writers' keys and checks the sequence of changes.
 struct Watcher {
     client: Client,
     watch: Watch,
     sequence: Sequence,
-    /// What was written, once all of it is.
+    /// Receives the final result of every key after all writers have finished.
     end: watch::Receiver<Option<Vec<Written>>>,
-    /// The watch is dropped after so many changes.
+    /// The watch is dropped and resumed each time this many changes have been received.
     drop_every: u64,
     drops: u64,
-    /// Who showed the last batch.
+    /// The name of the node that served the last batch.
     by: String,
     moves: u64,
 }
 
 impl Watcher {
-    /// Begins to watch, and waits until it has begun.
+    /// Starts the watch, and waits until it is established.
     async fn begin(
         client: Client,
         args: &WatchArgs,
@@ -269,7 +273,8 @@ impl Watcher {
         })
     }
 
-    /// Watches until all that was acknowledged was shown. What is wrong, and a line of what was seen.
+    /// Watches until all acknowledged writes have been received or a violation occurs. Returns the
+    /// violations and a one-line summary.
     async fn run(mut self) -> (Vec<String>, String) {
         let mut wrong = Vec::new();
         while wrong.is_empty() && !self.is_done() {
@@ -305,7 +310,8 @@ impl Watcher {
     async fn step(&mut self) -> Result<(), String> {
         let batch = tokio::select! {
             batch = self.watch.next_batch() => batch.map_err(|error| format!("the watch failed: {error}"))?,
-            // All is written: look whether all of it was shown.
+            // All writers have finished. Return, so that the caller checks whether all their writes
+            // have been received.
             Ok(()) = self.end.changed() => {
                 self.end.mark_changed();
                 return Ok(());
@@ -331,7 +337,8 @@ impl Watcher {
         Ok(())
     }
 
-    /// Forgets the rest of the batch: it must come again.
+    /// Replaces the watch with a new one that starts after `revision`. The rest of the current
+    /// batch is discarded, so the new watch must deliver it again.
     fn go_on_after(&mut self, revision: Revision) {
         self.drops += 1;
         let query = WatchQuery::prefix(PREFIX).after(revision);

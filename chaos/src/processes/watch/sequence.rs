@@ -1,22 +1,25 @@
-//! What a watcher must have seen: of every key the numbers from 1 on, each once, in order.
+//! Checks the changes that a watcher receives: for every key, the numbers 1, 2, … must arrive
+//! exactly once and in order.
 //!
-//! Invariant of the load: the next number of a key is written only when the one before it is acknowledged, and a key
-//! whose last write has no known outcome is never written again. So of such a key one number more may be seen.
+//! The check relies on an invariant of the writers: the next number of a key is written only after
+//! the previous one is acknowledged, and a key whose last write has an unknown outcome is never
+//! written again. For such a key, the watcher may therefore receive one more number than was
+//! acknowledged.
 
 use std::collections::BTreeMap;
 
-/// What is known of one key.
+/// The numbers that were written and received for one key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Of {
-    /// The last number seen.
+    /// The last number that the watcher received.
     seen: u64,
-    /// The last number acknowledged.
+    /// The last number that was acknowledged.
     acknowledged: u64,
-    /// The number after it may have been written.
+    /// Whether the number after `acknowledged` may have been written.
     unknown: bool,
 }
 
-/// What was written and what was seen.
+/// Compares the changes that the watcher received with the writes that were made.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sequence {
     keys: BTreeMap<String, Of>,
@@ -24,7 +27,8 @@ pub(super) struct Sequence {
 }
 
 impl Sequence {
-    /// The watcher was shown a number. `Err` is a finding.
+    /// Records that the watcher received `number` for `key`. Returns a violation if it is not the
+    /// next number of that key.
     pub(super) fn see(&mut self, key: &str, number: u64) -> Result<(), String> {
         let of = self.keys.entry(key.to_owned()).or_default();
         let expected = of.seen.saturating_add(1);
@@ -38,26 +42,26 @@ impl Sequence {
         Ok(())
     }
 
-    /// A writer is done with a key.
+    /// Records the final result of a key that its writer no longer writes.
     pub(super) fn wrote(&mut self, key: &str, acknowledged: u64, unknown: bool) {
         let of = self.keys.entry(key.to_owned()).or_default();
         of.acknowledged = acknowledged;
         of.unknown = unknown;
     }
 
-    /// Changes seen.
+    /// Returns the number of changes that the watcher has received.
     pub(super) const fn seen(&self) -> u64 {
         self.seen
     }
 
-    /// Writes acknowledged, and writes of unknown outcome.
+    /// Returns the number of acknowledged writes, and the number of writes with an unknown outcome.
     pub(super) fn written(&self) -> (u64, u64) {
         let acknowledged = self.keys.values().map(|of| of.acknowledged).sum();
         let unknown = self.keys.values().filter(|of| of.unknown).count();
         (acknowledged, u64::try_from(unknown).unwrap_or(u64::MAX))
     }
 
-    /// Keys of which something acknowledged was not seen.
+    /// Returns a message for each key with an acknowledged write that the watcher has not received.
     pub(super) fn missing(&self) -> Vec<String> {
         let missing = self.keys.iter().filter(|(_, of)| of.seen < of.acknowledged);
         missing
@@ -70,7 +74,8 @@ impl Sequence {
             .collect()
     }
 
-    /// Keys of which something was seen that nobody wrote.
+    /// Returns a message for each key for which the watcher received a number that was never
+    /// written.
     pub(super) fn invented(&self) -> Vec<String> {
         let most = |of: &Of| of.acknowledged.saturating_add(u64::from(of.unknown));
         let invented = self.keys.iter().filter(|(_, of)| of.seen > most(of));

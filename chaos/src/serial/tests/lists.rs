@@ -1,4 +1,4 @@
-//! Lists.
+//! Tests of anomaly detection in list-append histories.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! Each anomaly from a history written by hand, and random histories that must be clean, or must not be.
+//! Tests of the serializability checker: a small explicit history for each anomaly, and random
+//! histories that must pass or must fail.
 
 mod lists;
 mod random;
@@ -25,10 +26,10 @@ fn read(key: u64, value: impl Into<Option<u64>>) -> MicroOp {
     MicroOp::ReadRegister { key, value }
 }
 
-/// Stands for a process that does nothing else.
+/// A placeholder for a process that runs no other transaction.
 const ANY: u64 = u64::MAX;
 
-/// An acknowledged transaction of a process of its own, from one moment to another.
+/// Returns an acknowledged transaction that runs in its own process during `interval`.
 fn ok(moments: std::ops::Range<u64>, ops: &[MicroOp]) -> Txn {
     Txn {
         process: ANY,
@@ -39,17 +40,17 @@ fn ok(moments: std::ops::Range<u64>, ops: &[MicroOp]) -> Txn {
     }
 }
 
-/// The same with another end.
+/// Returns `txn` with the outcome `status`.
 fn ended(status: Status, txn: Txn) -> Txn {
     Txn { status, ..txn }
 }
 
-/// The same by another process.
+/// Returns `txn` assigned to `process`.
 fn by(process: u64, txn: Txn) -> Txn {
     Txn { process, ..txn }
 }
 
-/// What is found in transactions.
+/// Assigns a distinct process to each placeholder and returns the findings for the history.
 fn judged(txns: &[Txn]) -> Vec<Finding> {
     let numbered = (1000..).zip(txns).map(|(number, txn)| match txn.process {
         ANY => by(number, txn.clone()),
@@ -58,7 +59,7 @@ fn judged(txns: &[Txn]) -> Vec<Finding> {
     super::findings(&numbered.collect::<Vec<Txn>>())
 }
 
-/// Names of what is found, in the order of findings.
+/// Returns the names of the anomalies in `txns`, in the order of the findings.
 fn names(txns: &[Txn]) -> Vec<&'static str> {
     judged(txns)
         .iter()
@@ -66,7 +67,7 @@ fn names(txns: &[Txn]) -> Vec<&'static str> {
         .collect()
 }
 
-/// What is found under this name.
+/// Returns the finding with the anomaly name `name`. Panics if there is none.
 fn found(name: &str, txns: &[Txn]) -> Finding {
     let found = judged(txns);
     let named = found.iter().find(|finding| finding.anomaly.name() == name);

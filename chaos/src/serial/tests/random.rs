@@ -1,5 +1,8 @@
-//! Histories of transactions that a model executed one at a time, with any overlap that clients may see, are clean;
-//! after a value was changed in them, they mostly are not.
+//! Tests with random histories.
+//!
+//! A model store executes the transactions one at a time, while their invocations and completions
+//! overlap in any way that clients could observe. Such histories must pass. After a value in them
+//! is changed, most of them must fail.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +12,7 @@ use super::*;
 use crate::serial::findings;
 use crate::sim::rng::{Draw, Streams};
 
-/// The store: lists, and registers under other keys.
+/// The model store, with lists and with registers under separate keys.
 #[derive(Default)]
 struct Store {
     lists: BTreeMap<u64, Vec<u64>>,
@@ -31,7 +34,7 @@ impl Store {
     }
 }
 
-/// What kinds of keys a history has.
+/// The type of the keys in a generated history.
 #[derive(Clone, Copy, PartialEq)]
 enum Kinds {
     Lists,
@@ -86,7 +89,8 @@ impl Execution {
         }
     }
 
-    /// Takes effect, or not, and what its client will hear of it is decided.
+    /// Decides at random whether the transaction takes effect and which outcome its client
+    /// receives, and executes it if it takes effect.
     fn decide(&mut self, txn: &mut Txn) {
         let is_failed = self.rng.chance(0.05);
         let is_unknown = self.rng.chance(0.05);
@@ -105,7 +109,8 @@ impl Execution {
         }
     }
 
-    /// Each turn one of the processes begins, takes effect, or is answered.
+    /// Generates a history. In each step, a random process starts a transaction, executes it, or
+    /// receives its response.
     fn run(mut self, processes: usize, txns: usize) -> Vec<Txn> {
         let mut running: Vec<(u64, Option<(Txn, bool)>)> = (0..processes as u64)
             .map(|process| (process, None))
@@ -156,7 +161,8 @@ fn histories_of_serial_executions_are_clean() {
     }
 }
 
-/// Makes the reads of one transaction stale: it shows what another one read earlier of the same keys.
+/// Makes a read of one transaction stale by replacing its result with that of an earlier read of
+/// the same key. Returns whether the history changed.
 fn make_stale(txns: &mut [Txn], rng: &mut SmallRng) -> bool {
     let ends: Vec<usize> = (0..txns.len())
         .filter(|at| txns[*at].status == Status::Ok)
@@ -184,7 +190,8 @@ fn make_stale(txns: &mut [Txn], rng: &mut SmallRng) -> bool {
     false
 }
 
-/// Forgets one acknowledged write: it was answered as acknowledged, and no read shows it.
+/// Simulates the loss of an acknowledged append by removing its value from every read. Returns
+/// whether the history changed.
 fn drop_write(txns: &mut [Txn], rng: &mut SmallRng) -> bool {
     let mut read: Vec<(u64, u64)> = Vec::new();
     for op in txns.iter().flat_map(|txn| &txn.ops) {
@@ -212,7 +219,8 @@ fn drop_write(txns: &mut [Txn], rng: &mut SmallRng) -> bool {
     true
 }
 
-/// Swaps two neighbours in the longest read of a list only.
+/// Swaps two adjacent values in the longest read of a list, and in no other read. Returns whether
+/// the history changed.
 fn swap_values(txns: &mut [Txn], rng: &mut SmallRng) -> bool {
     let key = rng.between(0, 3);
     let reads = txns.iter_mut().flat_map(|txn| &mut txn.ops);
@@ -234,7 +242,7 @@ fn swap_values(txns: &mut [Txn], rng: &mut SmallRng) -> bool {
     true
 }
 
-/// How many of the changed histories are found out, in hundredths.
+/// Returns the percentage of histories changed by `mutate` in which the checker finds an anomaly.
 fn found_of_hundred(kinds: Kinds, change: fn(&mut [Txn], &mut SmallRng) -> bool) -> usize {
     let mut changed = 0;
     let mut found = 0;

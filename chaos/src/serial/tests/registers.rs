@@ -1,4 +1,4 @@
-//! Registers.
+//! Tests of anomaly detection in register histories.
 
 use super::*;
 

@@ -1,15 +1,18 @@
-//! The client that makes backups while all else happens, in the order in which `kv backup create` asks.
+//! A simulated client that makes backups concurrently with the workload and the faults. It sends
+//! requests in the same order as `kv backup create`.
 //!
 //! ```text
-//! each shard   BackupAsk::Begins         from now on it remembers which keys go
-//!              ViewOpen                  one point in time over all shards
-//! each shard   Changed: gone, entries    since the state of it that the client has; all of it where the shard cannot say
-//! each shard   BackupAsk::Whole          what went before is forgotten
+//! each shard   BackupRequest: begin        the shard starts to record deleted keys
+//!              ViewOpen                    one point in time across all shards
+//! each shard   Changed: deleted, entries   changes since the client's copy of the shard;
+//!                                          all keys if the shard cannot list the changes
+//! each shard   BackupRequest: complete     the shard discards the earlier deletion records
 //! ```
 //!
-//! What came whole of a view that was lost is what the next one builds on, never a part of it.
+//! If a view is lost, the shards that were read completely from it become the base for incremental
+//! reads from the next view. They are never part of the resulting backup themselves.
 //!
-//! What it is not: it sends nothing and has no clock (`world::backups`).
+//! This module does no I/O and has no clock; `world::backups` sends its requests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -26,16 +29,16 @@ use super::{BackupCounts, Part, Whole};
 use crate::sim::client::may_be_tried_again;
 use crate::sim::rng::{Draw, MS, SEC};
 
-/// How often one thing is asked.
+/// Maximum number of attempts for one request.
 const TRIES_MAX: u32 = 6;
 
-/// How many views a backup opens before it is given up.
+/// Maximum number of views that a backup opens before it is abandoned.
 const VIEWS_MAX: u32 = 4;
 
-/// Share of backups that read so slowly that their view has to be kept open.
+/// Fraction of backups that read so slowly that their view needs keep-alive requests.
 const SLOW_SHARE: f64 = 0.15;
 
-/// What is asked.
+/// One request in the sequence that makes a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
     Begin(ShardId),
@@ -49,38 +52,39 @@ enum Step {
     End(ShardId),
 }
 
-/// See the module.
+/// The state machine of a client that makes one backup after another.
 #[derive(Debug)]
 pub struct BackupClient {
-    /// Requests sent so far.
+    /// Number of requests sent so far.
     pub sent: u64,
-    /// The request whose answer is waited for; 0 while it pauses.
+    /// The sequence number of the request in flight, or 0 between requests.
     pub awaited: u64,
-    /// What has become of its backups.
+    /// Statistics about this client's backups.
     pub counts: BackupCounts,
     rng: SmallRng,
     shards: u16,
     pause_ns: u64,
     zone: usize,
     is_slow: bool,
-    /// What is still to be asked, in this order.
+    /// The remaining requests, in the order in which they will be sent.
     steps: VecDeque<Step>,
-    /// How often the first of them has failed.
+    /// Number of failed attempts of the first request in `steps`.
     failed: u32,
-    /// How many views were lost.
+    /// Number of views that the current backup has lost.
     lost: u32,
     view: Option<OpenView>,
     opened_ns: (u64, u64),
-    /// The newest state that it has of each shard, whatever the view.
+    /// The most recent contents of each shard, from any view. Incremental reads start from these.
     newest: BTreeMap<ShardId, Arc<Part>>,
-    /// What it has of this view.
+    /// The shards that have been read completely from the current view.
     parts: BTreeMap<ShardId, Arc<Part>>,
-    /// What the shard that is being read has told so far.
+    /// The changes received so far for the shard that is being read.
     told: Vec<ChangedKey>,
 }
 
 impl BackupClient {
-    /// A client that has no backup yet, of a keyspace with so many shards; between two it pauses, at most this long.
+    /// Creates a client, with no previous backup, for a keyspace of `shards` shards. The client
+    /// pauses for at most `pause_ns` between two backups.
     pub fn new(shards: u16, pause_ns: u64, rng: SmallRng) -> Self {
         Self {
             sent: 0,
@@ -102,17 +106,20 @@ impl BackupClient {
         }
     }
 
-    /// What is still to be asked, for whoever waits for it.
+    /// Formats the remaining requests, to explain why a backup has not completed.
     pub fn to_ask(&self) -> String {
         format!("{:?}", self.steps)
     }
 
-    /// Whether no backup is under way.
+    /// Returns whether no backup is in progress.
     pub fn is_idle(&self) -> bool {
         self.steps.is_empty()
     }
 
-    /// Begins a backup in one of these zones: mostly the one of the last, since another has other logs, of which all is to be read.
+    /// Starts a backup in one of `zones`.
+    ///
+    /// The client usually stays in the zone of the previous backup, because another zone has
+    /// different logs and must be read in full.
     pub fn begin(&mut self, zones: &[usize]) {
         if !zones.contains(&self.zone) || self.rng.chance(0.15) {
             self.zone = self.rng.pick(zones).copied().unwrap_or(0);
@@ -127,7 +134,8 @@ impl BackupClient {
         (0..self.shards).map(ShardId)
     }
 
-    /// The request that is next, the zone whose nodes take it, and a number by which one of them is drawn.
+    /// Returns the next request, the zone to send it to, and a random number that selects a node of
+    /// that zone.
     pub fn request(&mut self, now: u64) -> Option<(Request, usize, usize)> {
         let keyspace = KeyspaceId::DEFAULT;
         let request = match self.steps.front()? {
@@ -169,7 +177,8 @@ impl BackupClient {
         }))
     }
 
-    /// Takes an answer, or without one, silence. Gives the backup that is whole by it.
+    /// Handles the result of the request in flight; `None` means a timeout. Returns the backup if
+    /// this response completes it.
     pub fn take(&mut self, now: u64, result: Option<Result<Response, Error>>) -> Option<Whole> {
         match result {
             Some(Ok(response)) => {
@@ -186,7 +195,7 @@ impl BackupClient {
         None
     }
 
-    /// What is to be asked next will not be answered.
+    /// Gives up on the next request after it has failed permanently or too often.
     fn go_on_without(&mut self) {
         match self.steps.pop_front() {
             Some(Step::Read { .. }) => {
@@ -198,7 +207,7 @@ impl BackupClient {
                 }
             }
             Some(Step::Begin(_) | Step::Open) => self.steps.clear(),
-            // The backup stands; the next one may be larger.
+            // The backup is already complete. At worst, the next one is larger.
             Some(Step::Close | Step::End(_)) | None => {}
         }
     }
@@ -218,7 +227,8 @@ impl BackupClient {
             (Step::Read { shard, want, .. }, Response::Read(Answer::Changed(page))) => {
                 self.take_page(shard, want, *page)
             }
-            // Whoever is answered something else never has a whole backup, and the world does not settle.
+            // A client that receives unexpected responses never completes a backup, so the liveness
+            // check fails.
             (_, _) => {
                 self.steps.clear();
                 None
@@ -226,7 +236,8 @@ impl BackupClient {
         }
     }
 
-    /// Who reads one shard for long asks for the others meanwhile.
+    /// Returns the requests that read `shard`. A slow backup first sends a keep-alive read to every
+    /// shard, so that the view stays open.
     fn reads(&self, shard: ShardId) -> Vec<Step> {
         let read = |shard, want| Step::Read {
             shard,
@@ -280,7 +291,8 @@ impl BackupClient {
         Some(whole)
     }
 
-    /// The pause before the next request, where somebody waits for the backup and where nobody does.
+    /// Returns a random delay before the next request. The long delays are skipped if `is_awaited`,
+    /// that is, if the run is waiting for the backup to complete.
     pub fn pause_ns(&mut self, is_awaited: bool) -> u64 {
         let next = self.steps.front();
         let begins_shard = matches!(next, Some(Step::Read { want, .. }) if *want == Want::Gone);
@@ -302,7 +314,8 @@ mod tests {
     use meridian_core::api::backup::{LogPlace, Received};
     use meridian_core::ids::NodeId;
 
-    /// What nodes answer who have written nothing since index 7; of the view, once it is at `index`.
+    /// Returns the response of nodes whose keyspace has had no writes since index 7, for a view at
+    /// `index`.
     fn answer(request: &Request, index: u64) -> Response {
         if let Request::ViewOpen { keyspace } = request {
             return Response::ViewOpened(OpenView {
@@ -328,7 +341,8 @@ mod tests {
         })))
     }
 
-    /// Goes on until a backup is whole, or the second shard is to be read.
+    /// Drives the client until a backup completes or, if `stop_early` is set, until the client is
+    /// about to read the second shard.
     fn go_on(client: &mut BackupClient, index: u64, stops: bool) -> Option<Whole> {
         loop {
             let (request, ..) = client.request(0)?;

@@ -1,8 +1,10 @@
-//! Backups of the keyspace, as a client keeps them: of each shard what it held, built of what the shard has told since.
+//! In-memory backups of the simulated keyspace. A backup stores the contents of each shard, built
+//! by applying the changes that the shard reports to the shard's previous backup.
 //!
-//! What it is not: who asks when is `client`, what is sent back `restore`, and what must hold `checkers::backups`.
+//! `client` chooses the requests that make a backup, `restore` chooses those that restore it, and
+//! `checkers::backups` checks the results.
 //!
-//! Invariant: a whole backup is of one view.
+//! Invariant: all shards of a completed backup were read from the same view.
 
 pub mod client;
 pub mod restore;
@@ -16,48 +18,50 @@ use meridian_core::api::backup::{ChangedKey, LogPlace};
 use meridian_core::catalog::shard_of;
 use meridian_core::ids::{KeyspaceId, ShardId};
 
-/// What a client has of a shard.
+/// The backed-up contents of one shard.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Part {
-    /// Where the shard stood.
+    /// The shard's log position in the view that was read.
     pub place: LogPlace,
-    /// Keys that held something, sorted.
+    /// The keys that have a live version, sorted.
     pub keys: Vec<(Bytes, SiblingSet)>,
 }
 
-/// A backup that is whole.
+/// A backup in which every shard has been read completely.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Whole {
-    /// The keyspace.
+    /// The keyspace that was backed up.
     pub keyspace: KeyspaceId,
-    /// The view that it is of.
+    /// The id of the view that the backup was read from.
     pub view: u64,
-    /// The zone whose nodes were asked, from 0.
+    /// The zero-based index of the zone that served the backup.
     pub zone: usize,
-    /// When the view was asked for, and when it was there.
+    /// The times at which the view was requested and at which the client received it.
     pub opened_ns: (u64, u64),
-    /// Its shards.
+    /// The contents of each shard.
     pub parts: BTreeMap<ShardId, Arc<Part>>,
 }
 
-/// What has become of a run's backups.
+/// Statistics about the backups of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BackupCounts {
-    /// Backups that came whole.
+    /// Number of backups that completed.
     pub whole: u64,
-    /// Shards read as a whole.
+    /// Number of times that a shard was read in full.
     pub full: u64,
-    /// Shards of which only what had changed was read.
+    /// Number of times that only the changes of a shard were read.
     pub increments: u64,
-    /// Views lost while they were read.
+    /// Number of views that were lost while a backup was reading them.
     pub views_lost: u64,
-    /// Backups restored.
+    /// Number of backups that were restored.
     pub restored: u64,
 }
 
 impl Part {
-    /// What a shard holds at a place, by what it held before and what it has told since: keys that have gone, then those that have
-    /// changed.
+    /// Builds the contents of a shard at `position` by applying `changes` to the earlier contents
+    /// in `base`.
+    ///
+    /// `changes` lists the deleted keys first, followed by the changed keys.
     fn built(before: Option<&Self>, place: LogPlace, told: Vec<ChangedKey>) -> Self {
         let before = before.map(|part| part.keys.as_slice()).unwrap_or_default();
         let mut keys: BTreeMap<Bytes, SiblingSet> = before.iter().cloned().collect();
@@ -76,7 +80,8 @@ impl Part {
 }
 
 impl Whole {
-    /// What a key holds.
+    /// Returns the backed-up versions of `key`, or an empty set if the backup does not contain the
+    /// key.
     pub fn get(&self, key: &Bytes) -> SiblingSet {
         let shards = u16::try_from(self.parts.len()).unwrap_or(u16::MAX);
         let part = self.parts.get(&shard_of(key, shards));

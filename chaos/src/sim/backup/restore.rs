@@ -1,7 +1,9 @@
-//! A restore, in the order in which `kv restore` asks: a keyspace is begun, the versions of each shard are sent until every zone has
-//! them, it is ended, and read.
+//! A simulated client that restores a backup, with requests in the same order as `kv restore`.
 //!
-//! What it is not: it sends nothing and has no clock (`world::restoring`).
+//! The client creates a keyspace, sends the versions of each shard until every zone has them,
+//! finishes the restore, and then reads the keyspace back.
+//!
+//! This module does no I/O and has no clock; `world::restore` sends its requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,16 +24,18 @@ use meridian_core::limits::SCAN_KEYS_MAX;
 
 use super::Whole;
 
-/// The keyspace that is made.
+/// The name of the keyspace that the restore creates.
 const NAME: &str = "restored";
 
-/// Versions sent at a time: so few that some shards need several messages.
+/// Maximum number of versions in one request. It is small enough that some shards need several
+/// requests.
 const SENT_MAX: usize = 100;
 
-/// What a reader finds of a version, and who wrote it when: content, expiry, zone and time.
+/// The properties of a version that readers can observe: its content, its expiry time, and the zone
+/// and time of its write.
 pub type Shown = (Content, Option<u64>, ZoneId, Hlc);
 
-/// Versions of a shard that were written in one zone. They are numbered from 1.
+/// The versions of one shard that were written in one zone. They are numbered from 1.
 #[derive(Clone, Debug)]
 struct Stream {
     shard: ShardId,
@@ -39,27 +43,27 @@ struct Stream {
     effects: Vec<Effect>,
 }
 
-/// What has been asked.
+/// Identifies one request of a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Question {
-    /// That a keyspace be begun.
+    /// Creates the keyspace to restore into.
     Begin,
-    /// That a zone take what comes next of a stream.
+    /// Sends a zone the next batch of the stream with this index.
     Fill(ZoneId, usize),
-    /// That the keyspace get its name.
+    /// Finishes the restore, which gives the keyspace its name.
     End,
-    /// What a zone shows of a shard.
+    /// Reads the next page of a restored shard from a zone.
     Show(ZoneId, ShardId),
 }
 
-/// What a zone shows of a shard, as far as it was read.
+/// The keys that a scan of one shard in one zone has returned so far.
 #[derive(Debug, Default)]
 struct Pages {
     keys: Vec<(Bytes, SiblingSet)>,
     is_all: bool,
 }
 
-/// See the module.
+/// The state machine of a client that restores one backup and reads it back.
 #[derive(Debug)]
 pub struct Restore {
     policy: Policy,
@@ -68,14 +72,14 @@ pub struct Restore {
     streams: Vec<Stream>,
     op_floor_ms: u64,
     keyspace: Option<KeyspaceId>,
-    /// How much of each stream is there, by zone.
+    /// The number of versions that each zone has received, by zone and stream index.
     received: BTreeMap<(ZoneId, usize), u64>,
     has_name: bool,
-    /// What each zone shows.
+    /// The keys read back so far, by zone and shard.
     shown: BTreeMap<(ZoneId, ShardId), Pages>,
 }
 
-/// What readers find under a key, in an order of its own.
+/// Returns the versions in `set` that readers can observe, sorted so that results can be compared.
 pub fn shown(set: &SiblingSet) -> Vec<Shown> {
     let mut shown: Vec<Shown> = set.versions().iter().map(shown_of).collect();
     shown.sort();
@@ -90,7 +94,8 @@ fn shown_of(version: &Version<'_>) -> Shown {
     (version.content(), expires_at_ms, zone, written_at)
 }
 
-/// The versions of a key, and those of its parts in the place of its map.
+/// Returns the versions to restore for `key`, each with the key to write it to. A map is replaced
+/// by the versions of its subkeys.
 fn restoring(key: &Bytes, set: &SiblingSet) -> Vec<(Bytes, Shown)> {
     let mut all = Vec::new();
     for version in set.versions() {
@@ -129,7 +134,8 @@ fn restoring(key: &Bytes, set: &SiblingSet) -> Vec<(Bytes, Shown)> {
     all
 }
 
-/// Each version as an effect that replaces nothing, under an incarnation of the zone that wrote it.
+/// Splits a backup into streams. Each version becomes an effect that replaces nothing, under an
+/// incarnation of the zone that wrote the version.
 fn streams(whole: &Whole, nonce: u64) -> Vec<Stream> {
     let mut streams: BTreeMap<(ShardId, ZoneId), Vec<Effect>> = BTreeMap::new();
     for (shard, part) in &whole.parts {
@@ -158,7 +164,10 @@ fn streams(whole: &Whole, nonce: u64) -> Vec<Stream> {
 }
 
 impl Restore {
-    /// That of a backup, into a keyspace with such a policy. Operations stamped before `op_floor_ms` are unknown there.
+    /// Creates a client that restores `backup` into a keyspace with the given replication and
+    /// conflict policies.
+    ///
+    /// The new keyspace has no record of op ids with a timestamp before `op_floor_ms`.
     pub fn new(
         whole: &Whole,
         policy: Policy,
@@ -179,12 +188,12 @@ impl Restore {
         }
     }
 
-    /// The keyspace that is filled, once there is one.
+    /// Returns the id of the keyspace being restored into, once it has been created.
     pub const fn keyspace(&self) -> Option<KeyspaceId> {
         self.keyspace
     }
 
-    /// What is to be asked now.
+    /// Returns the requests that can be sent now.
     pub fn questions(&self) -> Vec<Question> {
         if self.keyspace.is_none() {
             return vec![Question::Begin];
@@ -228,7 +237,8 @@ impl Restore {
         usize::try_from(received.unwrap_or(0)).unwrap_or(usize::MAX)
     }
 
-    /// The zones that are sent versions: of an `async` keyspace all, else one that leads to the groups.
+    /// Returns the zones to send the versions to: every zone of an `async` keyspace, or otherwise
+    /// one zone that can reach the keyspace's groups.
     fn zones_filled(&self) -> BTreeSet<ZoneId> {
         let zones = self.policy.zones.iter().copied();
         match self.policy.mode {
@@ -241,7 +251,7 @@ impl Restore {
         self.policy.home.or(self.policy.zones.first().copied())
     }
 
-    /// The request of a question, and the zone whose node is asked.
+    /// Returns the zone that should receive the request for `step`, and the request itself.
     pub fn request(&self, question: Question) -> Option<(ZoneId, Request)> {
         let near = self.first_zone()?;
         match question {
@@ -318,7 +328,8 @@ impl Restore {
         }))
     }
 
-    /// Takes an answer. One that does not fit changes nothing: the question is asked again.
+    /// Handles the response to `step`. An unexpected response is ignored, so the request is sent
+    /// again.
     pub fn take(&mut self, question: Question, response: Response) {
         match (question, response) {
             (Question::Begin, Response::KeyspaceCreated(id)) => self.keyspace = Some(id),
@@ -337,7 +348,8 @@ impl Restore {
         }
     }
 
-    /// What every zone shows, once all of it was read.
+    /// Returns the keys read back from each zone, or `None` until every zone has been read
+    /// completely.
     pub fn result(&self) -> Option<BTreeMap<ZoneId, Vec<(Bytes, SiblingSet)>>> {
         let is_done = self.has_name && self.questions().is_empty();
         let mut zones: BTreeMap<ZoneId, Vec<(Bytes, SiblingSet)>> = BTreeMap::new();
@@ -360,7 +372,7 @@ mod tests {
 
     const VERSIONS: u64 = 120;
 
-    /// A backup of one shard with so many keys, all written in zone 1.
+    /// Returns a backup of one shard with `VERSIONS` keys, all written in zone 1.
     fn whole() -> Whole {
         let log = Incarnation::new(ZoneId(1), 7);
         let key = |number| {

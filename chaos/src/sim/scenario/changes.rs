@@ -1,4 +1,5 @@
-//! Draws what is changed in a world while it runs: the keyspace, nodes, disks, clocks of versions that expire.
+//! Generates the changes that happen during a run: keyspace alters, membership changes, disk
+//! replacements, and the clock faults of runs with expiring versions.
 
 use std::collections::BTreeSet;
 
@@ -10,20 +11,23 @@ use super::{Alters, FaultProfile, Options, Topology, WorkloadProfile};
 use crate::sim::nemesis::FaultKind;
 use crate::sim::rng::{Draw, MS, SEC, Streams};
 
-/// Share of seeds in which an operator alters the keyspace; and, of those with mirrors, in which one is promoted.
+/// The fraction of seeds in which an operator alters the keyspace. Of the seeds with mirrors, it is
+/// also the fraction in which a mirror is promoted.
 const ALTERED_SHARE: f64 = 0.3;
-/// Share of seeds in which nodes come and go.
+/// The fraction of seeds in which nodes are added and removed.
 const MEMBERS_SHARE: f64 = 0.25;
-/// Share of seeds in which disks are replaced one after the other.
+/// The fraction of seeds in which disks are replaced one after the other.
 const REPLACED_SHARE: f64 = 0.1;
-/// Share of seeds with versions that expire in which wall clocks are wrong one after the other.
+/// Of the seeds with expiring versions, the fraction in which wall clocks are wrong one after the
+/// other.
 const WRONG_CLOCKS_SHARE: f64 = 0.6;
-/// Share of seeds in which a zone of one node loses its disk.
+/// The fraction of seeds in which a single-node zone loses its disk.
 const ONLY_DISK_SHARE: f64 = 0.4;
-/// Share of seeds in which an old disk is put back.
+/// The fraction of seeds in which a stale disk is reinstalled.
 const PUT_BACK_SHARE: f64 = 0.2;
 
-/// Some seeds put an old disk back. Who is to say that it is one must not be held up by its own.
+/// Enables the stale disk fault in some seeds. Other disk faults are then disabled, because the
+/// peers that must report the disk as stale must not be delayed by their own disks.
 pub(super) fn draw_old_disks(streams: Streams, keeps_disks: bool, faults: &mut FaultProfile) {
     let mut rng = streams.stream("scenario.old-disks", 0);
     if keeps_disks && rng.chance(PUT_BACK_SHARE) {
@@ -34,7 +38,8 @@ pub(super) fn draw_old_disks(streams: Streams, keeps_disks: bool, faults: &mut F
     }
 }
 
-/// In some seeds a zone of one node loses its disk half-way.
+/// Decides whether a single-node zone loses its disk around the middle of the run. Returns the node
+/// and the time.
 pub(super) fn draw_only_disk(
     options: &Options,
     topology: Topology,
@@ -46,7 +51,8 @@ pub(super) fn draw_only_disk(
     (loses && is_alone).then_some((node, at_ms * MS))
 }
 
-/// Whether versions expire, and what clocks do then; how long the world may take to settle.
+/// Decides whether versions expire, and adjusts the clock faults if they do. Returns how long the
+/// cluster may take to converge.
 pub(super) fn draw_expiry(
     streams: Streams,
     changes_members: bool,
@@ -61,17 +67,19 @@ pub(super) fn draw_expiry(
     faults.skew_ms_max = faults.skew_ms_max.min(300);
     let mut clocks = streams.stream("scenario.clocks", 0);
     if !changes_members && clocks.chance(WRONG_CLOCKS_SHARE) {
-        // All others are right: every version ends at its time, and soon after.
+        // All other clocks are correct, so every version expires at its expiry time or soon after.
         faults.weigh(FaultKind::ClockJump, 0);
         faults.weigh(FaultKind::WrongClocks, 6);
         return 60 * SEC;
     }
-    // The world is settled when the slowest clock has passed every expiry, and most of them may be wrong by turns.
+    // The cluster has converged only when the slowest clock has passed every expiry time, and most
+    // clocks may be wrong at some point.
     faults.jump_ms_max = faults.jump_ms_max.min(800);
     120 * SEC
 }
 
-/// Whether nodes come and go, and how many machines there are then.
+/// Decides whether nodes are added and removed. Returns that decision and the topology to use,
+/// which may be larger if they are.
 pub(super) fn draw_members(
     options: &Options,
     topology: Topology,
@@ -87,7 +95,7 @@ pub(super) fn draw_members(
     (changes, if is_free { larger } else { topology })
 }
 
-/// Of each zone some machines come later, or never.
+/// Chooses the machines of each zone that join the cluster later, or never.
 pub(super) fn draw_absent(topology: Topology, rng: &mut SmallRng) -> BTreeSet<usize> {
     let zones = 0..usize::from(topology.zones);
     let absent = zones.flat_map(|zone| {
@@ -98,13 +106,15 @@ pub(super) fn draw_absent(topology: Topology, rng: &mut SmallRng) -> BTreeSet<us
     absent.collect()
 }
 
-/// In some seeds all disks are replaced, where no machine has the only copy of something.
+/// Decides whether all disks are replaced, and returns the polling interval if so. This happens
+/// only in topologies where no node has the only copy of any data.
 pub(super) fn draw_disk_looks(rng: &mut SmallRng, topology: Topology) -> Option<u64> {
     let replaces = rng.chance(REPLACED_SHARE) && FaultKind::Wipe.suits(topology);
     replaces.then_some(200 * MS)
 }
 
-/// The home of a snapshot keyspace is the first zone; cuts are frequent, so that runs see many.
+/// Generates the policy of a `snapshot` keyspace. The home is the first zone, and the interval is
+/// short so that a run includes many cuts.
 pub(super) fn draw_snapshot(rng: &mut SmallRng) -> Policy {
     Policy {
         mode: Mode::Snapshot,
@@ -114,7 +124,9 @@ pub(super) fn draw_snapshot(rng: &mut SmallRng) -> Policy {
     }
 }
 
-/// Some sync keyspaces wait for all zones, some of them degrade; some have a home; in some runs a zone's disks are lost.
+/// Generates the policy of a `sync` keyspace. Some policies wait for all zones, and some of those
+/// degrade when a zone is lost. Some policies have a home zone. In some runs, this also enables the
+/// loss of all disks of a zone.
 pub(super) fn draw_sync(
     rng: &mut SmallRng,
     topology: Topology,
@@ -140,7 +152,7 @@ pub(super) fn draw_sync(
     }
 }
 
-/// One to three alters, or none.
+/// Returns the number of alters in a run: one to three, or none.
 pub(super) fn draw_alters(wanted: Alters, rng: &mut SmallRng) -> u32 {
     let (knows, times) = (rng.chance(ALTERED_SHARE), rng.between(1, 4));
     u32::try_from(times).map_or(0, |times| if wanted.or(knows) { times } else { 0 })

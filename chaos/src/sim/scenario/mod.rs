@@ -1,8 +1,10 @@
-//! What a seed stands for: the size of the world, how bad its network, disks and clocks are, which faults it knows.
+//! The scenario that a seed determines: the cluster size, the quality of the network, disks and
+//! clocks, and the enabled faults.
 //!
-//! Everything here is drawn before the first event, from a stream of its own. Seeds differ in kind, not only in timing:
-//! each knows a subset of the faults and some of the bounds, so that rare machinery (anti-entropy, Raft snapshots,
-//! eviction) is at work in many seeds and absent in many others.
+//! The scenario is drawn before the first event, from its own random streams. Seeds differ in kind
+//! and not only in timing: each seed enables a subset of the faults and tightens some of the
+//! resource limits. Rarely used mechanisms (anti-entropy, Raft snapshots, eviction) are therefore
+//! active in many seeds and absent in many others.
 
 mod changes;
 mod options;
@@ -33,98 +35,109 @@ use surroundings::{
     draw_topology, draw_workload,
 };
 
-/// Share of seeds in which nodes are upgraded from the release before.
+/// The fraction of seeds in which nodes are upgraded from the previous release.
 const MIXED_RELEASES_SHARE: f64 = 0.3;
-/// Of the chance that single disks are lost where nodes come and go: one that leaves the seeds of `tests/members.rs` as they were.
+/// The index of the random stream that decides whether single disks are lost in a run with
+/// membership changes. The value is chosen so that the seeds in `tests/integration/membership.rs`
+/// are unaffected.
 const WIPE_STREAM: u64 = 28;
-/// Share of seeds in which clients have caches.
+/// The fraction of seeds in which clients have caches.
 const CACHES_SHARE: f64 = 0.2;
-/// Share of seeds in which value files are damaged.
+/// The fraction of seeds in which value files are corrupted.
 const CORRUPTION_SHARE: f64 = 0.3;
-/// With nothing kept for caches, they would be told little but to forget everything.
+/// The minimum size of the effect history for watchers in a run with caches. Without any history,
+/// almost every invalidation would make a cache discard all of its entries.
 const CACHED_WATCH_BYTES: u64 = 4 << 10;
-/// Share of seeds in which a client makes backups.
+/// The fraction of seeds in which a client takes backups.
 const BACKUPS_SHARE: f64 = 0.5;
-/// Several backups in every run, most of them increments.
+/// The maximum pause between two backups. It allows several backups in every run, most of them
+/// incremental.
 const BACKUP_PAUSE_NS: u64 = 8 * SEC;
-/// Share of seeds in which single nodes are cut off from other zones; and of those that end so.
+/// The fraction of seeds in which single nodes are partitioned from other zones. It is also the
+/// fraction of seeds that end with such a partition.
 const CUT_OFF_SHARE: f64 = 0.4;
-/// Share of seeds in which disks run full.
+/// The fraction of seeds in which disks fill up.
 const FILLED_SHARE: f64 = 0.3;
 
-/// All that a seed stands for.
+/// The complete configuration of a run, as determined by its seed and options.
 #[derive(Clone, Debug)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "each is so or not, whatever the others"
 )]
 pub struct Scenario {
-    /// The seed.
+    /// The seed of the run.
     pub seed: u64,
-    /// The size of the world.
+    /// The size of the cluster.
     pub topology: Topology,
-    /// Cores of each node.
+    /// The number of cores per node.
     pub cores: u32,
-    /// Shards of the default keyspace.
+    /// The number of shards of the default keyspace.
     pub shards: u16,
-    /// End of the phase of load and faults.
+    /// The time at which the phase of load and faults ends.
     pub duration_ns: u64,
-    /// How long the world may take to settle once everything is healed.
+    /// How long the cluster may take to converge after all faults are healed.
     pub settle_ns: u64,
-    /// The network.
+    /// The behavior of the network.
     pub network: NetworkProfile,
-    /// The disks.
+    /// The behavior of the disks.
     pub disk: DiskProfile,
-    /// The clients.
+    /// The behavior of the clients.
     pub workload: WorkloadProfile,
-    /// The faults.
+    /// The enabled faults and their frequency.
     pub faults: FaultProfile,
-    /// Bounds of the cores.
+    /// The resource limits of the cores.
     pub bounds: Bounds,
-    /// Bugs planted in every core.
+    /// The bugs that are injected into every core.
     pub planted: PlantedBugs,
-    /// How the keyspace is replicated at first.
+    /// The initial replication policy of the keyspace.
     pub policy: Policy,
-    /// How often an operator asks for another policy.
+    /// The number of times that an operator requests a new policy.
     pub alters: u32,
-    /// How often an operator has a mirror promoted.
+    /// The number of times that an operator promotes a mirror.
     pub promotions: u32,
-    /// Some nodes begin with the release before, and are upgraded under way.
+    /// Whether some nodes start on the previous release and are upgraded during the run.
     pub mixed_releases: bool,
-    /// Nodes come, drain and go.
+    /// Whether nodes are added, drained and removed.
     pub changes_members: bool,
-    /// Disks are replaced one after the other, each as soon as the cluster says that every copy is there: how often that is looked at, in
+    /// If set, disks are replaced one after the other, each as soon as the cluster reports that all
+    /// replicas are complete. The value is the interval at which that report is polled, in
     /// nanoseconds.
     pub disk_looks_ns: Option<u64>,
-    /// The only node of a zone loses its disk: which, and when.
+    /// If set, the only node of a zone loses its disk. The values are the index of the node and the
+    /// time.
     pub loses_only_disk: Option<(usize, u64)>,
-    /// A zone is lost for good, and retired.
+    /// If set, a zone is permanently lost and then retired.
     pub retires: Option<Retires>,
-    /// Machines, from 0, that are not part of the cluster at first.
+    /// The zero-based indexes of the machines that are not initially members of the cluster.
     pub absent: BTreeSet<usize>,
-    /// A client makes backups, and the newest is restored at the end: how long it pauses at most between two, in nanoseconds.
+    /// If set, a client takes backups, and the newest one is restored at the end. The value is the
+    /// maximum pause between two backups, in nanoseconds.
     pub backup_pause_ns: Option<u64>,
-    /// A client of each zone keeps what it has read until it is told of a change.
+    /// Whether one client in each zone caches its reads until it receives an invalidation.
     pub has_caches: bool,
-    /// Bytes of value files are flipped, on one node at a time.
+    /// Whether bytes in value files are flipped, on one node at a time.
     pub has_corruption: bool,
-    /// A node is cut off from other zones until the world has settled with that.
+    /// Whether one node stays partitioned from other zones at the end, until the cluster has
+    /// converged despite the partition.
     pub ends_cut_off: bool,
-    /// Hours pass after the world has settled, and it is written to once more.
+    /// Whether several hours are skipped after the cluster has converged, followed by another round
+    /// of writes.
     pub hours_pass: bool,
-    /// One way from zone to zone, in nanoseconds, by the zones from 0.
+    /// The one-way delay between each pair of zones, in nanoseconds, by zero-based zone index.
     pub delays_ns: Vec<Vec<u64>>,
-    /// What goes wrong besides what the nemesis draws.
+    /// Scripted faults, in addition to those that the nemesis generates.
     pub script: Script,
 }
 
 impl Scenario {
-    /// Whether all zones are one store, all the time: then all clients share the keys that belong to a zone otherwise.
+    /// Returns whether all zones act as one linearizable store for the entire run. If so, all
+    /// clients share the keys that would otherwise belong to one zone.
     pub fn is_one_store(&self) -> bool {
         self.policy.mode == Mode::Sync && self.alters == 0
     }
 
-    /// What `options.seed` stands for.
+    /// Generates the scenario for `options.seed`.
     #[expect(clippy::too_many_lines, reason = "each part of a world is drawn once")]
     pub fn draw(options: &Options) -> Self {
         let streams = Streams::new(options.seed);
@@ -179,7 +192,8 @@ impl Scenario {
         );
         let retires = retires.filter(|_| is_calm);
         if retires.is_some() {
-            // Whoever loses a disk beside a zone may have had the only copy of something.
+            // If a disk were lost in addition to a zone, it might hold the only remaining copy of
+            // some data.
             for kind in [FaultKind::Wipe, FaultKind::WipeZone, FaultKind::OldDisk] {
                 faults.weigh(kind, 0);
             }

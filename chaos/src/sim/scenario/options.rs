@@ -1,52 +1,55 @@
-//! What the caller of a run fixes.
+//! The options that the caller specifies for a run.
 
 use meridian_core::catalog::Mode;
 use meridian_core::config::PlantedBugs;
 
 use super::Topology;
 
-/// What the caller fixes; the seed draws the rest.
+/// The parameters of a run that the caller specifies. The seed determines all others.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The seed.
+    /// The random seed.
     pub seed: u64,
-    /// Simulated seconds of load and faults.
+    /// The duration of load and faults, in simulated seconds.
     pub seconds: u64,
-    /// The size of the world; the seed picks when absent.
+    /// The size of the cluster. If `None`, the seed determines it.
     pub topology: Option<Topology>,
-    /// How the keyspace is replicated.
+    /// The replication mode of the keyspace.
     pub mode: Mode,
-    /// Whether the keyspace is altered in the run.
+    /// Whether the keyspace is altered during the run.
     pub alters: Alters,
-    /// Whether nodes come and go in the run.
+    /// Whether nodes are added and removed during the run.
     pub members: Alters,
-    /// Whether a client makes backups in the run, and the newest is restored at its end.
+    /// Whether a client takes backups during the run, and the newest one is restored at the end.
     pub backups: Alters,
-    /// Whether a zone is lost for good in the run, and retired.
+    /// Whether a zone is permanently lost during the run and then retired.
     pub retires: Alters,
-    /// Whether a client of each zone keeps what it has read until it is told of a change.
+    /// Whether one client in each zone caches its reads until it receives an invalidation.
     pub caches: Alters,
-    /// Whether bytes of value files are flipped in the run.
+    /// Whether bytes in value files are flipped during the run.
     pub corruption: Alters,
-    /// Bugs planted in every core.
+    /// The bugs that are injected into every core.
     pub planted: PlantedBugs,
 }
 
-/// Whether something happens in a run: that the keyspace is altered, and mirrors are promoted where it has any; that nodes come and go;
-/// that backups are made; that a zone is lost for good; that clients have caches; that value files are damaged.
+/// Whether an optional part of a scenario occurs in a run: always, never, or as the seed decides.
+///
+/// The optional parts are alters (including promotions, if the keyspace has mirrors), membership
+/// changes, backups, the permanent loss of a zone, client caches, and the corruption of value
+/// files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Alters {
-    /// The seed says.
+    /// The seed decides.
     #[default]
     BySeed,
-    /// It does.
+    /// It occurs in every run.
     Always,
-    /// It does not.
+    /// It occurs in no run.
     Never,
 }
 
 impl Alters {
-    /// Whether it happens, where the seed says this.
+    /// Returns whether the optional part occurs, given the seed's decision.
     pub const fn or(self, by_seed: bool) -> bool {
         match self {
             Self::BySeed => by_seed,
@@ -55,7 +58,7 @@ impl Alters {
         }
     }
 
-    /// Its name on the command line.
+    /// Returns the name of this value on the command line.
     pub const fn name(self) -> &'static str {
         match self {
             Self::BySeed => "by-seed",

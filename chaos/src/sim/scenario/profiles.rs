@@ -1,24 +1,24 @@
-//! How bad the network, the disks, the clients and the faults of a world are.
+//! The parameters of a scenario's network, disks, clients and faults.
 
 use meridian_core::api::request::ReadLevel;
 
 use crate::sim::nemesis::FaultKind;
 
-/// How the network behaves between faults.
+/// The behavior of the network while no fault is active.
 #[derive(Clone, Copy, Debug)]
 pub struct NetworkProfile {
-    /// Share of messages lost.
+    /// The fraction of messages that are lost.
     pub loss: f64,
-    /// Share of messages that arrive twice.
+    /// The fraction of messages that arrive twice.
     pub duplication: f64,
-    /// Share of messages that may overtake others of their link.
+    /// The fraction of messages that may be reordered with other messages on the same link.
     pub reordering: f64,
-    /// Largest jitter, in thousandths of the base delay.
+    /// The maximum jitter, in thousandths of the base delay.
     pub jitter_permille: u64,
 }
 
 impl NetworkProfile {
-    /// Messages take their time, and nothing else happens to them.
+    /// A network that only applies the base delay, without loss, duplication, reordering or jitter.
     pub const CALM: Self = Self {
         loss: 0.0,
         duplication: 0.0,
@@ -27,80 +27,81 @@ impl NetworkProfile {
     };
 }
 
-/// How disks behave between faults.
+/// The behavior of the disks while no fault is active.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskProfile {
-    /// Least time of a synced write.
+    /// The minimum duration of a synced write.
     pub sync_ns_min: u64,
-    /// Most time of a synced write.
+    /// The maximum duration of a synced write.
     pub sync_ns_max: u64,
-    /// Chance that a synced write stalls.
+    /// The probability that a synced write stalls.
     pub stall: f64,
-    /// Longest stall.
+    /// The maximum duration of a stall.
     pub stall_ns_max: u64,
 }
 
-/// How clients behave.
+/// The behavior of the simulated clients.
 #[derive(Clone, Copy, Debug)]
 pub struct WorkloadProfile {
-    /// Clients in each zone.
+    /// The number of key-value clients in each zone.
     pub clients_per_zone: usize,
-    /// Mean pause between two operations of a client.
+    /// The mean pause between two operations of a client.
     pub think_ns: u64,
-    /// How long a client waits for one attempt.
+    /// The timeout of one attempt.
     pub attempt_ns: u64,
-    /// How long a client goes on retrying one operation.
+    /// How long a client keeps retrying one operation.
     pub operation_ns: u64,
-    /// Keys that all clients fight for.
+    /// The number of keys that all clients contend for.
     pub hot_keys: usize,
-    /// Keys met rarely.
+    /// The number of rarely accessed keys.
     pub wide_keys: usize,
-    /// Registers of each zone.
+    /// The number of registers in each zone.
     pub register_keys: usize,
-    /// Keys whose versions may expire; none in most runs.
+    /// The number of keys whose versions may expire. It is 0 in most runs.
     pub ttl_keys: usize,
-    /// Length of values, in bytes.
+    /// The length of values, in bytes.
     pub value_bytes: usize,
-    /// Clients in each zone that run transactions.
+    /// The number of transaction clients in each zone.
     pub transactors_per_zone: usize,
-    /// Mean pause between two transactions of such a client.
+    /// The mean pause between two transactions of a transaction client.
     pub transact_think_ns: u64,
-    /// What an experiment wants clients to do; the simulator's own mix otherwise.
+    /// The operation mix that an experiment specifies. If `None`, clients use the simulator's
+    /// default mix.
     pub wanted: Option<Wanted>,
 }
 
-/// What an experiment wants clients to do.
+/// The mix of client operations that an experiment specifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// Of a hundred operations on keys, so many write.
+    /// The percentage of key-value operations that are writes.
     pub writes_percent: u64,
-    /// How fresh plain reads are.
+    /// The read level of ordinary reads.
     pub reads: ReadLevel,
-    /// Transactions move money, and do nothing else.
+    /// Whether transaction clients run only the bank workload.
     pub is_bank: bool,
 }
 
-/// Which faults the nemesis knows, and how often it strikes.
+/// The faults that the nemesis may inject, and their frequency.
 #[derive(Clone, Copy, Debug)]
 pub struct FaultProfile {
-    /// Mean time between two faults.
+    /// The mean time between two faults.
     pub interval_ns: u64,
-    /// No fault before.
+    /// The earliest time of a fault.
     pub start_ns: u64,
-    /// Weight of each kind, in the order of [`FaultKind::ALL`].
+    /// The relative weight of each kind of fault, in the order of [`FaultKind::ALL`].
     pub weights: [u32; FaultKind::ALL.len()],
-    /// Largest difference of a wall clock from the truth at the start, in milliseconds.
+    /// The maximum initial offset of a wall clock from the true time, in milliseconds.
     pub skew_ms_max: u64,
-    /// Largest drift of a clock, in millionths.
+    /// The maximum drift of a clock, in parts per million.
     pub drift_ppm_max: u64,
-    /// Furthest a wall clock is set in one go, in milliseconds.
+    /// The maximum size of one wall clock jump, in milliseconds.
     pub jump_ms_max: u64,
-    /// Chance that a node dies when it comes to a stage of a transaction.
+    /// The probability that a node crashes when it reaches a stage of a transaction.
     pub stage_crash: f64,
 }
 
 impl FaultProfile {
-    /// Gives a kind of fault this weight.
+    /// Sets the weight of a kind of fault.
     pub fn weigh(&mut self, kind: FaultKind, weight: u32) {
         for (found, of) in self.weights.iter_mut().zip(FaultKind::ALL) {
             if of == kind {
@@ -109,7 +110,7 @@ impl FaultProfile {
         }
     }
 
-    /// Whether the nemesis may strike with it.
+    /// Returns whether the nemesis may inject faults of this kind.
     pub fn knows(&self, kind: FaultKind) -> bool {
         let mut known = self.weights.iter().zip(FaultKind::ALL);
         known.any(|(weight, of)| of == kind && *weight > 0)

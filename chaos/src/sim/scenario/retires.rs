@@ -1,4 +1,4 @@
-//! In some seeds a zone is lost for good, and an operator retires it.
+//! The part of a scenario in which a zone is permanently lost and an operator retires it.
 
 use meridian_core::catalog::Mode;
 use rand::rngs::SmallRng;
@@ -6,28 +6,28 @@ use rand::rngs::SmallRng;
 use super::{Options, Topology};
 use crate::sim::rng::{Draw, MS};
 
-/// Share of seeds in which that happens.
+/// The fraction of seeds in which a zone is lost and retired.
 const SHARE: f64 = 0.15;
 
-/// Which zone, when, and how.
+/// Specifies which zone is lost, when, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retires {
-    /// The zone, from 0.
+    /// The zero-based index of the zone.
     pub zone: usize,
-    /// When it is lost.
+    /// The time at which the zone is lost.
     pub at_ns: u64,
-    /// How.
+    /// The way in which the zone fails.
     pub loss: Loss,
 }
 
-/// What a zone that is retired was like before.
+/// The way in which a zone fails before it is retired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// It has no power.
+    /// The zone loses power.
     Power,
-    /// One other zone alone, from 0, still hears it.
+    /// The zone is reachable from only one other zone, given by its zero-based index.
     HeardBy(usize),
-    /// Nobody hears it for this long; then it is back.
+    /// The zone is unreachable from all other zones for this many nanoseconds, and then reconnects.
     ComesBack(u64),
 }
 

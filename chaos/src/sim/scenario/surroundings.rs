@@ -1,4 +1,5 @@
-//! Draws the size of a world, its network, disks, clients and clocks, and the faults that it knows.
+//! Generates the environment of a run: the cluster size, the network, disks, clients and clocks,
+//! and the enabled faults.
 
 use meridian_core::config::Bounds;
 use rand::rngs::SmallRng;
@@ -7,10 +8,10 @@ use super::{DiskProfile, FaultProfile, NetworkProfile, Topology, WorkloadProfile
 use crate::sim::nemesis::FaultKind;
 use crate::sim::rng::{Draw, MS, SEC};
 
-/// Furthest that a wall clock is set in any seed: three days.
+/// The maximum wall clock jump in any seed: three days.
 const JUMP_MS_MAX: u64 = 3 * 24 * 3_600_000;
 
-/// 30, 50 and 70 ms between the zones of a triangle.
+/// Returns the one-way delays between zones. With three zones they are 30, 50 and 70 ms.
 pub(super) fn delays_ns(topology: Topology) -> Vec<Vec<u64>> {
     let zones = usize::from(topology.zones);
     let between = |a: usize, b: usize| match a.abs_diff(b) + a.min(b) {
@@ -22,7 +23,8 @@ pub(super) fn delays_ns(topology: Topology) -> Vec<Vec<u64>> {
     (0..zones).map(row).collect()
 }
 
-/// Some seeds know clocks that are days off, some hours in which nothing happens; whether these pass at the end, too.
+/// In some seeds, enables clock jumps of several days, and in some, skips of idle hours. Returns
+/// whether hours are also skipped at the end of the run.
 pub(super) fn draw_times(rng: &mut SmallRng, faults: &mut FaultProfile) -> bool {
     let (days, hours, weight) = (rng.chance(0.4), rng.chance(0.2), rng.between(1, 4));
     for (own, kind) in faults.weights.iter_mut().zip(FaultKind::ALL) {
@@ -111,7 +113,8 @@ pub(super) fn draw_faults(rng: &mut SmallRng, topology: Topology) -> FaultProfil
     }
     FaultProfile {
         interval_ns: rng.between(2000, 6000) * MS,
-        // A cluster is founded by all of its nodes together: faults before that cost a run most of its load.
+        // Bootstrap needs all initial members of the cluster. Faults before it completes would cost
+        // a run most of its load.
         start_ns: if rng.chance(0.04) { 0 } else { 3 * SEC },
         weights,
         skew_ms_max: if rng.chance(0.2) { 20_000 } else { 300 },
@@ -122,7 +125,8 @@ pub(super) fn draw_faults(rng: &mut SmallRng, topology: Topology) -> FaultProfil
 }
 
 pub(super) fn draw_bounds(rng: &mut SmallRng) -> Bounds {
-    // At rest, an outbox is empty. Of the records some are in memory and some are not.
+    // Keep no effects for watchers, so that an outbox is empty on an idle cluster. Keep the record
+    // cache small, so that only some records are in memory.
     let mut bounds = Bounds {
         watch_bytes: 0,
         record_cache_bytes: 16 << 10,
@@ -137,7 +141,8 @@ pub(super) fn draw_bounds(rng: &mut SmallRng) -> Bounds {
     if rng.chance(0.2) {
         bounds.log_bytes_max = rng.between(10_000, 60_000);
     }
-    // A client retries for 6 s at most; what is remembered reaches further back than that, at any rate of writes here.
+    // A client retries for at most 6 s. At any write rate in the simulator, these limits retain op
+    // ids for longer than that.
     if rng.chance(0.25) {
         bounds.op_ids_max = rng.between(1_000, 3_000);
     }

@@ -1,39 +1,40 @@
-//! The size of a world.
+//! The size of a simulated cluster.
 
 use meridian_core::catalog::Mode;
 
-/// Zones and nodes per zone.
+/// The number of zones and the number of nodes per zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Topology {
-    /// Number of zones.
+    /// The number of zones.
     pub zones: u16,
-    /// Nodes in each zone.
+    /// The number of nodes in each zone.
     pub nodes_per_zone: u16,
 }
 
 impl Topology {
-    /// Three zones of one node.
+    /// Three zones with one node each.
     pub const THREE_BY_ONE: Self = Self {
         zones: 3,
         nodes_per_zone: 1,
     };
-    /// Three zones of three nodes.
+    /// Three zones with three nodes each.
     pub const THREE_BY_THREE: Self = Self {
         zones: 3,
         nodes_per_zone: 3,
     };
-    /// One zone of three nodes.
+    /// One zone with three nodes.
     pub const ONE_BY_THREE: Self = Self {
         zones: 1,
         nodes_per_zone: 3,
     };
-    /// One zone of five nodes.
+    /// One zone with five nodes.
     pub const ONE_BY_FIVE: Self = Self {
         zones: 1,
         nodes_per_zone: 5,
     };
 
-    /// This one, or where the mode needs several zones and it has one, three zones.
+    /// Returns this topology, or a three-zone topology if `mode` needs several zones and this one
+    /// has only one.
     pub fn for_mode(self, mode: Mode) -> Self {
         match mode {
             Mode::Sync | Mode::Snapshot if self.zones == 1 => Self::THREE_BY_ONE,
@@ -41,18 +42,18 @@ impl Topology {
         }
     }
 
-    /// Nodes altogether.
+    /// Returns the total number of nodes.
     pub fn nodes(self) -> usize {
         usize::from(self.zones) * usize::from(self.nodes_per_zone)
     }
 
-    /// The zone (from 0) of a node (from 0).
+    /// Returns the index of the zone that contains `node`. Both indexes are zero-based.
     pub fn zone_of(self, node: usize) -> usize {
         node.checked_div(usize::from(self.nodes_per_zone))
             .unwrap_or(0)
     }
 
-    /// The nodes (from 0) of a zone (from 0).
+    /// Returns the indexes of the nodes in `zone`. All indexes are zero-based.
     pub fn nodes_of(self, zone: usize) -> std::ops::Range<usize> {
         let size = usize::from(self.nodes_per_zone);
         zone * size..(zone + 1) * size

@@ -1,7 +1,9 @@
-//! One transaction on its way: which request is next, and what the answers make of it.
+//! The client-side state machine of one transaction. It produces the next request and processes the
+//! responses.
 //!
-//! An interactive transaction reads key after key, and after each but the first makes sure that what it had read before
-//! is still true, so that all it has seen was true together. Whatever it has read is compared when it commits.
+//! An interactive transaction reads one key at a time. After each read except the first, it
+//! validates that its earlier reads are still current, so that all of its reads are consistent with
+//! one point in time. All reads are validated again when it commits.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,30 +26,30 @@ use super::values;
 use crate::serial::Status;
 use crate::sim::client::may_be_tried_again;
 
-/// What is to be done next.
+/// The next step that the client must take for a transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Next {
-    /// The request is to be sent.
+    /// Send this request.
     Send(Box<Request>),
-    /// The request is to be sent again, after a pause.
+    /// Send the same request again after a pause.
     Again,
-    /// It is over.
+    /// The transaction has finished with this status.
     Done(Status),
 }
 
-/// What was read of one key.
+/// The result of reading one key in a transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Found {
-    /// The key.
+    /// The key that was read.
     pub key: Bytes,
-    /// What it held.
+    /// The versions that the key had.
     pub set: SiblingSet,
     stamp: Stamp,
     span: Option<HeldSpan>,
 }
 
 impl Found {
-    /// What was read without a stamp.
+    /// Creates the result of a read that returned no stamp.
     pub(crate) fn plain(key: Bytes, set: SiblingSet) -> Self {
         Self {
             key,
@@ -72,41 +74,43 @@ enum Phase {
     Committing,
 }
 
-/// One transaction on its way.
+/// The state of one transaction in progress.
 #[derive(Clone, Debug)]
 pub struct Attempt {
-    /// What it is to do.
+    /// The program that the transaction runs.
     pub program: Program,
-    /// What it has read, in order.
+    /// The results of its reads, in order.
     pub found: Vec<Found>,
-    /// All comparisons held; known once it is over.
+    /// Whether all comparisons held. This is known once the transaction has finished.
     pub succeeded: bool,
-    /// What it read in the transaction itself is not known: an earlier attempt had done it.
+    /// Whether the commit was a retry of an attempt that had already taken effect. The results of
+    /// reads inside the commit request are then unknown.
     pub repeated: bool,
     ranges: Vec<Compare>,
     wants: VecDeque<Want>,
     checks: VecDeque<(ShardId, Vec<Compare>)>,
     phase: Phase,
     request: Option<Request>,
-    /// The view it reads from, to be closed at the end.
+    /// The view that the transaction reads from. It must be closed at the end.
     pub view: Option<OpenView>,
     shards: u16,
     zone: usize,
     op_id: OpId,
     may_have_effect: bool,
-    /// The keyspace that it was last sent to.
+    /// The keyspace that the last request was sent to.
     sent_to: Option<KeyspaceId>,
     newest: Option<KeyspaceId>,
-    /// The oldest keyspace that it was sent to without a definite outcome, before the last attempt.
+    /// The oldest keyspace that a request was sent to without a definite outcome, not counting the
+    /// last attempt.
     oldest_in_doubt: Option<KeyspaceId>,
-    /// Of that keyspace, as whoever was asked knew them.
+    /// The logs of the keyspace `sent_to`, according to the node that received the request.
     logs: Logs,
-    /// No attempt is begun later.
+    /// The time after which no new attempt is started.
     pub give_up_at: u64,
 }
 
 impl Attempt {
-    /// A transaction that has done nothing yet.
+    /// Creates a transaction that has not sent any request.
     pub fn new(program: Program, zone: usize, shards: u16, op_id: OpId, give_up_at: u64) -> Self {
         let mut wants: VecDeque<Want> = program.reads(zone).into_iter().map(Want::Key).collect();
         if let Some(prefix) = program.scans(zone) {
@@ -147,7 +151,7 @@ impl Attempt {
         }
     }
 
-    /// The request under way, made when there is none.
+    /// Returns the current request, and builds the next one if there is none.
     pub fn request(&mut self) -> Option<Request> {
         if self.request.is_none() {
             self.request = self.next_request();
@@ -225,19 +229,21 @@ impl Attempt {
         })
     }
 
-    /// The keyspace that it was sent to last, if it may have taken effect by now.
+    /// Returns the keyspace that the last request was sent to, if the transaction may have taken
+    /// effect by now.
     pub fn in_doubt_at(&self) -> Option<KeyspaceId> {
         self.sent_to.filter(|_| self.may_have_effect)
     }
 
-    /// The keyspace in which its op id may have committed. A transaction that only reads has no effect, but it commits too.
+    /// Returns the keyspace in which the transaction's op id may have committed. A read-only
+    /// transaction has no effect, but it also commits.
     pub fn may_have_committed_at(&self) -> Option<KeyspaceId> {
         let is_committing_read = self.phase == Phase::Committing && self.program.is_read();
         self.sent_to
             .filter(|_| self.may_have_effect || is_committing_read)
     }
 
-    /// Records that it is about to be sent to a keyspace with these logs.
+    /// Records that a request is about to be sent to `keyspace`, whose shards have the given logs.
     pub fn goes_to(&mut self, keyspace: KeyspaceId, logs: Logs) {
         self.oldest_in_doubt = self
             .oldest_in_doubt
@@ -249,13 +255,14 @@ impl Attempt {
         self.newest = self.newest.max(self.sent_to);
     }
 
-    /// The oldest keyspace in which it may have taken effect, and the newest that it was sent to.
+    /// Returns the oldest keyspace in which the transaction may have taken effect, and the newest
+    /// keyspace that it was sent to.
     pub fn keyspaces(&self) -> (KeyspaceId, KeyspaceId) {
         let oldest = self.oldest_in_doubt.into_iter().chain(self.sent_to).min();
         (oldest.unwrap_or_default(), self.newest.unwrap_or_default())
     }
 
-    /// Takes an answer.
+    /// Handles the response to the current request.
     pub fn take(&mut self, now: u64, result: Result<Response, Error>) -> Next {
         match result {
             Ok(response) => self.answered(response),
@@ -263,7 +270,7 @@ impl Attempt {
         }
     }
 
-    /// No answer came.
+    /// Handles a timeout of the current request.
     pub fn silence(&mut self, now: u64) -> Next {
         self.may_have_effect |= self.phase == Phase::Committing && !self.program.is_read();
         if now < self.give_up_at && self.may_ask_again() {
@@ -273,7 +280,8 @@ impl Attempt {
         }
     }
 
-    /// A view that was asked for may be open although nobody was told; it is asked for anew only.
+    /// Returns whether the current request may be sent again after a timeout. A view may have been
+    /// opened although the response was lost. In that case the client simply requests a new view.
     fn may_ask_again(&self) -> bool {
         match self.phase {
             Phase::Opening | Phase::Reading | Phase::Checking => true,
@@ -409,14 +417,15 @@ impl Attempt {
         self.found.extend(found);
     }
 
-    /// Whether the answers alone show that all keys read were so at one time: the stretches in which they did not change are
-    /// of one shard's log, and have an index in common.
+    /// Returns whether the responses alone prove that all reads are consistent with one point in
+    /// time. This holds if the intervals in which the keys did not change belong to one shard's log
+    /// and have an index in common.
     fn stood_together(&self) -> bool {
         let spans: Vec<_> = self.found.iter().map(|found| found.span).collect();
         self.ranges.is_empty() && stamped::overlap(&spans)
     }
 
-    /// What was read so far, to be checked again, by shard.
+    /// Returns the comparisons that validate the reads so far, grouped by shard.
     fn checks_of_earlier(&self) -> VecDeque<(ShardId, Vec<Compare>)> {
         let mut by_shard: BTreeMap<ShardId, Vec<Compare>> = BTreeMap::new();
         for compare in self.compares() {
@@ -459,7 +468,7 @@ impl Attempt {
         }
         match self.request() {
             Some(request) => Next::Send(Box::new(request)),
-            // It has nothing to write.
+            // The transaction has nothing to write.
             None => Next::Done(Status::Ok),
         }
     }
@@ -536,7 +545,8 @@ impl Attempt {
         Some((self.compares(), writes, Vec::new()))
     }
 
-    /// The keys of the results of the list that was done.
+    /// Returns the keys of the actions in the branch that was executed, in the order of their
+    /// results.
     fn result_keys(&self) -> Vec<Bytes> {
         let Some((_, then, otherwise)) = self.lists() else {
             return Vec::new();
@@ -546,7 +556,8 @@ impl Attempt {
     }
 }
 
-/// A write of a transaction: whatever is there, since what was read is compared.
+/// Returns a write action for a transaction. It overwrites any existing version, because the
+/// transaction's reads are validated separately.
 pub fn write(key: &Bytes, value: Bytes) -> Action {
     Action::Write {
         key: key.clone(),

@@ -1,7 +1,8 @@
-//! What transactions have seen, held against what strict serializability allows.
+//! Checks the results of simulated transactions against strict serializability.
 //!
-//! Lists and registers go to the cycle checker; banks, pairs, groups and forks are workloads of which it is known what no
-//! reader may ever see.
+//! Transactions on lists and registers are passed to the dependency cycle checker. The other
+//! workloads each have a known state that no reader may ever observe: bank accounts (a wrong
+//! total), pairs (write skew), claimed groups (phantoms) and fork groups (long forks).
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,34 +17,38 @@ use crate::serial::{self, MicroOp, Status, Txn, bank, fork, skew};
 use crate::sim::lineage::is_of_first_era;
 use crate::sim::violation::{Checked, Violation};
 
-/// A transaction that is over.
+/// The record of a finished transaction.
 #[derive(Clone, Debug)]
 pub struct Record {
-    /// The zone whose keys it used, from 0: the one it ran in, or one for all where the store is one.
+    /// The zero-based index of the zone whose keys the transaction used. This is the client's zone,
+    /// or one zone shared by all clients if the scenario is globally consistent.
     pub zone: usize,
-    /// The zone it ran in, from 0.
+    /// The zero-based index of the zone in which the transaction ran.
     pub ran_in: usize,
-    /// Who asked.
+    /// The process id of the client.
     pub process: u64,
-    /// When it began.
+    /// The time at which the transaction started.
     pub invoke_ns: u64,
-    /// When it was answered.
+    /// The time at which the client received the final response.
     pub complete_ns: Option<u64>,
-    /// How it ended.
+    /// The outcome of the transaction.
     pub status: Status,
-    /// What it was to do.
+    /// The program that the transaction ran.
     pub program: Program,
-    /// What it read.
+    /// The results of its reads.
     pub found: Vec<Found>,
-    /// All comparisons held.
+    /// Whether all comparisons held.
     pub succeeded: bool,
-    /// What it read in the transaction itself is not known.
+    /// Whether the commit was a retry of an attempt that had already taken effect. The results of
+    /// reads inside the commit request are then unknown.
     pub repeated: bool,
-    /// The oldest keyspace in which it may have taken effect, and the newest that it was sent to.
+    /// The oldest keyspace in which the transaction may have taken effect, and the newest keyspace
+    /// that it was sent to.
     pub keyspaces: (KeyspaceId, KeyspaceId),
 }
 
-/// Lists have even numbers in a history, registers odd ones.
+/// Returns the number of a list's key in a history. Lists have even numbers, and registers have odd
+/// numbers.
 const fn list_number(key: u64) -> u64 {
     key * 2
 }
@@ -74,7 +79,7 @@ impl Record {
         }
     }
 
-    /// Its steps on lists and registers.
+    /// Returns the transaction's operations on lists and registers.
     pub fn ops(&self) -> Vec<MicroOp> {
         let step = |step: &Step, list: bool| match (step.write, list) {
             (None, true) => self.list(step.key),
@@ -121,7 +126,8 @@ impl Record {
         }
     }
 
-    /// As a history holds it.
+    /// Converts the record to a transaction of a history. Returns `None` if it has no operations on
+    /// lists or registers.
     pub fn txn(&self) -> Option<Txn> {
         let ops = self.ops();
         (!ops.is_empty()).then_some(Txn {
@@ -138,9 +144,15 @@ impl Record {
     }
 }
 
-/// Judges a run: the records of all zones, in the order in which they began. Where a mirror was promoted, those of the keyspaces
-/// before: what comes after begins from a cut, and gets what that lacked as versions beside its own. So does what a zone writes that has
-/// `emptied` its only disk, until everything is back from other zones: it is left out.
+/// Checks the transactions of a run. `records` contains the transactions of all zones, in the order
+/// in which they started.
+///
+/// If a mirror was promoted, only the transactions on the earlier keyspaces are checked. The
+/// promoted keyspace starts from a cut, and later receives the writes that the cut was missing as
+/// siblings of its own writes.
+///
+/// The same happens to the writes of a zone that has lost its only disk, until it has recovered all
+/// data from the other zones. Those zones are listed in `wiped_zones` and are skipped.
 pub fn judge(
     records: &[Record],
     promoted: Option<KeyspaceId>,
@@ -167,8 +179,11 @@ pub fn judge(
     Ok(())
 }
 
-/// What a transaction was to the keyspaces before the first that was made of a mirror. One that has read of a later one and was
-/// then sent to an earlier one may have had an effect there, and is not known to have read anything.
+/// Returns the transaction as it applies to the keyspaces before `first_promoted`, the first
+/// keyspace that was created from a mirror.
+///
+/// A transaction that read from a later keyspace and was then sent to an earlier one may have taken
+/// effect in the earlier one. It is returned with an unknown outcome and without reads.
 pub fn in_first_era(record: &Record, promoted: Option<KeyspaceId>) -> Option<Cow<'_, Record>> {
     let (oldest, newest) = record.keyspaces;
     if is_of_first_era(newest, promoted) {
@@ -184,7 +199,8 @@ pub fn in_first_era(record: &Record, promoted: Option<KeyspaceId>) -> Option<Cow
     })
 }
 
-/// Nobody outside the zone writes these keys, so none is ever in conflict.
+/// Checks that no transaction read a key with siblings. Only one zone writes these keys, so they
+/// can never be in conflict.
 fn single_versions(records: &[&Record]) -> Checked {
     for record in records {
         for found in &record.found {
@@ -222,7 +238,8 @@ fn banks(records: &[&Record]) -> Checked {
     serial::checked(bank::check_reads(&opening, &reads))
 }
 
-/// Every transaction that has read both sides of a pair, also one that then had no effect, has seen a state that was.
+/// Returns the reads of both sides of a pair. Every transaction that read both sides must have
+/// observed a state that existed, even if the transaction then had no effect.
 fn pairs(records: &[&Record]) -> Vec<skew::PairRead> {
     let read = |record: &&Record| {
         let (Program::Withdraw { pair, .. } | Program::Weigh(pair, _)) = record.program else {
@@ -239,7 +256,7 @@ fn pairs(records: &[&Record]) -> Vec<skew::PairRead> {
     records.iter().filter_map(read).collect()
 }
 
-/// At most one name holds a group at a time.
+/// Checks that each group is claimed under at most one name at a time.
 fn claims(records: &[&Record]) -> Checked {
     for record in records {
         let (Program::Claim { group, .. } | Program::Look(group)) = record.program else {
@@ -283,7 +300,7 @@ fn forks(records: &[&Record]) -> Vec<fork::GroupRead> {
     records.iter().filter_map(read).collect()
 }
 
-/// How many ended how.
+/// Returns the number of transactions with each status.
 pub fn counts(records: &[Record]) -> BTreeMap<&'static str, u64> {
     let mut counts = BTreeMap::new();
     for record in records {

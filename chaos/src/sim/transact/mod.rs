@@ -1,8 +1,13 @@
-//! Simulated clients that run transactions, and what they must never see.
+//! Simulated clients that run transactions, and the checks for anomalies that they must never
+//! observe.
 //!
-//! What it is not: the world's loop (`world::transactors` sends and receives) and the checkers of histories (`serial`).
+//! * `program` defines the operations of each transaction.
+//! * `execution` turns a program into a sequence of requests.
+//! * `stamps` handles the stamps with which a transaction validates its reads.
+//! * `check` verifies the results.
 //!
-//! Read `program` (what is done), `attempt` (how), `stamped` (what it compares), `judge` (what is allowed).
+//! `world::txn_clients` sends the requests and receives the responses. The checkers for transaction
+//! histories are in `serializability`.
 
 pub mod attempt;
 pub mod judge;
@@ -19,26 +24,28 @@ use crate::sim::scenario::WorkloadProfile;
 use attempt::Attempt;
 use program::Program;
 
-/// A client that runs one transaction after the other.
+/// A simulated client that runs one transaction after the other.
 #[derive(Debug)]
 pub struct Transactor {
-    /// Its number over all zones.
+    /// The index of the client among the transaction clients of all zones.
     pub index: usize,
-    /// Its zone, from 0.
+    /// The zero-based index of the client's zone.
     pub zone: usize,
-    /// The zone whose keys it uses: its own, or one for all where the store is one.
+    /// The zone whose keys the client uses. This is its own zone, or one zone shared by all clients
+    /// if the scenario is globally consistent.
     pub domain: usize,
-    /// Its chance.
+    /// The client's own random number generator.
     pub rng: SmallRng,
-    /// The transaction under way.
+    /// The transaction in progress, if any.
     pub running: Option<Attempt>,
-    /// When that began.
+    /// The time at which the current transaction started.
     pub invoke_ns: u64,
-    /// Requests sent so far.
+    /// The number of requests sent so far.
     pub sent: u32,
-    /// The request whose answer is waited for; 0 while it pauses.
+    /// The number of the request whose response is awaited, or 0 while the client pauses.
     pub awaited: u32,
-    /// Who it is: another after each unknown outcome.
+    /// The client's process id in the history. It changes after each transaction with an unknown
+    /// outcome.
     pub process: u64,
     values: u64,
     last_seen: u64,
@@ -46,7 +53,7 @@ pub struct Transactor {
 }
 
 impl Transactor {
-    /// A client that has done nothing yet.
+    /// Creates a client that has not run any transaction.
     pub fn new(
         index: usize,
         zone: usize,
@@ -70,7 +77,7 @@ impl Transactor {
         }
     }
 
-    /// Begins the next transaction.
+    /// Starts the next transaction.
     pub fn begin(&mut self, now: u64, stamp_ms: u64, shards: u16, timeout_ns: u64) {
         let index = u64::try_from(self.index).unwrap_or(0);
         let mut values = self.values;
@@ -101,7 +108,8 @@ impl Transactor {
         ));
     }
 
-    /// Remembers what a register holds: what a swap hopes to find.
+    /// Remembers the last register value that a transaction read. The next `Swap` uses it as its
+    /// expected value.
     pub fn see(&mut self, attempt: &Attempt) {
         let seen = attempt
             .found
@@ -111,12 +119,12 @@ impl Transactor {
         self.last_seen = seen.unwrap_or(self.last_seen);
     }
 
-    /// The pause before the next transaction.
+    /// Returns a random pause before the next transaction.
     pub fn think_ns(&mut self) -> u64 {
         self.rng.exponential(self.profile.transact_think_ns)
     }
 
-    /// The pause before the same request is sent again.
+    /// Returns a random delay before a request is retried.
     pub fn backoff_ns(&mut self) -> u64 {
         self.rng.between(10 * MS, 150 * MS)
     }

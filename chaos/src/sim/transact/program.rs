@@ -1,7 +1,8 @@
-//! What a simulated transaction is to do.
+//! The programs that simulated transactions run, and the keys that they use.
 //!
-//! Keys belong to the zone whose clients write them: strict serializability is promised inside a zone. Most of a run's
-//! keys of one kind are few, so that transactions meet; lists change their keys every few seconds, so that they stay short.
+//! Each key belongs to the zone whose clients write it, because strict serializability is
+//! guaranteed within a zone. Most workloads use only a few keys, so that transactions conflict. The
+//! list workload switches to new keys every few seconds, so that the lists stay short.
 
 use bytes::Bytes;
 use meridian_core::catalog::shard_of;
@@ -10,10 +11,10 @@ use rand::rngs::SmallRng;
 
 use crate::sim::rng::{Draw, SEC};
 
-/// Accounts of each zone's bank.
+/// The number of accounts in each zone's bank.
 pub const ACCOUNTS: u64 = 6;
 
-/// What an account, and each side of a pair, holds before anybody has written it.
+/// The balance of an account, and of each side of a pair, before its first write.
 pub const OPENING: i64 = 100;
 
 const LISTS: u64 = 5;
@@ -22,91 +23,97 @@ const PAIRS: u64 = 3;
 const GROUPS: u64 = 3;
 const FORK_KEYS: u64 = 3;
 
-/// Lists and fork groups are left for fresh ones after this long.
+/// The interval after which the list and pair workloads switch to new keys. The fork workload
+/// switches four times as often.
 const GENERATION_NS: u64 = 12 * SEC;
 
-/// One step on a list or register: what is written, or `None` for a read.
+/// One read or write of a list or register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The key's number.
+    /// The number of the key.
     pub key: u64,
-    /// The value appended or written.
+    /// The value to append or write, or `None` for a read.
     pub write: Option<u64>,
 }
 
-/// How reads are made.
+/// The way in which a transaction performs its reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum How {
-    /// One after the other, checked when the transaction commits.
+    /// The keys are read one after the other, and validated when the transaction commits.
     Interactive,
-    /// From a view.
+    /// The keys are read from a view.
     View,
-    /// In the transaction itself, or as a plain operation when there is one step.
+    /// The keys are read inside a one-shot transaction, or by a plain operation if there is only
+    /// one step.
     OneShot,
 }
 
-/// A transaction.
+/// The operations of one simulated transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Program {
     /// Appends to lists and reads them.
     Lists(How, Vec<Step>),
     /// Writes registers and reads them.
     Registers(How, Vec<Step>),
-    /// If a register holds what this client last saw there, it and another are written, else both are read.
+    /// A compare-and-swap. If a register holds the value that this client last saw, writes that
+    /// register and a second one. Otherwise reads both.
     Swap {
         /// The register that is compared.
         key: u64,
-        /// What it is hoped to hold.
+        /// The value that the register is expected to hold.
         expected: u64,
-        /// The other one.
+        /// The second register.
         other: u64,
-        /// What is written to the first and to the other.
+        /// The values to write to the first and the second register.
         writes: [u64; 2],
     },
-    /// Moves money.
+    /// Transfers money between two accounts.
     Transfer {
-        /// From this account.
+        /// The source account.
         from: u64,
-        /// To this one.
+        /// The destination account.
         to: u64,
-        /// So much.
+        /// The amount to transfer.
         amount: i64,
     },
     /// Reads all accounts.
     Audit(How),
-    /// Takes from one side of a pair as much as both together allow.
+    /// Withdraws from one side of a pair of balances, if the sum of both sides covers the amount.
+    /// This tests for write skew.
     Withdraw {
-        /// The pair.
+        /// The number of the pair.
         pair: u64,
-        /// The side: 0 or 1.
+        /// The side to withdraw from: 0 or 1.
         side: u64,
-        /// So much.
+        /// The amount to withdraw.
         amount: i64,
     },
-    /// Reads a pair.
+    /// Reads both sides of a pair.
     Weigh(u64, How),
-    /// Takes a group if a scan shows that nobody has it, or leaves it.
+    /// Scans a group of keys, and claims the group by inserting a key if it is empty. Otherwise it
+    /// may release the group. This tests for phantoms.
     Claim {
-        /// The group.
+        /// The number of the group.
         group: u64,
-        /// The name it is taken under.
+        /// The name under which the group is claimed.
         name: u64,
     },
-    /// Scans a group from a view.
+    /// Scans a claimable group from a view.
     Look(u64),
-    /// Writes one key of a group that others read whole.
+    /// Writes one key of a fork group, whose keys other transactions read together. This tests for
+    /// long forks.
     ForkWrite {
-        /// The group.
+        /// The number of the group.
         group: u64,
-        /// The key in it.
+        /// The number of the key within the group.
         key: u64,
     },
-    /// Reads a group of keys that are written once.
+    /// Reads all keys of a fork group. These keys are written once.
     ForkRead(u64, How),
 }
 
 impl Program {
-    /// Whether it is to change anything.
+    /// Returns whether the program may write anything.
     pub fn writes(&self) -> bool {
         match self {
             Self::Lists(_, steps) | Self::Registers(_, steps) => {
@@ -121,7 +128,7 @@ impl Program {
         }
     }
 
-    /// What a client of a bank does next.
+    /// Generates a random program of the bank workload: a transfer or an audit.
     pub fn of_bank(rng: &mut SmallRng) -> Self {
         if rng.chance(0.7) {
             Self::transfer(rng)
@@ -139,7 +146,8 @@ impl Program {
         }
     }
 
-    /// What a client does next.
+    /// Generates a random program from any of the workloads. `next_value` returns a unique value on
+    /// each call.
     pub fn draw(rng: &mut SmallRng, now: u64, mut fresh: impl FnMut() -> u64) -> Self {
         let generation = now / GENERATION_NS;
         match rng.between(0, 100) {
@@ -187,7 +195,8 @@ impl Program {
         }
     }
 
-    /// Reads of all lists, registers and accounts that there are by now, from one view.
+    /// Returns programs that read all lists, registers and accounts that exist at `now`, from one
+    /// view.
     pub fn of_everything(now: u64) -> [Self; 3] {
         let read = |key| Step { key, write: None };
         let lists = (now / GENERATION_NS + 1) * LISTS;
@@ -198,7 +207,7 @@ impl Program {
         ]
     }
 
-    /// Whether it changes nothing.
+    /// Returns whether the program writes nothing.
     pub fn is_read(&self) -> bool {
         match self {
             Self::Lists(_, steps) | Self::Registers(_, steps) => {
@@ -213,7 +222,7 @@ impl Program {
         }
     }
 
-    /// How it reads.
+    /// Returns the way in which the program performs its reads.
     pub const fn how(&self) -> How {
         match self {
             Self::Lists(how, _)
@@ -227,7 +236,7 @@ impl Program {
         }
     }
 
-    /// The keys it reads by name, each once.
+    /// Returns the keys that the program reads individually, without duplicates.
     pub fn reads(&self, zone: usize) -> Vec<Bytes> {
         let keys: Vec<Bytes> = match self {
             Self::Lists(_, steps) => steps.iter().map(|step| list(zone, step.key)).collect(),
@@ -255,7 +264,7 @@ impl Program {
         once
     }
 
-    /// The prefix it scans.
+    /// Returns the prefix that the program scans, if any.
     pub fn scans(&self, zone: usize) -> Option<Bytes> {
         match self {
             Self::Claim { group, .. } | Self::Look(group) => Some(prefix(zone, *group)),
@@ -280,7 +289,7 @@ fn pick_how(rng: &mut SmallRng, view: f64) -> How {
     }
 }
 
-/// From a view nothing is written.
+/// Turns all writes in `steps` into reads if the program uses a view, because views are read-only.
 fn reads_only_from(how: How, mut steps: Vec<Step>) -> Vec<Step> {
     if how == How::View {
         for step in &mut steps {
@@ -310,42 +319,42 @@ fn signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-/// The key of a list.
+/// Returns the key of a list.
 pub fn list(zone: usize, number: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/l/{number:04}"))
 }
 
-/// The key of a register.
+/// Returns the key of a register.
 pub fn register(zone: usize, number: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/r/{number:02}"))
 }
 
-/// The key of an account.
+/// Returns the key of an account.
 pub fn account(zone: usize, number: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/a/{number:02}"))
 }
 
-/// The key of one side of a pair.
+/// Returns the key of one side of a pair.
 pub fn side(zone: usize, pair: u64, side: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/w/{pair:04}/{side}"))
 }
 
-/// What the keys of a group begin with.
+/// Returns the common prefix of the keys of a claimable group.
 pub fn prefix(zone: usize, group: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/p/{group}/"))
 }
 
-/// A key of a group that is read whole.
+/// Returns one key of a fork group.
 pub fn fork(zone: usize, group: u64, key: u64) -> Bytes {
     Bytes::from(format!("x/{zone}/f/{group:04}/{key}"))
 }
 
-/// The shard of a key.
+/// Returns the shard that stores `key`.
 pub fn shard(key: &[u8], shards: u16) -> ShardId {
     shard_of(key, shards)
 }
 
-/// Whether a key is one of those that transactions write.
+/// Returns whether `key` belongs to one of the transaction workloads.
 pub fn is_transactional(key: &[u8]) -> bool {
     key.starts_with(b"x/")
 }

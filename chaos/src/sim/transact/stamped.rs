@@ -1,10 +1,11 @@
-//! Stamps as programs hold them: masked with the log that gave them out.
+//! Masks and unmasks the stamps with which transactions validate their reads.
 //!
-//! A stamp is a number of one log. Nodes mask it before it leaves them, so that it fits nowhere but in that log
-//! (`node/src/convert/transactions/stamps.rs`); here the world stands for that part of a node. The logs are those that the
-//! node asked knew when the request came.
+//! A stamp is an index in one Raft log. A real node masks a stamp with the identity of that log
+//! before it sends the stamp to a client, so that the stamp is valid only in that log
+//! (`node/src/convert/transactions/stamps.rs`). The simulator uses this module in place of that
+//! part of the node. The logs are those that the receiving node knew when the request arrived.
 //!
-//! What it is not: the decision what is compared (`attempt`).
+//! The `execution` module decides which stamps are compared.
 
 use meridian_causal::{Incarnation, ZoneId};
 use meridian_core::api::request::{Query, Request};
@@ -14,7 +15,7 @@ use meridian_core::ids::{KeyspaceId, ShardId};
 
 use super::program;
 
-/// The stretch of a log in which a key was as it was shown.
+/// The range of log indexes during which a key had the value that a read returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct HeldSpan {
     pub(super) log: Incarnation,
@@ -22,12 +23,13 @@ pub(super) struct HeldSpan {
     pub(super) through: u64,
 }
 
-/// The logs that serve the shards of a keyspace in a zone.
+/// The identities of the Raft logs that serve the shards of a keyspace in one zone, indexed by
+/// shard.
 #[derive(Clone, Debug, Default)]
 pub struct Logs(Vec<Incarnation>);
 
 impl Logs {
-    /// As a node's catalog has them.
+    /// Looks up the logs in a node's catalog.
     pub fn of(catalog: &Catalog, keyspace: KeyspaceId, zone: ZoneId) -> Self {
         let shards = catalog.keyspaces.get(&keyspace).map_or(0, |one| one.shards);
         let log = |shard| {
@@ -42,24 +44,26 @@ impl Logs {
         found.unwrap_or(Incarnation::from_raw(0))
     }
 
-    /// What a program gets of a key's stamp; and takes back of its own, the mask being its own inverse.
+    /// Masks the stamp of a key. Masking is its own inverse, so this also unmasks a stamp that a
+    /// client sends back.
     pub(super) fn key(&self, shard: ShardId, stamp: Stamp) -> Stamp {
         stamp.map(|index| index ^ self.of_shard(shard).raw())
     }
 
-    /// The same of a range.
+    /// Masks or unmasks the stamp of a key range.
     pub(super) fn range(&self, shard: ShardId, stamp: u128) -> u128 {
         stamp ^ u128::from(self.of_shard(shard).raw())
     }
 
-    /// When a key was as it is shown; nothing for one without a record.
+    /// Returns the range of log indexes during which a key had the value that was read, or `None`
+    /// for a key without a record.
     pub(super) fn span(&self, shard: ShardId, stamp: Stamp, through: u64) -> Option<HeldSpan> {
         let log = self.of_shard(shard);
         let from = stamp.filter(|from| *from <= through)?;
         Some(HeldSpan { log, from, through })
     }
 
-    /// A request as cores get it.
+    /// Unmasks all stamps in a client's request, which gives the form that a core expects.
     pub fn unmask(&self, request: &mut Request) {
         if let Request::Transact(transaction) = request {
             self.unmask_all(&mut transaction.compare);
@@ -91,7 +95,8 @@ impl Logs {
     }
 }
 
-/// Whether all were as shown at one time: one log, and an index common to all the stretches.
+/// Returns whether all reads were current at one point in time: all spans belong to one log and
+/// have an index in common.
 pub(super) fn overlap(spans: &[Option<HeldSpan>]) -> bool {
     let Some(spans) = spans.iter().copied().collect::<Option<Vec<_>>>() else {
         return false;

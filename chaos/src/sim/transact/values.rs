@@ -1,4 +1,5 @@
-//! What the keys of transactions hold, as bytes and as numbers; and what a program writes, given what it has read.
+//! Encodes and decodes the values of transactional keys, and computes the writes of a program from
+//! the results of its reads.
 
 use bytes::Bytes;
 use meridian_causal::{Content, SiblingSet};
@@ -8,7 +9,7 @@ use meridian_core::api::write::WriteIntent;
 use super::attempt::{Found, write};
 use super::program::{self, OPENING, Program};
 
-/// A number as a value.
+/// Encodes a number as a value.
 pub fn number(value: u64) -> Bytes {
     Bytes::from(value.to_string())
 }
@@ -23,12 +24,12 @@ fn text(set: &SiblingSet) -> Option<String> {
     value.and_then(|value| String::from_utf8(value.to_vec()).ok())
 }
 
-/// What a register holds.
+/// Decodes the value of a register.
 pub fn register(set: &SiblingSet) -> Option<u64> {
     text(set)?.parse().ok()
 }
 
-/// What a list holds.
+/// Decodes the elements of a list.
 pub fn list(set: &SiblingSet) -> Vec<u64> {
     let text = text(set).unwrap_or_default();
     text.split(',')
@@ -36,7 +37,7 @@ pub fn list(set: &SiblingSet) -> Vec<u64> {
         .collect()
 }
 
-/// What an account or a side of a pair holds.
+/// Decodes the balance of an account or of one side of a pair.
 pub fn balance(set: &SiblingSet) -> i64 {
     text(set)
         .and_then(|text| text.parse().ok())
@@ -47,7 +48,8 @@ fn of<'f>(found: &'f [Found], key: &Bytes) -> Option<&'f SiblingSet> {
     found.iter().find(|one| one.key == *key).map(|one| &one.set)
 }
 
-/// The writes of an interactive program; none when there is nothing to do.
+/// Returns the writes of an interactive program, given its reads. Returns `None` if there is
+/// nothing to write.
 pub fn writes(program: &Program, zone: usize, found: &[Found]) -> Option<Vec<Action>> {
     let writes = match program {
         Program::Lists(_, steps) => steps

@@ -1,4 +1,7 @@
-//! How far every node has applied: what was answered before something was applied tells of a state that is gone.
+//! Reads the applied log index of every replica.
+//!
+//! The liveness check uses these to detect responses that are out of date because more entries have
+//! been applied since.
 
 use meridian_core::ids::ShardId;
 use meridian_core::store::keys::{Place, ShardMetaKey};
@@ -6,7 +9,7 @@ use meridian_core::store::keys::{Place, ShardMetaKey};
 use super::World;
 
 impl World {
-    /// For each node and shard the last entry that it has applied.
+    /// Returns the index of the last applied entry for each shard on each node.
     pub(super) fn applied(&self) -> Vec<Option<u64>> {
         let keyspace = self.observer.lineage().serving();
         let shards = (0..self.scenario.shards).map(ShardId);

@@ -1,40 +1,42 @@
-//! Who asks, by the number of a request: its upper half is the client, or stands for somebody else.
+//! The layout of request ids. The upper 32 bits identify the sender: they are either a client's
+//! index or one of the constants below.
 
-/// The world itself, which looks whether all is well.
+/// Sender id of the simulator's own requests, which check that the cluster has recovered.
 pub(super) const WORLD_CLIENT: u64 = 0xffff;
-/// Who changes keyspaces and members.
+/// Sender id of the operator, which alters keyspaces and changes the membership.
 pub(super) const OPERATOR: u64 = 0xfffe;
-/// Who makes backups.
+/// Sender id of the backup client.
 pub(super) const BACKUPS: u64 = 0xfffd;
-/// Who changes users and roles.
+/// Sender id of the client that changes users and roles.
 pub(super) const PEOPLE: u64 = 0xfffc;
-/// Clients that count.
+/// Sender id of the counter clients.
 pub(super) const COUNTING: u64 = 0xfffb;
-/// Clients that hold locks.
+/// Sender id of the lock clients.
 pub(super) const LOCKING: u64 = 0xfffa;
-/// Clients that have caches.
+/// Sender id of the caching clients.
 pub(super) const CACHING: u64 = 0xfff9;
-/// The first client that makes transactions.
+/// Sender id of the first transaction client.
 const FIRST: u64 = 0x4000;
 
-/// The number of an attempt.
+/// Returns the request id for an attempt of a key-value client.
 pub(super) fn attempt_id(client: usize, attempt: u32) -> u64 {
     (u64::try_from(client).unwrap_or(WORLD_CLIENT) << 32) | u64::from(attempt)
 }
 
-/// The client and attempt of a number.
+/// Splits a request id into the client index and the attempt number.
 pub(super) fn client_of(id: u64) -> (usize, u32) {
     let client = usize::try_from(id >> 32).unwrap_or(usize::MAX);
     (client, u32::try_from(id & 0xffff_ffff).unwrap_or(0))
 }
 
-/// The number of a request of a transactional client.
+/// Returns the id for request number `sent` of the transaction client `index`.
 pub(super) fn request_id(index: usize, sent: u32) -> u64 {
     let index = u64::try_from(index).unwrap_or(0);
     ((FIRST + index) << 32) | u64::from(sent)
 }
 
-/// The transactional client that a number belongs to, and which of its requests.
+/// Splits a request id into the index of a transaction client and its request number. Returns
+/// `None` for the ids of other senders.
 pub(super) fn transactor_of(id: u64) -> Option<(usize, u32)> {
     let index = (id >> 32).checked_sub(FIRST)?;
     let sent = u32::try_from(id & 0xffff_ffff).unwrap_or(0);

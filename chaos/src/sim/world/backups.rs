@@ -1,7 +1,8 @@
-//! The world's side of the client that makes backups: its requests travel to a node of a zone, answers back, and what has come whole is
-//! judged at once.
+//! Connects the backup client to the simulation: delivers its requests to a node of the chosen
+//! zone, returns the responses, and checks each backup as soon as it completes.
 //!
-//! Once all is healed it makes one more, and the world is not settled before that is whole.
+//! After all faults are healed, the client makes one final backup. The run cannot finish until that
+//! backup is complete.
 
 use meridian_core::api::request::Response;
 use meridian_core::error::Error;
@@ -17,28 +18,32 @@ use crate::sim::transact::attempt::Found;
 use crate::sim::transact::judge::Record;
 use crate::sim::transact::program::Program;
 
-/// No backup is begun before: a cluster is founded first.
+/// No backup starts before this time, so that the cluster can bootstrap first.
 const FIRST_NS: u64 = 4 * SEC;
 
-/// How long it waits for an answer: a view over all zones takes four ways over an ocean, and more where it is begun anew.
+/// The request timeout. Opening a view across all zones takes four one-way intercontinental trips,
+/// and more if it has to be restarted.
 const TIMEOUT_NS: u64 = 2 * SEC;
 
-/// Whoever reads all keys of transactions at once stands in their history as these processes.
+/// The first of the process ids under which backups appear in the transaction history, as readers
+/// of all keys.
 const FIRST_PROCESS: u64 = 900;
 
-/// Where the client stands.
+/// The backup client and its progress in this run.
 #[derive(Debug)]
 pub(super) struct Backups {
     pub(super) client: BackupClient,
-    /// The last backup that came whole.
+    /// The most recent completed backup.
     pub(super) newest: Option<Whole>,
-    /// The one under way was begun after all was healed; and it is whole.
+    /// Whether the current backup started after all faults were healed. The next field records that
+    /// such a backup has completed.
     is_last: bool,
     has_last: bool,
 }
 
 impl Backups {
-    /// Those of a run with so many shards, in which there is none yet; between two is a pause, at most this long.
+    /// Creates the state for a run without backups so far. `config` is the number of shards and the
+    /// maximum pause between two backups, in nanoseconds.
     pub(super) fn new(shards: u16, pause_ns: u64, streams: Streams) -> Self {
         Self {
             client: BackupClient::new(shards, pause_ns, streams.stream("backups", 0)),
@@ -50,7 +55,7 @@ impl Backups {
 }
 
 impl World {
-    /// The first backup is some time away.
+    /// Schedules the first backup.
     pub(super) fn plan_backups(&mut self) {
         if let Some(backups) = &mut self.backups {
             let pause = backups.client.pause_ns(false);
@@ -58,7 +63,7 @@ impl World {
         }
     }
 
-    /// The client begins a backup, or goes on with it.
+    /// Sends the backup client's next request, starting a new backup if none is in progress.
     pub(super) fn back_up(&mut self) {
         self.change_users();
         let (zones, healing, now) = (self.zones_with_views(), self.healing, self.queue.now());
@@ -90,13 +95,14 @@ impl World {
         self.queue.after(TIMEOUT_NS, Event::Silence { id });
     }
 
-    /// The zones whose nodes open views: of a keyspace with mirrors, the home.
+    /// Returns the zones whose nodes can open views. For a keyspace with mirrors, that is only the
+    /// home zone.
     fn zones_with_views(&self) -> Vec<usize> {
         let zones = self.zones().into_iter();
         zones.filter(|zone| !self.mirrors(*zone)).collect()
     }
 
-    /// An answer, or, without one, silence.
+    /// Handles the result of a backup request; `None` means a timeout.
     pub(super) fn backup_answer(&mut self, id: u64, result: Option<Result<Response, Error>>) {
         let (healing, now) = (self.healing, self.queue.now());
         let awaited = |one: &&mut Backups| (BACKUPS << 32) | one.client.awaited == id;
@@ -118,7 +124,8 @@ impl World {
         }
     }
 
-    /// What a backup has of transactions' keys is what a transaction reads that reads them all from its view.
+    /// Records the backup in the transaction history, as transactions that read all transactional
+    /// keys from the backup's view.
     fn note_reads(&mut self, whole: &Whole) {
         let zone = if self.scenario.is_one_store() {
             0
@@ -148,7 +155,7 @@ impl World {
         }
     }
 
-    /// A backup that is still to be made.
+    /// Describes the pending requests if the final backup has not finished yet.
     pub(super) fn still_backing_up(&self) -> Option<String> {
         let backups = self.backups.as_ref()?;
         let is_done = backups.has_last && backups.client.is_idle();

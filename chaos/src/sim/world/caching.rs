@@ -1,5 +1,7 @@
-//! Clients with caches: in each zone, for each shard, one that asks in turn which keys have changed and what all of them hold.
-//! What must come of it, `checkers::caches` knows.
+//! Simulated clients with caches, one for each shard in each zone.
+//!
+//! Each client alternates between polling for invalidations and scanning all keys of its shard.
+//! `checkers::caches` checks that every change is covered by an invalidation.
 
 use bytes::Bytes;
 use meridian_core::api::request::{Answer, Filter, Query, Read, ReadLevel, Request, Response};
@@ -17,11 +19,12 @@ use crate::sim::rng::{Draw, MS, SEC, Streams};
 use crate::sim::scenario::Scenario;
 use crate::sim::violation::Violation;
 
-/// Between two questions: short, so that a key is seldom named for a later change than the one that was left out.
+/// The range of the pause between two requests. It is short, so that a missed invalidation is
+/// rarely masked by a later change to the same key.
 const PAUSE_NS: (u64, u64) = (20 * MS, 300 * MS);
 const TIMEOUT_NS: u64 = SEC;
 
-/// See the module.
+/// All caching clients of a run.
 #[derive(Debug)]
 pub(super) struct Caching {
     rng: SmallRng,
@@ -36,7 +39,7 @@ struct Cache {
     reads_next: bool,
     sent: u64,
     awaited: Option<u64>,
-    /// The latest clock of any node when the pending request was sent.
+    /// The latest time on any node's clock when the pending request was sent.
     sent_ms: u64,
     held: Cached,
 }
@@ -90,7 +93,8 @@ impl Cache {
         })
     }
 
-    /// How many keys had to be named, or one that was not.
+    /// Passes a read result to the cache checker. Returns the number of changed keys that had to be
+    /// invalidated, or an error that names a key that was not.
     fn take(&mut self, answer: Answer, latest_ms: u64) -> Result<u64, String> {
         self.reads_next = !self.reads_next;
         if let Answer::Touched(touched) = answer {
@@ -139,14 +143,14 @@ impl World {
         self.queue.after(TIMEOUT_NS + MS, Event::Silence { id });
     }
 
-    /// The latest time by which any node would hide expired versions now.
+    /// Returns the latest time that any node would now use to hide expired versions.
     fn latest_clock_ms(&self) -> u64 {
         let certain = self.nodes.iter().filter(|node| node.clock.is_certain());
         let times = certain.map(|node| node.clock.now(self.queue.now()).wall_ms);
         times.max().unwrap_or(0)
     }
 
-    /// An answer, or, without one, silence.
+    /// Handles the result of a caching client's request; `None` means a timeout.
     pub(super) fn cache_answer(&mut self, id: u64, result: Option<Result<Response, Error>>) {
         let place = usize::try_from(client_of(id).1 >> 24).unwrap_or(usize::MAX);
         let latest_ms = self.latest_clock_ms();

@@ -1,4 +1,7 @@
-//! The clients' side of the world: operations begin, are tried, answered, tried again, given up.
+//! Connects the key-value clients to the simulation: starts their operations, sends each attempt,
+//! and handles responses, timeouts and retries.
+//!
+//! Responses and timeouts for all other senders are also dispatched from here.
 
 use meridian_core::api::request::{Answer, ReadLevel, Response};
 use meridian_core::api::write::WriteIntent;
@@ -19,7 +22,8 @@ use crate::sim::nemesis::FaultKind;
 use crate::sim::rng::{Draw, MS};
 
 impl World {
-    /// A client begins an operation, or the next attempt of one.
+    /// Sends the next attempt of a client's operation, starting a new operation if none is in
+    /// progress.
     pub(super) fn wake(&mut self, client: usize) {
         let begins = self
             .clients
@@ -77,7 +81,7 @@ impl World {
         });
     }
 
-    /// Sends the next attempt of the operation under way.
+    /// Sends the next attempt of the client's current operation.
     fn attempt(&mut self, index: usize) {
         let now = self.queue.now();
         let topology = self.scenario.topology;
@@ -92,7 +96,8 @@ impl World {
         };
         running.attempt = number;
         running.attempts += 1;
-        // Only an unconditional write may be retried in another zone; in an experiment clients stay in theirs, to tell how it fares.
+        // Only an unconditional write may be retried in another zone. In an experiment, clients
+        // stay in their own zone, so that the results describe that zone.
         let unconditional = matches!(
             running.action,
             Action::Write {
@@ -276,7 +281,8 @@ impl World {
     }
 }
 
-/// What a client with a session asks where there is one zone with writes, and no other to move to.
+/// Replaces a read in another zone with a local linearizable read. Used when only one zone accepts
+/// writes, so a session has no other zone to move to.
 fn without_visit(action: Action) -> Action {
     match action {
         Action::Visit { key, .. } => Action::Get {
@@ -287,7 +293,8 @@ fn without_visit(action: Action) -> Action {
     }
 }
 
-/// The same read, of the mirror.
+/// Converts a read into an eventual read, which the zone's mirror serves. Other actions are
+/// unchanged.
 fn at_mirror(action: Action) -> Action {
     let level = ReadLevel::Eventual;
     match action {

@@ -1,4 +1,4 @@
-//! What machines tell one another of their clocks, and hours in which nothing happens.
+//! The exchange of clock reports between nodes, and the skipping of idle hours.
 
 use super::World;
 use super::queued::Event;
@@ -8,7 +8,8 @@ use crate::sim::times::Said;
 const HOUR_MS: u64 = 3_600_000;
 
 impl World {
-    /// Once a second each node agrees anew on the time, and says to every other what its own clocks read.
+    /// Recomputes a node's cluster time and sends its clock report to every other node. Runs once
+    /// per second on each node.
     pub(super) fn tell_clocks(&mut self, node: usize, boot: u64) {
         if self.current(node, boot).is_none() {
             return;
@@ -27,7 +28,8 @@ impl World {
         }
     }
 
-    /// What was on its way when hours began to pass is lost: no message takes that long.
+    /// Delivers a clock report. A report that was sent before an hour was skipped is dropped,
+    /// because no real message is delayed that long.
     pub(super) fn hear_clocks(&mut self, from: usize, to: usize, said: Said, passed_ms: u64) {
         if passed_ms != self.passed_ms {
             return;
@@ -39,7 +41,7 @@ impl World {
         }
     }
 
-    /// Clocks of which no majority agrees are set right.
+    /// Corrects all wall clocks if some node has no majority that agrees on the time.
     pub(super) fn mend_clocks(&mut self) {
         let now = self.queue.now();
         if self.nodes.iter().all(|machine| machine.clock.is_certain()) {
@@ -50,7 +52,7 @@ impl World {
         }
     }
 
-    /// An hour passes in which nothing happens, on all clocks alike.
+    /// Advances all clocks by one hour, without simulating any events in it.
     pub(super) fn pass_an_hour(&mut self) {
         self.passed_ms += HOUR_MS;
         self.observer.time_passes(HOUR_MS);

@@ -1,11 +1,12 @@
 //! Flips bytes in the value files of one node at a time, and restores the files some seconds later.
 //!
-//! The checkers need no exemption for this: a damaged replica must apply the same writes as the others and return no wrong value. A
-//! restored file makes every surviving value readable again, so the final comparison of the disks also covers the records that were
-//! rewritten while they were damaged.
+//! The checkers need no exemption for this: a damaged replica must apply the same writes as the
+//! others and return no wrong value. A restored file makes every surviving value readable again, so
+//! the final comparison of the disks also covers the records that were rewritten while they were
+//! damaged.
 //!
-//! A shard's only voter is not damaged here, because no replica would report the digests of its keys. Tests of the shard and of real
-//! processes cover that case.
+//! A shard's only voter is not damaged here, because no replica would report the digests of its
+//! keys. Tests of the shard and of real processes cover that case.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -30,9 +31,9 @@ pub(super) struct Corruption {
     rng: SmallRng,
     /// When the next fault starts, or the current one ends.
     due_ns: u64,
-    /// The node whose files are damaged now.
+    /// The node whose files are currently damaged.
     current: Option<usize>,
-    /// The nodes whose files were damaged at some time.
+    /// The nodes whose files have been damaged at any time in the run.
     affected: BTreeSet<usize>,
     /// The nodes whose engine lists damaged records.
     reporting: BTreeSet<usize>,
@@ -50,19 +51,21 @@ impl Corruption {
         }
     }
 
-    /// Whether a node may have found damage.
+    /// Returns whether the files of `node` have ever been damaged, so that it may legitimately
+    /// report corruption.
     pub(super) fn has_affected(&self, node: usize) -> bool {
         self.affected.contains(&node)
     }
 
-    /// Whether a node advertises that its store is damaged.
+    /// Returns whether `node` advertises that its store is damaged.
     pub(super) fn is_reported_by(&self, node: usize) -> bool {
         self.reporting.contains(&node)
     }
 }
 
 impl World {
-    /// Starts or ends a fault if one is due, and polls a node's engine for damage as `kv-node` does.
+    /// Starts or ends a fault if one is due, and polls a node's engine for damage as `kv-node`
+    /// does.
     pub(super) fn tick_corruption(&mut self, node: usize) -> Checked {
         if !self.scenario.has_corruption {
             return Ok(());
@@ -106,7 +109,7 @@ impl World {
         true
     }
 
-    /// Whether a node's value files are damaged now.
+    /// Returns whether the value files of `node` are currently damaged.
     pub(super) fn has_damaged_files(&self, node: usize) -> bool {
         self.corruption.current == Some(node)
     }
@@ -143,8 +146,10 @@ impl World {
 struct Targets {
     /// The stored keys of mirrored versions, and of versions in groups with several voters.
     records: Vec<Vec<u8>>,
-    /// The values of the groups that have no other voter. Equal values are stored once, so a target may share one of them, as
-    /// the old and the new groups of an alter do.
+    /// The values that must not be damaged, because they belong to groups with a single voter.
+    ///
+    /// Equal values are stored once, so a target record may share one of these values, as the old
+    /// and the new groups of an alter do.
     spared: BTreeSet<ValueLocation>,
 }
 

@@ -1,8 +1,12 @@
-//! Clients that count: a few of each zone add to the same numbers, begin them anew now and then, and send again what was not answered,
-//! in their own zone. What must come of it, `checkers::counts` knows.
+//! Simulated clients that update counters.
 //!
-//! In some runs others limit requests, as is usual: they count each, and whoever is told 1 gives the count an end. However often zones are
-//! cut off in between, `checkers::expiry` wants it to end. And in some, others write maps (`mapping`).
+//! A few clients in each zone add to the same counters, reset them occasionally, and retry
+//! unacknowledged writes in their own zone. `checkers::counters` checks the results.
+//!
+//! Some runs add clients that implement the usual rate limiter: each request increments a counter,
+//! and the client that receives the value 1 sets the counter's TTL. `checkers::expiry` requires
+//! that counter to expire, however often zones are partitioned in the meantime. Some runs also add
+//! clients that write maps (`map_workload`).
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
@@ -24,25 +28,27 @@ use crate::sim::keys::{COUNTED_FOR_A_TIME, LIMITED};
 use crate::sim::mapping::{self, Asked};
 use crate::sim::rng::{Draw, MS, SEC, Streams};
 
-/// In each zone.
+/// Number of counter clients in each zone.
 const PER_ZONE: usize = 2;
 
-/// Few, so that zones meet.
+/// Number of distinct counters of each kind. It is small, so that zones update the same keys
+/// concurrently.
 const KEYS: usize = 3;
 
-/// Between two acts of a client, at most.
+/// Maximum pause between two operations of a client.
 const PAUSE_NS: u64 = 600 * MS;
 
-/// Of runs, in how many requests are limited and maps are written; how long a limit holds.
+/// Fraction of runs with rate-limiter clients. The next constants are the fraction of runs with map
+/// clients, and the range of the rate limiter's window.
 const LIMITED_SHARE: f64 = 0.25;
 const MAPS_SHARE: f64 = 0.5;
 const WINDOW_MS: (u64, u64) = (1_000, 4_000);
 
-/// How long an answer is waited for, and how long an act is tried.
+/// The timeout of one attempt. The next constant limits how long an operation is retried.
 const TIMEOUT_NS: u64 = SEC;
 const PATIENCE_NS: u64 = 8 * SEC;
 
-/// One client.
+/// A client that updates counters, runs a rate limiter or writes maps.
 #[derive(Debug)]
 struct Counter {
     zone: usize,
@@ -52,11 +58,11 @@ struct Counter {
     writes_maps: bool,
 }
 
-/// What a client that limits requests does next.
+/// The next operation of a rate-limiter client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Limits {
     Counts,
-    /// It was told 1, or does not know what it would have been told.
+    /// Sets the counter's TTL, because the increment returned 1 or its result is unknown.
     GivesAnEnd,
 }
 
@@ -66,19 +72,22 @@ struct UnderWay {
     op_id: OpId,
     awaited: u64,
     until_ns: u64,
-    /// An earlier attempt may have taken effect, whatever the last one is told.
+    /// Whether an earlier attempt may have taken effect, regardless of the response to the last
+    /// one.
     is_unsure: bool,
 }
 
-/// See the module.
+/// All counter, rate-limiter and map clients of a run.
 #[derive(Debug)]
 pub(super) struct Counting {
     rng: SmallRng,
     counters: Vec<Counter>,
-    /// What was asked to be shown of conflicts, last and ever.
+    /// The conflict policy that was requested last. The next field records whether last-writer-wins
+    /// was ever requested.
     shows: Conflicts,
     showed_newest: bool,
-    /// What has lost is kept for longer than the run, for some seconds, or for a moment: the same in all of it.
+    /// How long LWW losers are retained: longer than the run, a few seconds, or only briefly. The
+    /// value is fixed for the run.
     keep_ms: u64,
 }
 
@@ -111,18 +120,18 @@ impl Counting {
         }
     }
 
-    /// Whether the newest version alone was ever to be shown.
+    /// Returns whether the last-writer-wins policy was requested at any time in the run.
     pub(super) const fn showed_newest(&self) -> bool {
         self.showed_newest
     }
 
-    /// Whether somebody waits for an answer.
+    /// Returns whether any client has an operation in progress or still has to set a TTL.
     pub(super) fn is_under_way(&self) -> bool {
         let waits = |one: &Counter| one.under_way.is_some() || one.owes();
         self.counters.iter().any(waits)
     }
 
-    /// What is done next by somebody who limits requests.
+    /// Returns the key, content and TTL of a rate-limiter client's next write.
     fn limit(&mut self, limits: Limits) -> (Bytes, Content, Option<u64>) {
         let key = Bytes::from_static(LIMITED);
         match limits {
@@ -134,7 +143,7 @@ impl Counting {
         }
     }
 
-    /// What is done next, and to which key.
+    /// Returns the key, content and TTL of a random write for a counter client.
     fn act(&mut self) -> (Bytes, Content, Option<u64>) {
         let for_a_time = self.rng.chance(0.3);
         let number = self.rng.index(KEYS);
@@ -158,12 +167,13 @@ impl Counting {
 }
 
 impl Counter {
-    /// Whether a count waits for the end that it is to get from this one.
+    /// Returns whether this client still has to set the TTL of the rate limiter's counter.
     fn owes(&self) -> bool {
         self.limits == Some(Limits::GivesAnEnd)
     }
 
-    /// After an answer, or none for as long as it was worth.
+    /// Chooses a rate-limiter client's next step after an operation has finished or run out of
+    /// retries.
     fn goes_on(&mut self, done: &UnderWay, result: Option<&Result<Response, Error>>) {
         let Some(limits) = &mut self.limits else {
             return;
@@ -195,7 +205,8 @@ fn act_of(write: &Write) -> Act {
 }
 
 impl World {
-    /// None in experiments: those say what clients do.
+    /// Schedules the first operation of each client. Experiments define their own workload, so they
+    /// have no counter clients.
     pub(super) fn plan_counting(&mut self) {
         if !self.scenario.script.is_empty() || self.scenario.workload.wanted.is_some() {
             return;
@@ -211,7 +222,8 @@ impl World {
         }
     }
 
-    /// A client begins its next act, or sends one again.
+    /// Starts the next operation of client `index`, or retries its current one. An index past the
+    /// last client toggles the conflict policy instead.
     pub(super) fn count(&mut self, place: usize) {
         let now = self.queue.now();
         self.leave_emptied_zone(place);
@@ -238,7 +250,7 @@ impl World {
         self.send_count(place, zone, begun);
     }
 
-    /// Draws what a client does next, and tells the checkers.
+    /// Generates the next write of a client and registers it with the checkers.
     fn begin_act(&mut self, place: usize, zone: usize) -> Write {
         let counter = self.counting.counters.get(place);
         let (limits, writes_maps) =
@@ -275,7 +287,8 @@ impl World {
         write
     }
 
-    /// Whoever has nobody left to ask in its zone begins what comes next in another one: its nodes have gone, or the keyspace has.
+    /// Moves an idle client to another zone if its own zone has no nodes left or no longer stores
+    /// the keyspace.
     fn leave_emptied_zone(&mut self, place: usize) {
         let zones = self.zones();
         let mut serve = zones
@@ -292,7 +305,8 @@ impl World {
         }
     }
 
-    /// An operator has another way with conflicts.
+    /// Sends an operator request that switches the keyspace between keeping siblings and
+    /// last-writer-wins.
     fn change_shown(&mut self) {
         if self.healing {
             return;
@@ -352,7 +366,7 @@ impl World {
         self.queue.after(TIMEOUT_NS + MS, Event::Silence { id });
     }
 
-    /// An answer, or, without one, silence.
+    /// Handles the result of a counter client's request; `None` means a timeout.
     pub(super) fn count_answer(&mut self, id: u64, result: Option<Result<Response, Error>>) {
         let now = self.queue.now();
         let place = usize::try_from(id >> 24 & 0xff).unwrap_or(usize::MAX);

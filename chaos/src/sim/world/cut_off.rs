@@ -1,8 +1,11 @@
-//! The end of some runs: all is healed, but one node exchanges no messages with other zones, or with one of them, or hears them and is not
-//! heard. The nodes beside it are well, so the world has to settle as if nothing were amiss: what was acknowledged reaches every zone,
-//! whoever leads.
+//! A partial network partition that some runs keep during the liveness phase.
 //!
-//! Now and then a node of another zone is cut off too: then neither end of a pair can say to whom the other listens.
+//! All other faults are healed, but one node loses its links to all other zones or to one of them,
+//! in one direction or in both. The other nodes of its zone are healthy, so the cluster must
+//! converge as usual: every acknowledged write reaches every zone, whichever node is the leader.
+//!
+//! Sometimes a node in a second zone is partitioned too. Neither side of a replication pair can
+//! then report which of its nodes the other side can reach.
 
 use meridian_core::catalog::level::Level;
 use rand::rngs::SmallRng;
@@ -12,16 +15,17 @@ use crate::sim::network::Network;
 use crate::sim::node::SimNode;
 use crate::sim::rng::{Draw, Streams};
 
-/// Share of cuts that are to one zone alone.
+/// Fraction of partitions that separate the node from only one zone.
 const ONE_ZONE_SHARE: f64 = 0.3;
-/// Share of runs in which two nodes are cut off.
+/// Fraction of runs in which two nodes are partitioned.
 const TWO_SHARE: f64 = 0.25;
 
-/// Directed links, as the network has them.
+/// Directed network links, as pairs of sender and receiver.
 type Links = Vec<(usize, usize)>;
 
 impl World {
-    /// To be called once everything else is healed.
+    /// Starts the partial partition, if the scenario has one. Must be called after all other faults
+    /// are healed.
     pub(super) fn cut_off_one(&mut self) {
         if !self.scenario.ends_cut_off || !self.can_keep_control_quorum() {
             return;
@@ -49,8 +53,11 @@ impl World {
         }
     }
 
-    /// Whether the control group is guaranteed a quorum in spite of the cuts. Relays begin at feature level 10
-    /// (`docs/internals/membership.md`). Below it a partitioned voter is missing, and so is one that has lost its disk and awaits admission.
+    /// Returns whether the control group is guaranteed a quorum despite the partition.
+    ///
+    /// Relays require feature level 10 (`docs/internals/membership.md`). Below that level a
+    /// partitioned voter is unavailable, and so is a voter that has lost its disk and awaits
+    /// admission.
     fn can_keep_control_quorum(&self) -> bool {
         let is_admitted = |node| {
             self.catalog_of(node)
@@ -60,7 +67,10 @@ impl World {
         self.newest.level >= Level::AGREED_TIME || present.all(is_admitted)
     }
 
-    /// Whether it is a member, or joins, beside a member that it knows. Of others nothing is promised (`docs/internals/membership.md`).
+    /// Returns whether `node` is a member or is joining, and knows another member in its own zone
+    /// that can relay for it.
+    ///
+    /// There is no guarantee for other nodes (`docs/internals/membership.md`).
     fn has_a_way_round(&self, node: usize) -> bool {
         let catalog = |node| self.catalog_of(node).filter(|one| one.revision > 0);
         let knows = |other: usize| match catalog(node) {
@@ -72,7 +82,8 @@ impl World {
         beside.any(|other| catalog(other).is_some() && knows(other))
     }
 
-    /// A node loses links to other zones: both ways, or one way.
+    /// Randomly chooses the links between `node` and other zones to cut: outgoing, incoming or
+    /// both.
     fn draw_cut(&self, node: usize, rng: &mut SmallRng) -> Links {
         let topology = self.scenario.topology;
         let zone = topology.zone_of(node);
@@ -99,7 +110,7 @@ impl World {
         }
     }
 
-    /// Mends what was left cut. True if anything was.
+    /// Heals the partial partition. Returns whether there was one.
     pub(super) fn mend_last_cut(&mut self) -> bool {
         let links = std::mem::take(&mut self.settle.cut);
         self.on_links(&links, Network::mend);

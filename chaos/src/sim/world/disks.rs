@@ -1,6 +1,9 @@
-//! An operator who replaces all disks, one after the other, each as soon as the cluster says that every copy of every shard is there.
+//! A simulated operator who replaces all disks one after another, each as soon as the cluster
+//! reports that every replica of every shard is complete.
 //!
-//! He goes by what `kv node settle` goes by (`meridian_core::api::copies`), and by nothing else: whatever is lost, that has promised.
+//! The operator relies only on the check that `kv node settle` uses
+//! (`meridian_core::api::replica_health`). If any data is lost, that check has violated its
+//! guarantee.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +17,8 @@ use crate::sim::operator::Errand;
 use crate::sim::rng::{Draw, MS};
 
 impl World {
-    /// Replaces the next disk, if that may be.
+    /// Replaces the next disk if the cluster reports that this is safe, and schedules the next
+    /// check.
     pub(super) fn replace_disk(&mut self) {
         let Some(looks_ns) = self.scenario.disk_looks_ns else {
             return;
@@ -31,7 +35,7 @@ impl World {
         self.wipe(node, down_ns);
     }
 
-    /// The machines take turns.
+    /// Returns the next node whose disk is to be replaced, in round-robin order.
     fn next_disk(&self) -> usize {
         let after = self.wiped.last().map_or(0, |last| last + 1);
         let count = self.nodes.len();
@@ -39,7 +43,8 @@ impl World {
         turns.find(|node| self.is_there(*node)).unwrap_or(0)
     }
 
-    /// Whether the cluster says so, by all that its nodes say.
+    /// Returns whether the health reports of all nodes together show that every replica is
+    /// complete.
     fn copies_are_there(&self) -> bool {
         let machines = (0..self.nodes.len()).filter(|node| self.is_there(*node));
         let machines: Vec<_> = machines.filter_map(|node| self.nodes.get(node)).collect();

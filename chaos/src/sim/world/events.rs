@@ -1,4 +1,4 @@
-//! The loop: what each event does, and how a core is driven.
+//! The event loop: dispatches each event to its handler and drives the cores.
 
 use meridian_core::Input;
 use meridian_core::api::address;
@@ -15,7 +15,8 @@ use crate::sim::rng::{Draw, MS, Streams};
 use crate::sim::violation::{Checked, Violation};
 
 impl World {
-    /// Starts every machine, client and the nemesis.
+    /// Starts every machine, and schedules the first events of the clients, the operator and the
+    /// nemesis.
     pub(super) fn begin(&mut self) -> Checked {
         self.plan_releases();
         for node in 0..self.nodes.len() {
@@ -101,7 +102,7 @@ impl World {
         Ok(())
     }
 
-    /// Starts a machine that is down.
+    /// Starts a machine, unless it is already up, is not a member or has lost power permanently.
     pub(super) fn start(&mut self, node: usize) -> Checked {
         let now = self.queue.now();
         if !self.is_there(node) || self.without_power.contains(&node) {
@@ -122,7 +123,8 @@ impl World {
                 .as_ref()
                 .is_err_and(|error| error.contains("not applied yet"))
         {
-            // A node must not start without a log entry that it has acknowledged. The operator restores the file.
+            // A node must refuse to start if it cannot read a log entry that it has acknowledged.
+            // Simulate an operator who restores the file.
             machine.restore_value_files();
             started = machine.start(now);
         }
@@ -177,7 +179,7 @@ impl World {
         Ok(())
     }
 
-    /// The number of cores of a node that still lives the given boot.
+    /// Returns the number of cores of `node` if it is up and has not restarted since `boot`.
     pub(super) fn current(&self, node: usize, boot: u64) -> Option<usize> {
         self.nodes
             .get(node)
@@ -208,14 +210,15 @@ impl World {
         )
     }
 
-    /// The core of every node that serves the shard of a request.
+    /// Returns the index of the core that serves the request's shard, which is the same on every
+    /// node.
     pub(super) fn core_of(&self, request: &Request) -> usize {
         let shard = request.shard(&self.catalog);
         let cores = usize::try_from(self.scenario.cores).unwrap_or(1);
         usize::from(shard.0).checked_rem(cores).unwrap_or(0)
     }
 
-    /// Drives a core until it has nothing to do or waits for its disk.
+    /// Drives a core until it is idle or waits for its disk.
     pub(super) fn drive(&mut self, node: usize, core: usize) -> Checked {
         let now = self.queue.now();
         loop {
@@ -247,7 +250,8 @@ impl World {
         }
     }
 
-    /// Does what a core wants next; true when it is to be driven on.
+    /// Schedules the action that a core has requested. Returns whether the core should be driven
+    /// again immediately.
     fn follow(&mut self, node: usize, core: usize, next: Next) -> bool {
         match next {
             Next::Again => true,
@@ -267,7 +271,7 @@ impl World {
         }
     }
 
-    /// An idle core that wants a turn at some time gets it then.
+    /// Schedules a wake-up for an idle core that has a timer pending.
     fn wake_later(&mut self, node: usize, core: usize) {
         let now = self.queue.now();
         let Some(machine) = self.nodes.get_mut(node) else {

@@ -1,4 +1,4 @@
-//! The nemesis's side of the world: what its acts do, and how they end.
+//! Applies the faults that the nemesis chooses, and ends them again.
 
 use meridian_core::api::fitness::Fitness;
 use meridian_core::catalog::Mode;
@@ -12,46 +12,49 @@ use crate::sim::rng::MS;
 use crate::sim::times::Times;
 use crate::sim::violation::Checked;
 
-/// What is simulated of each of some hours that pass: nodes look at their clocks, and see how much is old.
+/// The time that is simulated for each skipped hour. It is long enough for nodes to read their
+/// clocks and notice what has expired.
 const HOUR_TAKES_NS: u64 = 400 * MS;
 
-/// The end of a fault.
+/// A scheduled step of a fault. Most steps end the fault.
 #[derive(Clone, Debug)]
 pub(super) enum Undo {
-    /// Links are mended.
+    /// Reconnects these links.
     Mend(Vec<(usize, usize)>),
-    /// Links calm down.
+    /// Stops disturbing the messages on these links.
     Calm(Vec<(usize, usize)>),
-    /// Links are as fast as before.
+    /// Removes the added delay from these links.
     Speed(Vec<(usize, usize)>),
-    /// A node gets power again, unless it was started since.
+    /// Restarts a crashed node, unless it has been started since.
     Start {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// The start it had when it lost power.
+        /// The node's boot number when it crashed.
         boot: u64,
     },
-    /// A disk is as fast as before.
+    /// Returns this node's disk to normal speed.
     Fast(usize),
-    /// A disk has this much room, be it less or more than before.
+    /// Sets the free-space condition of this node's disk, which may be better or worse than before.
     Fill(usize, Fitness),
-    /// A node loses its disk.
+    /// Replaces this node's disk with an empty one.
     Unplug(usize),
-    /// The only node of a zone loses its disk, if others have by some time what is on it.
+    /// Wipes the disk of a zone's only node, provided that other zones receive its data before a
+    /// deadline.
     LoseOnlyDisk {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// The time, once clients do not reach it.
+        /// The deadline. It is `None` in the first step, before clients are blocked from the node.
         until: Option<u64>,
     },
-    /// A node that had two disks gets the first of them, or the newest.
+    /// Installs the original or the newest disk in a node whose disk was replaced.
     PutBack {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// The first.
+        /// Whether to install the original, now stale, disk.
         is_old: bool,
     },
-    /// A wall clock is set by so many milliseconds: wrong, or right again.
+    /// Shifts this node's wall clock by a number of milliseconds, either to make it wrong or to
+    /// correct it.
     SetClock(usize, i64),
 }
 
@@ -89,7 +92,7 @@ impl World {
             return;
         }
         if matches!(act, Act::WrongClocks { .. }) && self.clocks_wrong_until > self.queue.now() {
-            // Never two at a time.
+            // Only one wrong-clock fault may be active at a time.
             return;
         }
         if let Act::Fill { node, .. } = &act
@@ -101,7 +104,7 @@ impl World {
         self.act(act);
     }
 
-    /// What a fault does.
+    /// Applies a fault and schedules its remaining steps.
     pub(super) fn act(&mut self, act: Act) {
         match act {
             Act::Cut { links, for_ns } => {
@@ -207,7 +210,7 @@ impl World {
         self.on_machine(node, |machine| act(&mut machine.clock, now));
     }
 
-    /// The power of a node goes, and comes back after a time.
+    /// Cuts the power of a node and schedules its restart after `down_ns`.
     pub(super) fn crash(&mut self, node: usize, down_ns: u64) {
         let Some(machine) = self.nodes.get_mut(node).filter(|machine| machine.is_up()) else {
             return;
@@ -226,8 +229,11 @@ impl World {
         self.hang_up(node);
     }
 
-    /// By the newest catalog: until a node has a newer one, nobody writes to the keyspace that it opens. Every write is in two
-    /// zones, and the zone of that node is not the home to which they are being moved.
+    /// Returns whether the data survives the loss of all disks in the zone of `node`.
+    ///
+    /// This requires that every write is stored in two zones, and that the zone is not the home
+    /// zone to which the keyspace is being moved. The newest catalog is enough to decide this,
+    /// because no client writes to the successor keyspace until some node has a newer one.
     fn survives_the_loss_of(&self, node: Option<usize>) -> bool {
         let lineage = self.observer.lineage();
         let zone = node
@@ -243,8 +249,11 @@ impl World {
             && zone.is_none_or(|zone| self.members_survive_the_loss_of(zone))
     }
 
-    /// A node loses its disk. A second one might take the last copy of something with it: it goes with all of its zone, or once
-    /// the cluster has said that every copy is there (`disks`).
+    /// Crashes a node and replaces its disk with an empty one.
+    ///
+    /// Losing a second disk could destroy the last replica of some data. Callers therefore wipe
+    /// more disks only together with their entire zone, or after the cluster has reported that
+    /// every replica is complete (`disk_replacement`).
     pub(super) fn wipe(&mut self, node: usize, down_ns: u64) {
         self.crash(node, down_ns);
         if let Some(machine) = self.nodes.get_mut(node).filter(|machine| !machine.is_up()) {
@@ -261,7 +270,8 @@ impl World {
 
     pub(super) fn undo(&mut self, undo: Undo) -> Checked {
         match undo {
-            // All are mended already, but for those that are to stay cut.
+            // All links are already healed, except those of the partial partition, which must stay
+            // cut.
             Undo::Mend(_) if self.healing => {}
             Undo::Mend(links) => self.on_links(&links, Network::mend),
             Undo::Calm(links) => self.on_links(&links, Network::calm),
@@ -293,7 +303,8 @@ impl World {
         Ok(())
     }
 
-    /// The safety phase is over: links are whole, disks fast, machines on.
+    /// Ends the safety phase: heals the network, returns all disks to normal and starts all
+    /// machines.
     pub(super) fn heal(&mut self) -> Checked {
         self.healing = true;
         self.settle.begun_at = self.queue.now();

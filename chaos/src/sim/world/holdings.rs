@@ -1,6 +1,6 @@
-//! The end of a run: what every engine holds once the world is settled, read without asking a core.
+//! Reads the final state of a run directly from the storage engines, bypassing the cores.
 //!
-//! What it is not: a judge (`checkers`), nor who says that the world is settled (`settle`).
+//! `liveness` decides when the cluster has converged, and `checkers` validates the state.
 
 use bytes::Bytes;
 use meridian_core::api::count::{Count, Counted};
@@ -16,7 +16,7 @@ use crate::sim::node::zone_id;
 use crate::sim::violation::{Checked, Violation};
 
 impl World {
-    /// Reads everything straight from the engines.
+    /// Reads the state of every replica directly from its storage engine.
     pub(super) fn final_state(&self) -> Result<FinalState, Box<Violation>> {
         let mut state = FinalState {
             replicas: Vec::new(),
@@ -41,7 +41,7 @@ impl World {
         Ok(state)
     }
 
-    /// What a node has listed as come back of a deposed home.
+    /// Returns the writes that `node` lists as recovered from a deposed home zone.
     fn listed(&self, node: usize) -> Result<Listed, Box<Violation>> {
         let mut listed = Listed::new();
         for shard in (0..self.scenario.shards).map(ShardId) {
@@ -83,7 +83,8 @@ impl World {
         Ok(state)
     }
 
-    /// What a shard has counted through all faults is what one finds who reads all of it.
+    /// Checks that the key count that a shard has maintained through all faults equals the number
+    /// of keys `found` by reading the entire shard.
     fn check_count(&self, node: usize, shard: ShardId, found: u64) -> Checked {
         let of = Counted::Keys(Conflicts::Siblings);
         let counted = self.read(node, &Query::Count { shard, of })?;

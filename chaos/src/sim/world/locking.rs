@@ -1,5 +1,8 @@
-//! Clients that hold locks: a few of each zone want the same names, renew what they have got, give it up, or fall silent. Each counts
-//! itself as the holder as the client library does. What must come of it, `checkers::locks` knows.
+//! Simulated clients that compete for locks.
+//!
+//! A few clients in each zone acquire the same locks, renew them, and then release or abandon them.
+//! Each client decides whether it still holds a lock by the same rule as the client library.
+//! `checkers::locks` checks the results.
 
 use bytes::Bytes;
 use meridian_causal::OpId;
@@ -18,30 +21,30 @@ use crate::checkers::{Holder, Lock};
 use crate::sim::lineage::Lineage;
 use crate::sim::rng::{Draw, MS, SEC, Streams};
 
-/// Share of seeds in which there are any.
+/// Fraction of seeds that have lock clients.
 const SHARE: f64 = 0.5;
 
-/// In each zone.
+/// Number of lock clients in each zone.
 const PER_ZONE: usize = 3;
 
-/// Few, so that clients meet.
+/// Number of distinct lock names. It is small, so that clients contend.
 const NAMES: usize = 2;
 
-/// How long an answer is waited for, and how long a lock.
+/// The timeout of one request. The next constant limits how long a client tries to acquire a lock.
 const TIMEOUT_NS: u64 = SEC;
 const PATIENCE_NS: u64 = 5 * SEC;
 
-/// What a client is at.
+/// The state of a lock client.
 #[derive(Clone, Debug)]
 enum At {
-    /// It wants nothing.
+    /// The client neither holds nor wants a lock.
     Rest,
-    /// It wants a lock until some time.
+    /// The client tries to acquire a lock until a deadline.
     Wants {
         acquire: LeaseAcquire,
         until_ns: u64,
     },
-    /// It has one, and gives it up at some time, or says nothing more.
+    /// The client holds a lock, which it releases or abandons at `release_at`.
     Has {
         lock: Lock,
         lease: LeaseRef,
@@ -50,17 +53,18 @@ enum At {
     },
 }
 
-/// One client.
+/// A client that repeatedly acquires and releases locks.
 #[derive(Debug)]
 struct Locker {
     zone: usize,
     sent: u64,
     at: At,
-    /// The question under way, when it was sent, and what its lock is where it went.
+    /// The request in flight: its id, the time at which it was sent, and the lock that it refers to
+    /// on the node that received it.
     awaited: Option<(u64, u64, Option<Lock>)>,
 }
 
-/// See the module.
+/// All lock clients of a run.
 #[derive(Debug)]
 pub(super) struct Locking {
     rng: SmallRng,
@@ -90,13 +94,14 @@ impl Locking {
         }
     }
 
-    /// Whether somebody waits for a lock.
+    /// Returns whether any client is trying to acquire a lock.
     pub(super) fn is_under_way(&self) -> bool {
         let wants = |locker: &Locker| matches!(locker.at, At::Wants { .. });
         self.lockers.iter().any(wants)
     }
 
-    /// All that was held is lost, and whoever was asked answers too late.
+    /// Records that an hour was skipped: every held lock has expired, and the response to any
+    /// request in flight arrives too late.
     pub(super) fn an_hour_passes(&mut self, now: u64, lineage: &Lineage) {
         self.old_promotions = lineage.era(lineage.serving());
         for locker in &mut self.lockers {
@@ -111,7 +116,7 @@ impl Locking {
 
     fn wish(&mut self, stamp_ms: u64) -> LeaseAcquire {
         let name = format!("l/{}", self.rng.index(NAMES));
-        // Some outlast the loss of a disk.
+        // Some TTLs are long enough to outlast the loss of a disk.
         let ttl_ms = if self.rng.chance(0.3) {
             self.rng.between(10_000, 40_000)
         } else {
@@ -130,10 +135,12 @@ impl Locking {
     }
 }
 
-/// When somebody asked, if an hour has passed since: there is no such time in a run that has just begun.
+/// A sentinel for the send time of a request that was sent before an hour was skipped. No request
+/// is really sent at time 0.
 const AN_HOUR_AGO: u64 = 0;
 
-/// When a lease that was asked for at some time counts as lost.
+/// Returns the time at which a client considers its lease lost: 90% of the TTL after it sent the
+/// request.
 const fn good_until(asked_at: u64, ttl_ns: u64) -> u64 {
     if asked_at == AN_HOUR_AGO {
         return 0;
@@ -142,7 +149,8 @@ const fn good_until(asked_at: u64, ttl_ns: u64) -> u64 {
 }
 
 impl World {
-    /// None in experiments: those say what clients do.
+    /// Schedules the first operation of each client. Experiments define their own workload, so they
+    /// have no lock clients.
     pub(super) fn plan_locking(&mut self) {
         if !self.scenario.script.is_empty() || self.scenario.workload.wanted.is_some() {
             return;
@@ -153,7 +161,7 @@ impl World {
         }
     }
 
-    /// A client does what it is at.
+    /// Performs the next action of lock client `index`: acquiring, renewing or releasing a lock.
     pub(super) fn lock(&mut self, place: usize) {
         let now = self.queue.now();
         let Some(locker) = self.locking.lockers.get(place) else {
@@ -186,7 +194,8 @@ impl World {
                 gives_up_at,
                 ..
             } if now >= gives_up_at => {
-                // Some end, and some are just gone: whoever comes next has to wait for these.
+                // Some clients release the lock. Others just stop renewing it, so the next client
+                // has to wait for the lease to expire.
                 if self.locking.rng.chance(0.7) {
                     self.observer.unlocked(&lock, place);
                     let keyspace = KeyspaceId::DEFAULT;
@@ -234,7 +243,8 @@ impl World {
         self.queue.after(TIMEOUT_NS + MS, Event::Silence { id });
     }
 
-    /// Remembers which lock a question is about. False: it is no question of these clients.
+    /// Records which lock request `id` refers to, given the keyspace and zone that it was routed
+    /// to. Returns `false` if the request is not from a lock client.
     pub(super) fn lock_goes_to(&mut self, id: u64, keyspace: &Keyspace, zone: usize) -> bool {
         let is_own = id >> 32 == LOCKING;
         let place = usize::try_from(id >> 24 & 0xff).unwrap_or(usize::MAX);
@@ -248,8 +258,9 @@ impl World {
                 At::Has { lease, .. } => lease.name.clone(),
                 At::Rest => Bytes::new(),
             };
-            // A forced promotion excludes the old home's holders for an hour. If that zone stays unaware of it for longer, its
-            // leases exclude only each other (`docs/internals/leases.md`).
+            // A forced promotion excludes the lock holders of the old home zone for an hour. If
+            // that zone stays unaware of the promotion for longer, its leases exclude only each
+            // other (`docs/internals/leases.md`).
             let lineage = self.observer.lineage();
             let is_split = lineage.era(keyspace.id) < self.locking.old_promotions;
             *lock = Some(Lock {
@@ -265,7 +276,7 @@ impl World {
         is_own
     }
 
-    /// An answer, or, without one, silence.
+    /// Handles the result of a lock client's request; `None` means a timeout.
     pub(super) fn lock_answer(&mut self, id: u64, result: Option<Result<Response, Error>>) {
         let now = self.queue.now();
         let place = usize::try_from(id >> 24 & 0xff).unwrap_or(usize::MAX);
@@ -295,7 +306,8 @@ impl World {
         locker.map(|locker| locker.at.clone())
     }
 
-    /// Gives the time until it does something next.
+    /// Handles a response that grants or renews a lock. Returns the delay until the client's next
+    /// action.
     fn is_told_to_hold(
         &mut self,
         place: usize,
@@ -315,7 +327,8 @@ impl World {
             _ => (u64::MAX, now + self.locking.rng.between(200, 8_000) * MS),
         };
         if now >= good || now >= was_good {
-            // It has come too late: the next look finds the lock lost, or asks for it again.
+            // The response arrived too late. On its next wake-up, the client treats the lock as
+            // lost or requests it again.
             return MS;
         }
         let holder = Holder {

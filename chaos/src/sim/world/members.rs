@@ -1,9 +1,12 @@
-//! Machines that come to the cluster and go: what the operator asks for, and what becomes of a machine then.
+//! Membership changes: the operator's requests to add, drain, move and remove nodes, and their
+//! effect on the simulated machines.
 //!
-//! Each machine has a place in the simulated world, from 0, and the id of its node says which (`node_index`). One that was removed comes
-//! back to its place with an empty disk, as another node.
+//! Each machine has a zero-based index in the simulation, which can be derived from its node id
+//! (`node_index`). A removed machine can rejoin at the same index, as a new node with an empty
+//! disk.
 //!
-//! Machines follow the newest catalog that any node has: one that stands there is started, one that does not any more is switched off.
+//! Machines follow the newest catalog on any node: a machine is started when its node appears in
+//! that catalog, and shut down when its node is removed.
 
 use std::sync::Arc;
 
@@ -22,23 +25,23 @@ use crate::sim::roster::{Standing, Wish, wish};
 use crate::sim::violation::Checked;
 
 impl World {
-    /// Whether a machine is part of the cluster.
+    /// Returns whether a machine is a member of the cluster.
     pub(super) fn is_there(&self, node: usize) -> bool {
         !self.absent.contains(&node)
     }
 
-    /// The machines of a zone that are part of the cluster.
+    /// Returns the machines of `zone` that are members of the cluster.
     pub(super) fn nodes_in(&self, zone: usize) -> Vec<usize> {
         let nodes = self.scenario.topology.nodes_of(zone);
         nodes.filter(|node| self.is_there(*node)).collect()
     }
 
-    /// The first of them.
+    /// Returns the first member of `zone`.
     pub(super) fn first_in(&self, zone: usize) -> usize {
         self.some_in(zone, 0)
     }
 
-    /// One of them, by a number that was drawn.
+    /// Returns the member of `zone` that the random number `choice` selects.
     pub(super) fn some_in(&self, zone: usize, drawn: usize) -> usize {
         let nodes = self.nodes_in(zone);
         let place = drawn.checked_rem(nodes.len()).unwrap_or(0);
@@ -46,13 +49,14 @@ impl World {
         nodes.get(place).copied().unwrap_or(first)
     }
 
-    /// The id that a machine has, or had last.
+    /// Returns the current node id of a machine, or its last id if it was removed.
     pub(super) fn id_of(&self, node: usize) -> NodeId {
         let machine = self.nodes.get(node);
         machine.map_or_else(|| node_id(node), |machine| machine.id)
     }
 
-    /// A node has this catalog.
+    /// Records that `node` has adopted `catalog`: updates the peers of its clock, and the newest
+    /// known catalog.
     pub(super) fn hear_of_members(&mut self, node: usize, catalog: &Arc<Catalog>) -> Checked {
         if !self.scenario.changes_members {
             return Ok(());
@@ -67,7 +71,8 @@ impl World {
         Ok(())
     }
 
-    /// Whether no group is between two sets of members, and the catalog has a majority elsewhere.
+    /// Returns whether the membership can survive the loss of `zone`: no group is being
+    /// reconfigured, and a majority of the control group is in other zones.
     pub(super) fn members_survive_the_loss_of(&self, zone: ZoneId) -> bool {
         let voters = &self.newest.control_voters;
         let is_elsewhere = |voter: &&ReplicaId| {
@@ -79,7 +84,8 @@ impl World {
             || self.newest.members.moving.is_empty() && 2 * elsewhere > voters.len()
     }
 
-    /// Whether somebody else has all that is on a node's disk, and is not about to lose it either.
+    /// Returns whether the membership can survive the loss of the disk of `node`: other nodes have
+    /// all of its data and are not about to give it up.
     pub(super) fn members_survive_the_loss_of_disk(&self, node: usize) -> bool {
         let (newest, id) = (&self.newest, self.id_of(node));
         let is_here = |voter: &&ReplicaId| voter.node() == id;
@@ -93,7 +99,7 @@ impl World {
             || !alone && newest.on_the_move() == 0 && 2 * voting < newest.control_voters.len()
     }
 
-    /// Starts and ends machines as the newest catalog has it.
+    /// Starts and shuts down machines so that they match the newest catalog.
     pub(super) fn follow_members(&mut self) {
         if self.followed == self.newest.revision {
             return;
@@ -122,7 +128,8 @@ impl World {
             .after(after, Event::Undo(Undo::Start { node, boot }));
     }
 
-    /// The catalog has forgotten a node: its machine ends for good, and its disk is given away.
+    /// Shuts down a machine permanently and wipes its disk, after its node was removed from the
+    /// catalog.
     pub(super) fn go(&mut self, node: usize) {
         self.absent.insert(node);
         self.crash(node, 0);
@@ -132,7 +139,7 @@ impl World {
         self.observer.wiped(node);
     }
 
-    /// What the operator asks of the nodes next.
+    /// Randomly chooses the operator's next membership request, if one is possible.
     pub(super) fn ask_of_nodes(&mut self) -> Option<NodeAsk> {
         let catalog = Arc::clone(&self.newest);
         let mut nodes = Standing::default();
@@ -176,7 +183,8 @@ impl World {
         }
     }
 
-    /// A group that does not have the members it should have, or a node that has more or less than it should.
+    /// Describes a group or mirror that has not reached its target members, or a node that has too
+    /// many or too few replicas. Returns `None` if rebalancing is complete.
     pub(super) fn still_moving(&self) -> Option<String> {
         if !self.scenario.changes_members {
             return None;

@@ -1,5 +1,7 @@
-//! Mirrors that have moved: on the disks, whoever holds one now has what the zone shows. Else the home may be lost at that moment, and
-//! there is nothing to promote.
+//! Checks that after a mirror has moved to other nodes, their disks contain the generation that the
+//! zone currently serves.
+//!
+//! Without this guarantee, losing the home zone at that moment would leave no mirror to promote.
 
 use meridian_causal::ZoneId;
 use meridian_core::catalog::Catalog;
@@ -13,7 +15,8 @@ use crate::sim::node::node_index;
 use crate::sim::violation::{Checked, Violation};
 
 impl World {
-    /// Of a catalog that is newer than any before it.
+    /// Checks each mirror that `catalog` assigns to other nodes than before. `catalog` must be
+    /// newer than all catalogs seen so far.
     pub(super) fn check_moved_mirrors(&self, catalog: &Catalog) -> Checked {
         for (place, mirror) in &catalog.members.mirrors {
             let before = self.newest.members.mirrors.get(place);

@@ -1,13 +1,20 @@
-//! The simulated world: one event queue, N machines, a network, clients, a nemesis, and the checkers that watch.
+//! The simulated world: one event queue that drives the machines, the network, the clients, the
+//! nemesis (fault injector) and the checkers.
 //!
-//! A run has two phases. *Safety*: load and faults, for the seconds asked for. *Liveness*: everything healed and
-//! started, no new load; the world must settle within a bound, every zone must serve, and then the final state is held
-//! against the history.
+//! A run has two phases:
+//! * In the *safety* phase, clients generate load and the nemesis injects faults, for the requested
+//!   duration.
+//! * In the *liveness* phase, all faults are healed, all machines are started, and there is no new
+//!   load. The cluster must converge within a time limit, and every zone must serve requests. The
+//!   final state is then checked against the history.
 //!
-//! What it is not: it holds no rule of the protocol; those are in `meridian_core` (what is done) and in `checkers`
-//! (what was promised). Invariant: nothing in here depends on anything but the scenario.
+//! This module contains no protocol rules. The protocol is implemented in `meridian_core`, and its
+//! guarantees are checked in `checkers`.
 //!
-//! Read `events` for the loop, `clients`, `backups` and `faults` for who disturbs it, `settle`, `holdings` and `restoring` for the end.
+//! Invariant: a run depends only on its scenario.
+//!
+//! Start with `event_loop`. The load and the faults come from `clients`, `backups` and `faults`.
+//! The end of a run is in `liveness`, `final_state` and `restore`.
 
 mod applied;
 mod askers;
@@ -67,60 +74,62 @@ use crate::sim::transact::judge::{Record, counts};
 use crate::sim::violation::{Checked, Violation};
 use queued::Event;
 
-/// What a run did, for reports.
+/// Statistics about a run, for reports.
 #[derive(Clone, Debug, Default)]
 pub struct Stats {
-    /// Events handled.
+    /// Number of events handled.
     pub events: u64,
-    /// Messages delivered.
+    /// Number of messages delivered.
     pub messages: u64,
-    /// Operations answered: took effect or was read.
+    /// Number of operations that succeeded: writes that took effect and reads that returned a
+    /// result.
     pub ok: u64,
-    /// Operations surely without effect.
+    /// Number of operations that definitely had no effect.
     pub fail: u64,
-    /// Operations of unknown outcome.
+    /// Number of operations whose outcome is unknown.
     pub info: u64,
-    /// Faults by kind.
+    /// Number of injected faults, by kind.
     pub faults: BTreeMap<FaultKind, u64>,
-    /// Transactions by outcome.
+    /// Number of transactions, by outcome.
     pub transactions: BTreeMap<&'static str, u64>,
-    /// Reads at levels, by level: how many were answered, and how many were not.
+    /// For each read level, the number of reads that succeeded and the number that did not.
     pub levels: BTreeMap<&'static str, (u64, u64)>,
-    /// Stages of transactions over several shards, and of views: how often come to, and how often a node died there.
+    /// For each stage of multi-shard transactions and of views, how often it was reached and how
+    /// often a node was crashed there.
     pub stages: BTreeMap<Stage, (u64, u64)>,
-    /// Batches lost in crashes.
+    /// Number of write batches lost in crashes.
     pub batches_lost: u64,
-    /// Rounds of anti-entropy begun.
+    /// Number of anti-entropy rounds started.
     pub comparisons: u64,
-    /// Raft snapshots installed.
+    /// Number of Raft snapshots installed.
     pub snapshots: u64,
-    /// Answers of mirrors that were judged.
+    /// Number of responses from mirrors that were checked.
     pub mirrored: u64,
-    /// Generations of mirrors, each counted in each zone, of which answers were judged.
+    /// Number of mirror generations from which responses were checked, counted once per zone.
     pub generations: u64,
-    /// What became of alters of the keyspace.
+    /// The outcomes of the keyspace's alters (changes of its replication policy).
     pub alters: AlterCounts,
-    /// What became of backups.
+    /// Statistics about the backups.
     pub backups: BackupCounts,
-    /// Locks that clients have got.
+    /// Number of locks that clients acquired.
     pub locks: u64,
-    /// Keys that caches have found changed, and had to be told of by name.
+    /// Number of keys that a cache found changed, and that an invalidation therefore had to list.
     pub keys_touched: u64,
-    /// Requests answered `DISK_FULL`.
+    /// Number of requests rejected with `DISK_FULL`.
     pub refused_for_room: u64,
-    /// Stored values in which a byte was flipped.
+    /// Number of stored values in which a byte was flipped.
     pub values_damaged: u64,
-    /// Reads and entries that failed on such a value.
+    /// Number of reads and log entries that failed on a corrupted value.
     pub damage_found: u64,
-    /// Leaders that a group got.
+    /// Number of times that a replica became the leader of its group.
     pub leaders: u64,
-    /// Simulated nanoseconds, settling included.
+    /// The simulated duration of the run in nanoseconds, including the liveness phase.
     pub simulated_ns: u64,
-    /// How long the world took to settle.
+    /// The time that the cluster took to converge, in nanoseconds.
     pub settled_ns: u64,
 }
 
-/// A run under way.
+/// The complete state of a simulation run in progress.
 #[derive(Debug)]
 pub struct World {
     scenario: Scenario,
@@ -132,7 +141,8 @@ pub struct World {
     records: Vec<Record>,
     stage_rng: rand::rngs::SmallRng,
     keys: Keys,
-    /// What shards are computed from: the keyspace `default` as the scenario has it.
+    /// The catalog used to map keys to shards. It contains only the keyspace `default`, as
+    /// configured by the scenario.
     catalog: Catalog,
     nemesis: Nemesis,
     observer: Observer,
@@ -142,26 +152,28 @@ pub struct World {
     out: Outputs,
     rng: rand::rngs::SmallRng,
     healing: bool,
-    /// Machines that are not part of the cluster.
+    /// Machines that are not currently members of the cluster.
     absent: BTreeSet<usize>,
-    /// Machines that get no power any more, and those that are about to hear that they were removed.
+    /// Machines that have lost power permanently. The next field has those that will soon learn
+    /// that they were removed from the cluster.
     without_power: BTreeSet<usize>,
     told_later: BTreeSet<usize>,
-    /// Hours that were passed over, in milliseconds.
+    /// The total of the hours that were skipped instead of simulated, in milliseconds.
     passed_ms: u64,
-    /// The newest catalog that any node has, where nodes come and go, and the revision by which machines were started and ended.
+    /// The newest catalog on any node, tracked in runs with membership changes. The next field is
+    /// the catalog revision for which machines were last started and stopped.
     newest: Arc<Catalog>,
     followed: u64,
     /// The nodes that lost their disks.
     wiped: Vec<usize>,
     old_disks: old_disks::OldDisks,
-    /// Until then some wall clock may be wrong.
+    /// The time until which some wall clock may be wrong.
     clocks_wrong_until: u64,
-    /// What was found wrong with an answer, until the loop sees it.
+    /// Holds a violation that was found in a response, until the event loop returns it.
     found_wrong: Checked,
     settle: settle::Settle,
     operator: operators::Operating,
-    /// The client that makes backups, in runs that have one.
+    /// The backup client, in runs that have one.
     backups: Option<backups::Backups>,
     people: people::People,
     counting: counting::Counting,
@@ -169,13 +181,13 @@ pub struct World {
     caching: caching::Caching,
     corruption: corruption::Corruption,
     restoring: Option<restoring::Restoring>,
-    /// Nodes that stand still, each until some time.
+    /// The paused nodes, each with the time at which it resumes.
     paused: BTreeMap<usize, u64>,
-    /// When effects came where, if somebody wants to know.
+    /// The time at which each effect reached each zone. Recorded only in scripted runs.
     arrivals: Option<Arrivals>,
 }
 
-/// A catalog that says how many shards there are, and nothing else.
+/// Returns a catalog whose only purpose is to provide the scenario's number of shards.
 fn shards_of(scenario: &Scenario) -> Catalog {
     let keyspace = Keyspace::new(
         KeyspaceId::DEFAULT,
@@ -189,27 +201,27 @@ fn shards_of(scenario: &Scenario) -> Catalog {
     }
 }
 
-/// The end of a run.
+/// The result of a finished run.
 #[derive(Debug)]
 pub struct Finished {
-    /// What it did.
+    /// Statistics about the run.
     pub stats: Stats,
-    /// What clients asked and were answered.
+    /// The clients' operations and their outcomes.
     pub history: History,
-    /// The transactions of a run, in the order in which they ended.
+    /// The transactions of the run, in the order in which they ended.
     pub records: Vec<Record>,
-    /// The first keyspace that was made of a mirror, if one was.
+    /// The first keyspace that was created by promoting a mirror, if any.
     pub promoted: Option<KeyspaceId>,
-    /// What was broken, if anything.
+    /// The guarantee that was violated, if any.
     pub violation: Option<Box<Violation>>,
-    /// The trace, to be flushed.
+    /// The trace of the run. The caller must flush it.
     pub trace: Trace,
-    /// When effects came where, if somebody wanted to know.
+    /// The time at which each effect reached each zone. Recorded only in scripted runs.
     pub arrivals: Option<Arrivals>,
 }
 
 impl World {
-    /// The world of a scenario, before its first event.
+    /// Creates the world for `scenario`, in its state before the first event.
     pub fn new(scenario: Scenario, trace: Trace) -> Self {
         let streams = Streams::new(scenario.seed);
         let topology = scenario.topology;
@@ -281,7 +293,7 @@ impl World {
         }
     }
 
-    /// Runs to the end, or to the first broken promise.
+    /// Runs the simulation to its end, or until the first violation of a guarantee.
     pub fn run(mut self) -> Finished {
         let mut violation = self.run_to_end().err();
         self.stats.simulated_ns = self.queue.now();
@@ -336,7 +348,7 @@ impl World {
         Ok(())
     }
 
-    /// What the world looked like when a promise was found broken.
+    /// Adds the scenario and the current state of each node to the details of `violation`.
     fn explain(&self, violation: &mut Violation) {
         let scenario = &self.scenario;
         violation.details.push(format!(

@@ -1,10 +1,13 @@
-//! What a node makes of the name in a request: the keyspace that has it, by the node's own catalog.
+//! Translates a client's request into the form that a core expects, as the server does in a real
+//! node.
 //!
-//! It also takes the mask off the stamps that a transaction compares, as the shell does.
-//!
-//! Here requests name [`KeyspaceId::DEFAULT`] for "the keyspace `default`", as clients do by name. The node asked puts the id
-//! in, as the shell does, and does what a client has left to it: what is not for a mirror is forwarded to the home zone, and
-//! some writes to an async keyspace want two zones. And requests name a time to live, where a core wants its end.
+//! Simulated requests use [`KeyspaceId::DEFAULT`] to mean "the keyspace named `default`", just as
+//! real clients use the name. The node that receives a request:
+//! * replaces the name with the id of the keyspace that has this name in the node's own catalog;
+//! * removes the mask from the stamps that a transaction compares;
+//! * forwards the request to the home zone if a mirror cannot serve it;
+//! * raises the write level of some writes to an `async` keyspace to two zones;
+//! * converts a TTL into an expiry time.
 
 use std::sync::Arc;
 
@@ -20,19 +23,20 @@ use crate::sim::keys::LIMITED;
 use crate::sim::node::zone_id;
 use crate::sim::transact::stamped::Logs;
 
-/// One request in so many goes to a deposed home.
+/// One in this many requests is sent to the keyspace of a deposed home zone, if there is one.
 const LATE_EVERY: u64 = 8;
 
-/// The keyspace of a run.
+/// The name of the keyspace that a run uses.
 pub(super) const NAME: &str = "default";
 
 impl World {
-    /// The catalog of a node that is up.
+    /// Returns the catalog of `node`, or `None` if the node is down.
     pub(super) fn catalog_of(&self, node: usize) -> Option<Arc<Catalog>> {
         self.nodes.get(node)?.catalog()
     }
 
-    /// How the keyspace is replicated, as a zone's first node has it; at first, as the scenario has it.
+    /// Returns the keyspace's replication policy according to the first node of `zone`, or the
+    /// scenario's initial policy if that node does not know the keyspace.
     pub(super) fn policy_in(&self, zone: usize) -> Policy {
         let node = self.first_in(zone);
         let catalog = self.catalog_of(node);
@@ -43,13 +47,14 @@ impl World {
         )
     }
 
-    /// Whether clients of a zone are served from a mirror.
+    /// Returns whether the clients of `zone` are served from a mirror.
     pub(super) fn mirrors(&self, zone: usize) -> bool {
         let policy = self.policy_in(zone);
         policy.mode == Mode::Snapshot && policy.home != Some(zone_id(zone))
     }
 
-    /// A request as the cores of a node get it; nothing when whoever asked does not want it sent there.
+    /// Translates `request` into the form that the cores of `node` expect. Returns `None` if the
+    /// request must not be sent to this node.
     pub(super) fn resolved(
         &mut self,
         node: usize,
@@ -60,13 +65,14 @@ impl World {
         if let Request::Write(write) = &mut request {
             let ends_at_ms = self.ends_at(node, write.expires_at_ms);
             if write.key == LIMITED && write.expires_at_ms.is_some() && ends_at_ms.is_none() {
-                // Without an end it would let the count stay for good.
+                // Without an expiry time, this write would make the rate limiter's counter
+                // permanent.
                 return None;
             }
             write.expires_at_ms = ends_at_ms;
         }
         let Some(keyspace) = catalog.keyspace_named(NAME) else {
-            // The node is not admitted yet, and will say so.
+            // The node has not been admitted yet, and will respond with that error.
             return Some(request);
         };
         let zone = self.scenario.topology.zone_of(node);
@@ -88,8 +94,11 @@ impl World {
         Some(request)
     }
 
-    /// When a time to live is over that is set through a node. One that does not know what most clocks say would be wrong by as much as
-    /// its own: through such a node none is set, nor while there is another, which might never end it.
+    /// Converts a TTL into an expiry time, using the clock of `node`.
+    ///
+    /// Returns `None` while any running node does not know the time that a majority of clocks agree
+    /// on. Such a node would compute an expiry time that is as wrong as its own clock, and might
+    /// never expire a value written through another node.
     fn ends_at(&self, node: usize, ttl_ms: Option<u64>) -> Option<u64> {
         let clock = &self.nodes.get(node)?.clock;
         let wall_ms = clock.now(self.queue.now()).wall_ms;
@@ -98,7 +107,8 @@ impl World {
         Some(wall_ms + ttl_ms.filter(|_| certain)?)
     }
 
-    /// Remembers which keyspace an attempt was for. False: it is not to be sent there.
+    /// Records which keyspace the attempt `id` was routed to. Returns `false` if the attempt must
+    /// not be sent to that keyspace.
     fn goes_to(&mut self, id: u64, keyspace: KeyspaceId, logs: Logs) -> bool {
         if let Some(place) = transactor_of(id) {
             return self.transactor_goes_to(place, keyspace, logs);
@@ -118,16 +128,17 @@ impl World {
     }
 }
 
-/// Some requests reach a home that is deposed by now, under the name that its keyspace had: a node that knows no better has sent
-/// them there.
+/// Returns the keyspace of a deposed home zone for some of the requests to that zone. This
+/// simulates forwarding by a node with an outdated catalog, in which that keyspace still has the
+/// name.
 fn named_late(catalog: &Catalog, id: u64, zone: ZoneId) -> Option<&Keyspace> {
     let mut deposed = catalog.keyspaces.values();
     let deposed = deposed.find(|one| one.is_deposed() && one.policy.home == Some(zone));
     deposed.filter(|_| id.is_multiple_of(LATE_EVERY))
 }
 
-/// Some writes of an async keyspace want two zones to have them. Which, follows from the op id, so that retries want the
-/// same.
+/// Raises the write level of some writes to an `async` keyspace to two zones. The choice depends
+/// only on the op id, so that retries use the same level.
 fn at_levels(keyspace: &Keyspace, request: Request) -> Request {
     let policy = &keyspace.policy;
     if let Request::Write(write) = request {
@@ -140,7 +151,8 @@ fn at_levels(keyspace: &Keyspace, request: Request) -> Request {
     request
 }
 
-/// In a mirror zone, all but reads of the mirror ask to be forwarded.
+/// Returns whether a mirror zone must forward `request` to the home zone. This applies to all data
+/// requests except reads of the mirror itself.
 fn is_of_home(request: &Request) -> bool {
     match request {
         Request::Read(read) => read.level != ReadLevel::Eventual,
@@ -172,7 +184,7 @@ fn is_of_home(request: &Request) -> bool {
     }
 }
 
-/// Puts the id where the name was.
+/// Replaces the placeholder keyspace id in `request` with `id`.
 fn name_keyspace(request: &mut Request, id: KeyspaceId) {
     match request {
         Request::Write(write)

@@ -1,8 +1,13 @@
-//! An old disk that is put back: a node goes on with an empty one, later its first is in for a while, and then the newer one again.
+//! The stale-disk fault: a node's disk is replaced with an empty one, later the original disk is
+//! reinstalled for a while, and finally the newer disk is installed again.
 //!
-//! Judged here: *no read is served from a disk that the cluster has replaced, if a node that knows so could be heard while it started.*
-//! Who knows so is found by the catalogs of the others and the identity on the disk; the core's own opinion is not asked. One that
-//! nobody could tell may serve: an `async` zone that is cut off goes on.
+//! This module checks that *no read is served from a disk that the cluster has replaced, provided
+//! that a peer that knows about the replacement was reachable while the node started.* Such peers
+//! are identified from their catalogs and from the identity stored on the disk, not from the core's
+//! own assessment.
+//!
+//! A node that could reach no such peer may serve reads, because a partitioned `async` zone stays
+//! available.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,30 +26,32 @@ use crate::sim::node::SimNode;
 use crate::sim::rng::{Draw, MS};
 use crate::sim::violation::{Checked, Violation};
 
-/// How long clients do not reach a node that is to lose its disk: what it has acknowledged gets to the other zones.
+/// How long clients are blocked from a node before it loses its disk, so that its acknowledged
+/// writes can replicate to the other zones.
 const QUIET_NS: u64 = 1_500 * MS;
 
-/// How long a node that starts is to listen to the others.
+/// How long a starting node is expected to wait for reports from its peers.
 const LISTENS_NS: u64 = 1_400 * MS;
 
-/// A node that was started with a disk that is not on record.
+/// A node that was started with a disk that the catalog no longer lists for it.
 #[derive(Debug)]
 struct Started {
     at: u64,
-    /// Who knows so, and could be heard all the while.
+    /// The peers that know that the disk is stale and have been reachable since the node started.
     witnesses: BTreeSet<usize>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct OldDisks {
     started: BTreeMap<usize, Started>,
-    /// Nodes that clients do not reach, each until some time.
+    /// Nodes whose incoming client requests are dropped, each with the time at which that ends.
     shut: BTreeMap<usize, u64>,
-    /// Nodes that clients do not hear.
+    /// Nodes whose responses to clients are dropped, each with the time at which that ends.
     mute: BTreeMap<usize, u64>,
 }
 
-/// Whether a node serves a read with this.
+/// Returns whether the outputs of node `own` serve a read, either directly or in response to a
+/// forwarded request.
 fn serves_reads(own: NodeId, out: &Outputs) -> bool {
     let is_read = |result: &Result<Response, _>| matches!(result, Ok(Response::Read(_)));
     let forwarded = |message| answer_in(message, own).is_some_and(is_read);
@@ -59,7 +66,7 @@ fn identity(machine: &SimNode) -> Option<NodeIdentity> {
     NodeIdentityKey::decode_record(&key, &record).ok()
 }
 
-/// Whether a catalog has a later disk of a node on record.
+/// Returns whether `catalog` lists a newer disk for the node than the one with this `identity`.
 fn knows_later(catalog: &Catalog, identity: &NodeIdentity) -> bool {
     let record = catalog.nodes.get(&identity.node);
     let later = record
@@ -69,7 +76,8 @@ fn knows_later(catalog: &Catalog, identity: &NodeIdentity) -> bool {
 }
 
 impl World {
-    /// Clients do not reach the node for a moment; then its disk is taken out, and put back later for a while.
+    /// Schedules a stale-disk fault: clients are briefly blocked from `node`, and then its disk is
+    /// replaced. After `after_ns` more, the original disk is reinstalled for `for_ns`.
     pub(super) fn plan_old_disk(&mut self, node: usize, after_ns: u64, for_ns: u64) {
         let out_at = self.queue.now() + QUIET_NS;
         self.old_disks.shut.insert(node, out_at);
@@ -80,12 +88,12 @@ impl World {
         }
     }
 
-    /// Clients do not reach the node until then.
+    /// Drops client requests to `node` until the time `until`.
     pub(super) fn shut(&mut self, node: usize, until: u64) {
         self.old_disks.shut.insert(node, until);
     }
 
-    /// Clients do not hear the node until then.
+    /// Drops the responses of `node` to clients until the time `until`.
     pub(super) fn mute(&mut self, node: usize, until: u64) {
         self.old_disks.mute.insert(node, until);
     }
@@ -105,7 +113,8 @@ impl World {
         self.wipe(node, down_ns);
     }
 
-    /// The node is started anew with the other disk.
+    /// Restarts `node` with its stale disk if `use_stale` is set, or else with its newer disk. Does
+    /// nothing if that disk is already installed.
     pub(super) fn put_back(&mut self, node: usize, is_old: bool) {
         let has = |machine: &SimNode| machine.has_old_disk();
         if self
@@ -124,7 +133,7 @@ impl World {
         }
     }
 
-    /// A node has started: who could tell it that its disk is not on record?
+    /// Records which peers know that the disk with which `node` has just started is stale.
     pub(super) fn find_witnesses(&mut self, node: usize) {
         self.old_disks.started.remove(&node);
         let Some(identity) = self.nodes.get(node).and_then(identity) else {
@@ -145,7 +154,8 @@ impl World {
         }
     }
 
-    /// Whoever falls silent while a node listens may not have told it.
+    /// Discards the informed peers that become unreachable during the startup wait of `node`,
+    /// because their report may not have arrived.
     pub(super) fn follow_witnesses(&mut self, node: usize) {
         let now = self.queue.now();
         let Some(started) = self.old_disks.started.get_mut(&node) else {
@@ -159,7 +169,8 @@ impl World {
         }
     }
 
-    /// Nothing is read from a disk of which the node was told that it is not on record.
+    /// Checks that `node` serves no read from its disk after a peer must have reported that the
+    /// disk is stale.
     pub(super) fn check_old_disk(&self, node: usize, out: &Outputs) -> Checked {
         let started = self.old_disks.started.get(&node);
         let told = started.and_then(|started| started.witnesses.first());

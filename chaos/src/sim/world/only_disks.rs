@@ -1,8 +1,13 @@
-//! The only disk of a zone is lost, once others have what was on it. Before that clients hear no answers for a moment, and then do not reach
-//! the zone: so they send again to the new disk what they had sent before.
+//! A fault that wipes the only disk of a zone, after other zones have received its data.
 //!
-//! Whether others have it is read from the disks. Else what the zone had acknowledged last would be lost with it, as it may be. Clusters
-//! that old nodes are still part of do such operations again.
+//! Before the wipe, the zone's responses to clients are dropped briefly, and then their requests
+//! are dropped. Clients therefore retry writes on the new disk that they had already sent to the
+//! old one.
+//!
+//! The fault inspects the disks to verify that other zones have the data. Without this, the zone's
+//! most recent acknowledged writes would be lost with the disk, which is permitted. A cluster that
+//! still has nodes of the previous release would apply the retried operations twice, so it is
+//! exempt from the fault.
 
 use meridian_core::catalog::level::Level;
 use meridian_core::ids::{KeyspaceId, ShardId};
@@ -16,15 +21,16 @@ use crate::sim::nemesis::FaultKind;
 use crate::sim::node::SimNode;
 use crate::sim::rng::MS;
 
-/// How long clients hear no answers first.
+/// How long responses to clients are dropped, in the first step of the fault.
 const MUTE_NS: u64 = 300 * MS;
 
-/// How long clients do not reach the zone, at most, and between two looks.
+/// Maximum time for which client requests to the zone are dropped. The next constant is the
+/// interval between two checks of the disks.
 const SHUT_NS: u64 = 2_500 * MS;
 const LOOK_NS: u64 = 100 * MS;
 
 impl World {
-    /// At some time, in some scenarios.
+    /// Schedules the fault, if the scenario has it.
     pub(super) fn plan_loss_of_only_disk(&mut self) {
         if let Some((node, at)) = self.scenario.loses_only_disk {
             let undo = Undo::LoseOnlyDisk { node, until: None };
@@ -32,7 +38,8 @@ impl World {
         }
     }
 
-    /// It is lost, or looked for again.
+    /// Advances the fault: wipes the disk if other zones have all of its data, or else schedules
+    /// another check until `deadline`.
     pub(super) fn lose_only_disk(&mut self, node: usize, until: Option<u64>) {
         let now = self.queue.now();
         if self.healing || until.is_some_and(|until| now >= until) {

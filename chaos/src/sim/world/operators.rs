@@ -1,7 +1,8 @@
-//! The operator's side of the world: requests to alter the keyspace, to promote a mirror, or to give that up, to whichever node
-//! answers.
+//! Connects the simulated operator to the cluster. It sends requests to alter the keyspace, promote
+//! a mirror or cancel such a change, and retries them on random nodes.
 //!
-//! What becomes of an alter is not taken from the answers, which may be lost, but from the catalogs (`lineage`).
+//! Responses may be lost, so the outcome of an alter is determined from the catalogs instead
+//! (`keyspace_history`).
 
 use meridian_core::api::request::{AlterAsk, KeyspaceAlter, Request, Response};
 use meridian_core::catalog::Policy;
@@ -17,24 +18,24 @@ use crate::sim::node::zone_id;
 use crate::sim::operator::{self, Errand};
 use crate::sim::rng::{Draw, MS, SEC, Streams};
 
-/// How often the operator tries an errand, at another node each time.
+/// Maximum number of attempts for one operator action. Each attempt goes to a newly chosen node.
 const ATTEMPTS_MAX: u32 = 8;
 
-/// How long it waits for an answer.
+/// The timeout of one request.
 const TIMEOUT_NS: u64 = 2 * SEC;
 
-/// Where the operator stands.
+/// The state of the simulated operator.
 #[derive(Debug)]
 pub(super) struct Operating {
     rng: SmallRng,
-    /// The request under way, and what it is about.
+    /// The id of the request in flight, and the action that it belongs to.
     awaited: Option<(u64, Errand)>,
     sent: u64,
     attempts: u32,
 }
 
 impl Operating {
-    /// An operator that has done nothing yet.
+    /// Creates an operator that has not sent any request yet.
     pub(super) fn new(streams: Streams) -> Self {
         Self {
             rng: streams.stream("operator", 0),
@@ -44,14 +45,14 @@ impl Operating {
         }
     }
 
-    /// Whether no answer is waited for.
+    /// Returns whether the operator has no request in flight.
     pub(super) const fn is_idle(&self) -> bool {
         self.awaited.is_none()
     }
 }
 
 impl World {
-    /// The operator begins an errand, or tries it again.
+    /// Starts an operator action, or retries it if `attempt` is not 0.
     pub(super) fn operate(&mut self, errand: Errand, attempt: u32) {
         if self.healing && errand != Errand::Cancel {
             return;
@@ -115,7 +116,10 @@ impl World {
         }
     }
 
-    /// A promotion is asked for, mostly since the home zone cannot be heard: then that lives on for itself for a while.
+    /// Builds a request to promote a mirror.
+    ///
+    /// The usual reason for a promotion is an unreachable home zone, so in most cases this also
+    /// partitions the home zone, which keeps running on its own for a while.
     fn promotion(&mut self, now: &Policy, attempt: u32) -> Option<AlterAsk> {
         let topology = self.scenario.topology;
         let zone = operator::promoted(topology, now, &mut self.operator.rng)?;
@@ -151,7 +155,8 @@ impl World {
         self.queue.after(TIMEOUT_NS, Event::Silence { id });
     }
 
-    /// The operator is answered, or, without an answer, tired of waiting.
+    /// Handles the result of an operator request, and schedules a retry if appropriate; `None`
+    /// means a timeout.
     pub(super) fn operator_answer(&mut self, id: u64, result: Option<Result<Response, Error>>) {
         let Some((_, errand)) = self.operator.awaited.take_if(|(awaited, _)| *awaited == id) else {
             return;

@@ -1,4 +1,5 @@
-//! What comes out of a core: messages to the network, answers to clients, observations to the checkers.
+//! Routes the outputs of a core: messages to the network, responses to clients and observations to
+//! the checkers.
 
 use meridian_causal::ZoneId;
 use meridian_core::api::address;
@@ -16,10 +17,12 @@ use crate::sim::node::{SimNode, node_index, zone_id};
 use crate::sim::rng::Draw;
 use crate::sim::violation::{Checked, Violation};
 
-/// How the message of [`Error::Corruption`] begins.
+/// The prefix of the message of [`Error::Corruption`].
 const CORRUPTION_PREFIX: &str = "stored data is damaged: ";
 
-/// What a message answers, if it does; `own` is the node that sends it. What it sends on for another one, that one has said.
+/// Returns the response that `message` carries, if any. `own` is the sending node.
+///
+/// A message that `own` only relays is ignored, because its response comes from another node.
 pub(super) fn answer_in(message: &PeerMessage, own: NodeId) -> Option<&Result<Response, Error>> {
     match message {
         PeerMessage::Forwarded { result, .. } => Some(&**result),
@@ -33,7 +36,8 @@ pub(super) fn answer_in(message: &PeerMessage, own: NodeId) -> Option<&Result<Re
     }
 }
 
-/// The writes of sync keyspaces that a node says stand, to a client or to the node that asked for one.
+/// Returns the writes to `sync` keyspaces that a node acknowledges in `out`, either to a client or
+/// to the node that forwarded the request.
 fn acknowledgements(own: NodeId, out: &Outputs) -> Vec<Acked> {
     let replies = out.replies.iter().map(|(_, result)| result);
     let messages = out.messages.iter();
@@ -54,11 +58,12 @@ fn acknowledgements(own: NodeId, out: &Outputs) -> Vec<Acked> {
 }
 
 impl World {
-    /// Takes everything out of `self.out`.
+    /// Drains `self.out` and routes each output to its destination.
     pub(super) fn deliver(&mut self, node: usize, core: usize) -> Checked {
         let mut out = std::mem::take(&mut self.out);
         if self.dies_at_stage(node, &out) {
-            // What it applied and observed counts; nothing of it was told to anybody.
+            // The checkers still see what the node applied and observed, but none of its messages
+            // or responses are sent.
             self.watch(node, &mut out.observations)?;
             self.die(node);
             return Ok(());
@@ -96,9 +101,9 @@ impl World {
         if let Some(catalog) = out.catalog.take() {
             self.tell_catalog(node, core, catalog)?;
         }
-        // Nobody watches here.
+        // The simulation has no watchers to notify.
         out.changed.clear();
-        // Keeps the allocations of the vectors.
+        // Reuse the allocations of the vectors.
         if self.out.messages.is_empty()
             && self.out.replies.is_empty()
             && self.out.observations.is_empty()
@@ -125,7 +130,7 @@ impl World {
         let index = u64::try_from(core).unwrap_or(0);
         let message = address::outgoing(message, index);
         if from == to {
-            // Between two cores of a node: no network.
+            // Messages between two cores of one node bypass the network.
             let message = Box::new(message);
             self.queue
                 .after(20_000, Event::Deliver { from, to, message });
@@ -154,7 +159,7 @@ impl World {
         }
     }
 
-    /// An answer travels to the client; that link never fails.
+    /// Sends a response to a client after a short delay. The link to a client never fails.
     pub(super) fn reply(&mut self, id: u64, result: Result<Response, Error>) {
         self.stats.refused_for_room += u64::from(result == Err(Error::DiskFull));
         let travel = self.rng.between(50_000, 300_000);
@@ -167,7 +172,8 @@ impl World {
         );
     }
 
-    /// A released read is served by another thread of the shell, a little later.
+    /// Schedules a read that the core has released to be served slightly later, as another server
+    /// thread would do.
     fn release(&mut self, node: usize, core: usize, read: ReleasedRead) {
         let boot = self.nodes.get(node).map_or(0, |machine| machine.boot);
         let later = if self.rng.chance(0.8) {
@@ -185,7 +191,7 @@ impl World {
         );
     }
 
-    /// Takes in what a node has observed.
+    /// Passes the observations of `node` to the checkers, the statistics and the trace.
     pub(super) fn watch(&mut self, node: usize, observations: &mut Vec<Observation>) -> Checked {
         let now = self.queue.now();
         for observation in observations.drain(..) {
@@ -232,7 +238,8 @@ impl World {
                 self.stats.snapshots += 1;
                 self.observer.took_snapshot(node, *group, *index);
             }
-            // Others count more writes of a zone that is retired than it ever made.
+            // Expected in a retired zone: other zones attribute more writes to it than it ever
+            // made.
             Notice::Damaged { .. } if self.is_of_lost_zone(node) => {}
             Notice::Damaged { detail }
                 if self.corruption.has_affected(node) && detail.starts_with(CORRUPTION_PREFIX) =>
@@ -267,7 +274,7 @@ impl World {
         Ok(())
     }
 
-    /// Core 0 tells the other cores of its node.
+    /// Passes a new catalog from core 0 to the checkers and to the other cores of the node.
     fn tell_catalog(
         &mut self,
         node: usize,

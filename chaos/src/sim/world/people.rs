@@ -1,6 +1,8 @@
-//! Users come and go while backups are made; and in the end every node goes by what was acknowledged.
+//! A workload that creates and deletes users while backups are made, and checks at the end that
+//! every node has all acknowledged changes.
 //!
-//! A name of which some outcome is not known is judged no further: what was asked may take effect much later.
+//! A user name is no longer checked once a request for it has an unknown outcome, because that
+//! request may take effect much later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,23 +17,24 @@ use super::queued::Event;
 use crate::sim::rng::{Draw, MS, SEC, Streams};
 use crate::sim::violation::{Checked, Violation};
 
-/// Few, so that names are deleted and given again.
+/// Number of distinct user names. It is small, so that names are deleted and reused.
 const NAMES: usize = 4;
 
-/// How long an answer is waited for.
+/// The timeout of one request.
 const TIMEOUT_NS: u64 = 2 * SEC;
 
-/// See the module.
+/// The state of the client that creates and deletes users.
 #[derive(Debug)]
 pub(super) struct People {
     rng: SmallRng,
     sent: u64,
-    /// The change under way: whose, and whether they go.
+    /// The request in flight: its id, the user name, and whether it is a delete.
     awaited: Option<(u64, String, bool)>,
-    /// Whether a name was last deleted, where all outcomes are known.
+    /// For each user name, whether the last acknowledged change was a delete. Valid only for names
+    /// that are not in `indeterminate`.
     known: BTreeMap<String, bool>,
     unclear: BTreeSet<String>,
-    /// The newest revision that somebody was told of.
+    /// The highest revision of the user list that was acknowledged.
     revision: u64,
 }
 
@@ -62,7 +65,7 @@ impl People {
 }
 
 impl World {
-    /// A user is created or deleted, unless the change before is still under way.
+    /// Randomly creates or deletes a user, unless the previous request is still in flight.
     pub(super) fn change_users(&mut self) {
         let nodes = self.nodes.len();
         if self.healing || self.people.awaited.is_some() || self.people.rng.chance(0.5) {
@@ -83,7 +86,7 @@ impl World {
         self.queue.after(TIMEOUT_NS + SEC, Event::Silence { id });
     }
 
-    /// An answer, or, without one, silence.
+    /// Handles the result of a request that changes a user; `None` means a timeout.
     pub(super) fn people_answer(&mut self, id: u64, result: Option<Result<Response, Error>>) {
         let people = &mut self.people;
         let Some((_, user, goes)) = people.awaited.take_if(|(awaited, ..)| *awaited == id) else {
@@ -101,7 +104,8 @@ impl World {
         }
     }
 
-    /// Why some node does not go by what was acknowledged yet.
+    /// Describes a node that has not yet received the last acknowledged revision of the user list,
+    /// if there is one.
     pub(super) fn still_hearing_of_users(&self) -> Option<String> {
         let wanted = self.people.revision;
         let mut there = (0..self.nodes.len()).filter(|node| self.is_there(*node));
@@ -116,7 +120,7 @@ impl World {
         })
     }
 
-    /// What was acknowledged stands on every node.
+    /// Checks that every node has every acknowledged change to the users.
     pub(super) fn check_users(&self) -> Checked {
         let wrong = |node: usize| {
             let users = self.nodes.get(node)?.users()?;

@@ -1,4 +1,4 @@
-//! What happens at some time, for the queue of a run.
+//! The events in the simulator's queue.
 
 use meridian_core::api::message::PeerMessage;
 use meridian_core::api::output::ReleasedRead;
@@ -10,144 +10,142 @@ use super::retiring::Retiring;
 use crate::sim::operator::Errand;
 use crate::sim::times::Said;
 
-/// See the module.
+/// An event that is scheduled for a point in simulated time.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A core's tick is due.
+    /// A node's periodic timer fires, which ticks all of its cores.
     Tick {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// The start of the node it belongs to.
+        /// The node's boot number. The event is ignored if the node has restarted since.
         boot: u64,
     },
-    /// A message arrives.
+    /// A message from a peer arrives at a node.
     Deliver {
-        /// From node.
+        /// The index of the sending node.
         from: usize,
-        /// To node.
+        /// The index of the receiving node.
         to: usize,
-        /// The message.
         message: Box<PeerMessage>,
     },
-    /// A request of a client arrives.
+    /// A client's request arrives at a node.
     Arrive {
-        /// At the node.
+        /// The index of the receiving node.
         node: usize,
-        /// The client's attempt.
+        /// The request id, which identifies the client and its attempt.
         id: u64,
-        /// How long it is of use, in nanoseconds.
+        /// The request's timeout, in nanoseconds.
         timeout_ns: u64,
-        /// The request.
         request: Box<Request>,
     },
-    /// A synced write is done.
+    /// A core's write to disk has been synced.
     Written {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// The start of the node it belongs to.
+        /// The node's boot number. The event is ignored if the node has restarted since.
         boot: u64,
-        /// The core.
+        /// The index of the core.
         core: usize,
     },
-    /// A core wants a turn though nothing came in.
+    /// The timer of an idle core fires, so the core runs a turn without any input.
     Due {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// The start of the node it belongs to.
+        /// The node's boot number. The event is ignored if the node has restarted since.
         boot: u64,
-        /// The core.
+        /// The index of the core.
         core: usize,
     },
-    /// A released read is served from the engine.
+    /// A read that a core has released is served from the storage engine.
     Serve {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// The start of the node it belongs to.
+        /// The node's boot number. The event is ignored if the node has restarted since.
         boot: u64,
-        /// The core that has released it, and the read.
+        /// The index of the core that released the read, and the read.
         read: Box<(usize, ReleasedRead)>,
     },
-    /// An answer reaches a client.
+    /// A response reaches a client.
     Answer {
-        /// The attempt.
+        /// The id of the request.
         id: u64,
-        /// The answer.
+        /// The response or error.
         result: Box<Result<Response, Error>>,
     },
-    /// A client begins its next operation, or its next attempt.
+    /// A key-value client starts its next operation or its next attempt.
     Wake {
-        /// The client.
+        /// The index of the client.
         client: usize,
     },
-    /// A transactional client begins its next transaction, or sends a request again.
+    /// A transaction client starts its next transaction or retries a request.
     Transact {
-        /// The client.
+        /// The index of the client.
         client: usize,
     },
-    /// A client's timeout for an attempt has passed.
+    /// The timeout of a client's request expires.
     Silence {
-        /// The attempt.
+        /// The id of the request.
         id: u64,
     },
-    /// A client that counts begins its next act, or sends one again.
+    /// A counter client starts its next write or retries the current one.
     Count {
-        /// Which.
+        /// The index of the client.
         counter: usize,
     },
-    /// A client that holds locks does what it is at.
+    /// A lock client acquires, renews or releases a lock.
     Lock {
-        /// Which.
+        /// The index of the client.
         locker: usize,
     },
-    /// A client with a cache asks again.
+    /// A caching client sends its next request.
     Cache {
-        /// Which.
+        /// The index of the client.
         cache: usize,
     },
-    /// The client that makes backups begins one, or goes on with it.
+    /// The backup client starts a backup or sends its next request.
     BackUp,
-    /// How far is the restore of the newest backup?
+    /// The progress of the restore of the latest backup is checked.
     Restore,
-    /// The operator begins an errand, or tries it again.
+    /// The operator starts an action or retries it.
     Operate {
-        /// What it is about.
+        /// The action to perform.
         errand: Errand,
-        /// How often it was tried before.
+        /// The number of earlier attempts.
         attempt: u32,
     },
-    /// A node is started with the other release.
+    /// A node is restarted with the other release: it is upgraded or downgraded.
     Release {
-        /// The node.
+        /// The index of the node.
         node: usize,
     },
-    /// A node looks at its clocks and tells the others.
+    /// A node reads its clocks and sends a clock report to its peers.
     Clocks {
-        /// The node.
+        /// The index of the node.
         node: usize,
-        /// The start of the node it belongs to.
+        /// The node's boot number. The event is ignored if the node has restarted since.
         boot: u64,
     },
-    /// A node hears of another one's clocks.
+    /// A node receives the clock report of a peer.
     Heard {
-        /// From node.
+        /// The index of the sending node.
         from: usize,
-        /// To node.
+        /// The index of the receiving node.
         to: usize,
-        /// What it says, and how many milliseconds had passed beside the simulated time by then.
+        /// The report, and the number of milliseconds that had been skipped when it was sent.
         said: (Said, u64),
     },
-    /// Something of the zone that is lost for good.
+    /// A step in the loss and retirement of a zone is due.
     Retire(Retiring),
-    /// An hour passes in which nothing happens.
+    /// All clocks skip an hour in which nothing happens.
     HourPasses,
-    /// The nemesis strikes.
+    /// The nemesis injects its next fault.
     Strike,
-    /// A stroke of the script falls.
+    /// The scripted fault with this index is due.
     Stroke(usize),
-    /// A strike is over.
+    /// A scheduled step of an earlier fault is due, usually its end.
     Undo(Undo),
-    /// The phase of load and faults is over.
+    /// The safety phase ends: load stops and all faults are healed.
     Heal,
-    /// Is it settled?
+    /// The simulator checks whether the cluster has converged.
     Poll,
 }

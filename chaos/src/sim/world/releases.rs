@@ -1,8 +1,9 @@
-//! Nodes of two releases: some begin with the one before, are upgraded one after the other while everything else goes on, and now and
-//! then put back.
+//! Rolling upgrades: some nodes start with the previous release, are upgraded one at a time during
+//! the run, and are occasionally downgraded again.
 //!
-//! An old node is one that knows the first feature level only, and finds damage in whatever belongs to a later one. It is put back
-//! only while another node is old too: after that the cluster may rise, and there is no way back.
+//! An old node supports only the first feature level, and treats data of a later level as
+//! corruption. A node is downgraded only while another node is still old. After that, the cluster
+//! may raise its feature level, which cannot be undone.
 
 use meridian_core::Input;
 use meridian_core::catalog::level::{Announcement, Level};
@@ -14,13 +15,13 @@ use crate::sim::node::SimNode;
 use crate::sim::rng::{Draw, MS, SEC, Streams};
 use crate::sim::violation::Checked;
 
-/// Of nodes that begin with the release before.
+/// Fraction of nodes that start with the previous release.
 const OLD_SHARE: f64 = 0.7;
-/// Of upgrades that are taken back for a while.
+/// Fraction of upgrades that are temporarily rolled back.
 const PUT_BACK_SHARE: f64 = 0.4;
 
 impl World {
-    /// Says which nodes begin as old ones, and when each is upgraded.
+    /// Chooses the nodes that start with the previous release, and schedules their upgrades.
     pub(super) fn plan_releases(&mut self) {
         if !self.scenario.mixed_releases {
             return;
@@ -39,7 +40,8 @@ impl World {
         }
     }
 
-    /// A node is started with the other release: the new one, or for a while the old one again.
+    /// Restarts `node` with the other release: upgrades an old node, or temporarily downgrades a
+    /// new one.
     pub(super) fn change_release(&mut self, node: usize) {
         if self.healing {
             return;
@@ -71,7 +73,7 @@ impl World {
         }
     }
 
-    /// Every node that is still old is started anew.
+    /// Restarts every remaining old node with the new release.
     pub(super) fn finish_releases(&mut self) {
         for node in 0..self.nodes.len() {
             let old = self.nodes.get(node);
@@ -84,7 +86,8 @@ impl World {
         }
     }
 
-    /// The links of a node that has just started come to stand, and both ends say what they are.
+    /// Simulates the connection of a newly started node to its peers: both ends of each link
+    /// announce their feature level.
     pub(super) fn announce(&mut self, node: usize) -> Checked {
         for other in 0..self.nodes.len() {
             let is_up = self.nodes.get(other).is_some_and(SimNode::is_up);
@@ -106,19 +109,20 @@ impl World {
         self.input(to, 0, Input::Announced { node, said })
     }
 
-    /// The links of a node that lost power are gone.
+    /// Notifies all running nodes that their links to the crashed `node` are closed.
     pub(super) fn hang_up(&mut self, node: usize) {
         let gone = Input::Announced {
             node: self.id_of(node),
             said: None,
         };
         for machine in self.nodes.iter_mut().filter(|machine| machine.is_up()) {
-            // Taken in with whatever comes next.
+            // The core processes this together with its next input.
             machine.push(0, gone.clone());
         }
     }
 
-    /// A node or a group that has not come to the newest level, once every node is new.
+    /// Describes a node or group that has not reached the newest feature level, if there is one.
+    /// Called after all nodes have been upgraded.
     pub(super) fn still_rising(&self) -> Option<String> {
         let there = self.nodes.iter().enumerate();
         for (node, machine) in there.filter(|(node, _)| self.is_there(*node)) {

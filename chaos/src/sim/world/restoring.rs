@@ -1,6 +1,7 @@
-//! The end of a run with backups: the newest is restored into a keyspace of its own, and every zone shows what is in it.
+//! The last step of a run with backups: restores the latest backup into a new keyspace, and checks
+//! that every zone returns the backup's contents.
 //!
-//! It comes after everything else was judged: what checkers say of the run is of its own keyspace.
+//! This runs after all other checks, because they assume that the run has only its own keyspace.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,26 +21,27 @@ use crate::sim::node::zone_id;
 use crate::sim::rng::{MS, SEC};
 use crate::sim::violation::{Checked, Violation};
 
-/// Time between two looks.
+/// The interval between two checks of the restore's progress.
 const LOOK_NS: u64 = 100 * MS;
 
-/// How long an answer is waited for: an entry of the control group takes four ways between zones.
+/// The timeout of one request. Committing an entry in the control group takes four one-way trips
+/// between zones.
 const TIMEOUT_NS: u64 = 500 * MS;
 
-/// A restore under way.
+/// The state of a restore in progress.
 #[derive(Debug)]
 pub(super) struct Restoring {
     whole: Whole,
-    /// What its keyspace showed of conflicts.
+    /// The conflict policy of the keyspace that was backed up.
     showed: Conflicts,
     restore: Restore,
     begun_at: u64,
-    /// What no answer has come to, and when it was asked.
+    /// The requests in flight by id, each with the time at which it was sent.
     asked: BTreeMap<u64, (Question, u64)>,
 }
 
 impl World {
-    /// The run is over, but for the restore of its newest backup, if it has any.
+    /// Starts to restore the latest backup. If the run has no backup, ends the run instead.
     pub(super) fn begin_restore(&mut self) {
         let newest = self.backups.as_mut().and_then(|one| one.newest.take());
         let Some(whole) = newest else {
@@ -70,7 +72,8 @@ impl World {
         self.queue.after(0, Event::Restore);
     }
 
-    /// Takes what has been answered, and asks what is next.
+    /// Handles the responses received so far and sends the next requests. Checks the restored
+    /// keyspace once it has been read back.
     pub(super) fn restore(&mut self) -> Checked {
         let Some(mut restoring) = self.restoring.take() else {
             return Ok(());
@@ -104,14 +107,16 @@ impl World {
         Ok(())
     }
 
-    /// What a zone's first node shows readers of conflicts in a keyspace.
+    /// Returns the conflict policy of the keyspace that `find` selects, according to the first node
+    /// of `zone`.
     fn shows_in(&self, zone: usize, find: impl Fn(&Catalog) -> Option<&Keyspace>) -> Conflicts {
         let catalog = self.catalog_of(self.first_in(zone));
         let shows = catalog.and_then(|catalog| Some(catalog.conflicts_of(find(&catalog)?)));
         shows.unwrap_or_default()
     }
 
-    /// The place of a zone; the first for one that is none any more: the keyspace may have been in other zones when the backup was made.
+    /// Returns the index of `zone`, or 0 if the zone no longer exists. The keyspace may have been
+    /// in different zones when the backup was made.
     fn place_of(&self, zone: ZoneId) -> usize {
         let mut places = 0..usize::from(self.scenario.topology.zones);
         places.find(|place| zone_id(*place) == zone).unwrap_or(0)
@@ -135,7 +140,8 @@ impl World {
 }
 
 impl Restoring {
-    /// Takes answers to what was asked; gives what was not done, in words.
+    /// Passes the responses in `responses` to the restore client. Returns a description of each
+    /// request that failed or timed out.
     fn hear(
         &mut self,
         now: u64,

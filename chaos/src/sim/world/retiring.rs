@@ -1,7 +1,11 @@
-//! A zone is lost for good, and an operator retires it: it has no power, or some still hear it, or it comes back amid that. Its machines run
-//! on for a while after the catalog has forgotten them, and what they send is not heard by whoever knows that.
+//! A fault in which a zone is lost permanently and an operator retires it.
 //!
-//! What the zone alone had acknowledged may be lost with it. Whatever any other zone has, all have in the end.
+//! The zone either loses power, stays reachable from only some nodes, or comes back during the
+//! retirement. Its machines keep running for a while after they are removed from the catalog, and
+//! nodes that know of the removal drop their messages.
+//!
+//! Acknowledged writes that only the lost zone had may be lost with it. Every write that reached
+//! any other zone must eventually reach all of them.
 
 use std::borrow::Cow;
 
@@ -19,21 +23,21 @@ use crate::sim::operator::Errand;
 use crate::sim::rng::{Draw, MS, SEC};
 use crate::sim::scenario::Loss;
 
-/// What happens of it.
+/// A step in the loss and retirement of a zone.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Retiring {
-    /// The zone is lost.
+    /// The zone loses power or is partitioned.
     Lose,
-    /// The operator retires it, until it is gone.
+    /// The operator requests the retirement. This repeats until the zone has been removed.
     Ask,
-    /// One of its machines hears that it was removed.
+    /// This machine of the zone learns that it was removed, and shuts down.
     SwitchOff(usize),
 }
 
-/// Until the operator knows that it is lost for good, at most.
+/// Maximum time until the operator decides that the zone is permanently lost.
 const NOTICED_NS: u64 = 6 * SEC;
 
-/// Until a machine has heard that it was removed, at most.
+/// Maximum time until a machine learns that it was removed.
 const HEARD_NS: u64 = 10 * SEC;
 
 impl World {
@@ -111,13 +115,14 @@ impl World {
         self.newest.revision > 0 && !self.newest.zones.contains_key(&zone_id(zone))
     }
 
-    /// Whether a machine stands in the zone that is lost.
+    /// Returns whether `node` is in the zone that the scenario loses.
     pub(super) fn is_of_lost_zone(&self, node: usize) -> bool {
         let zone = self.scenario.topology.zone_of(node);
         self.scenario.retires.is_some_and(|one| one.zone == zone)
     }
 
-    /// Whether a machine that the catalog has forgotten has yet to hear so.
+    /// Returns whether a machine that was removed from the catalog learns of its removal only
+    /// later, as the machines of the lost zone do. If so, schedules its shutdown once.
     pub(super) fn hears_later(&mut self, node: usize) -> bool {
         let is_lost = self.is_of_lost_zone(node);
         if is_lost && self.told_later.insert(node) {
@@ -128,7 +133,8 @@ impl World {
         is_lost
     }
 
-    /// Whether a node refuses the links of another one: its catalog has removed it.
+    /// Returns whether node `to` rejects connections from node `from`, because its catalog lists
+    /// that node as removed.
     pub(super) fn refuses(&self, from: usize, to: usize) -> bool {
         self.scenario.retires.is_some() && !self.scenario.planted.heed_retired.is_on() && {
             let catalog = self.catalog_of(to);
@@ -136,7 +142,8 @@ impl World {
         }
     }
 
-    /// Why the lost zone is not retired yet.
+    /// Describes why the retirement of the lost zone is not complete yet, or returns `None` if it
+    /// is.
     pub(super) fn still_retiring(&self) -> Option<String> {
         let retires = self.scenario.retires?;
         let states = &self.newest.zone_states.retiring;
@@ -156,8 +163,11 @@ impl World {
         })
     }
 
-    /// What clients were told, without what the lost zone has promised, and without what its clients were told since: others serve them, and
-    /// may lack what it had.
+    /// Returns the history to check, in which the guarantees of the lost zone are withdrawn.
+    ///
+    /// Two kinds of operation by that zone's clients get an unknown outcome: acknowledged writes,
+    /// and operations that had not returned before the loss. The latter are served by other zones,
+    /// which may be missing the lost zone's data.
     pub(super) fn promises(&self) -> Cow<'_, History> {
         let Some(retires) = self.scenario.retires else {
             return Cow::Borrowed(&self.history);

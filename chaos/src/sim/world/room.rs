@@ -1,4 +1,5 @@
-//! Disks that run full: what a machine tells its own cores of it, and what the others hear.
+//! The disk-full fault, and the propagation of a node's condition to its own cores and to its
+//! peers.
 
 use meridian_core::Input;
 use meridian_core::api::fitness::Fitness;
@@ -7,7 +8,8 @@ use super::World;
 use crate::sim::violation::Checked;
 
 impl World {
-    /// The disk of a machine is as full as this from now on.
+    /// Sets the free-space condition of the disk of `node`, and notifies the node's cores if it
+    /// changed.
     pub(super) fn fill(&mut self, node: usize, fitness: Fitness) -> Checked {
         let Some(machine) = self.nodes.get_mut(node) else {
             return Ok(());
@@ -18,7 +20,8 @@ impl World {
         self.tell_fitness(node, node, self.advertised_fitness(node))
     }
 
-    /// A machine has started: its cores think that there is room.
+    /// Reports the condition of a newly started node to its cores, which initially assume that the
+    /// disk has free space.
     pub(super) fn look_at_disk(&mut self, node: usize) -> Checked {
         match self.advertised_fitness(node) {
             Fitness::Fit => Ok(()),
@@ -28,7 +31,8 @@ impl World {
         }
     }
 
-    /// With every message comes how its sender is.
+    /// Updates the condition that node `to` has recorded for node `from`. Every message carries the
+    /// condition of its sender.
     pub(super) fn hear_fitness(&mut self, from: usize, to: usize) -> Checked {
         let fitness = self.advertised_fitness(from);
         let Some(machine) = self.nodes.get_mut(to).filter(|_| from != to) else {
@@ -40,7 +44,8 @@ impl World {
         self.tell_fitness(to, from, fitness)
     }
 
-    /// Tells the cores of a machine how another one is, or it itself.
+    /// Notifies all cores of machine `to` of the condition of `node`, which may be the same
+    /// machine.
     pub(super) fn tell_fitness(&mut self, to: usize, node: usize, fitness: Fitness) -> Checked {
         let cores = self
             .nodes
@@ -50,7 +55,8 @@ impl World {
         (0..cores).try_for_each(|core| self.input(to, core, Input::Fitness { node, fitness }))
     }
 
-    /// The condition that a node reports: a shortage of space comes before damage.
+    /// Returns the condition that `node` reports. A shortage of disk space takes precedence over
+    /// corruption.
     pub(super) fn advertised_fitness(&self, node: usize) -> Fitness {
         let disk = self.fitness_of(node);
         if disk == Fitness::Fit && self.corruption.is_reported_by(node) {

@@ -1,4 +1,5 @@
-//! The script's side of the world: strokes fall at their times, and nodes that are paused stand still.
+//! Runs the scripted faults of an experiment at their scheduled times, and defers the events of
+//! paused nodes.
 
 use meridian_core::api::request::AlterAsk;
 use meridian_core::ids::ShardId;
@@ -28,7 +29,8 @@ impl World {
         }
     }
 
-    /// What a stroke asks an operator for.
+    /// Returns the operator request of script entry `index`, or `None` if that entry is not an
+    /// operator request.
     pub(super) fn scripted(&self, number: usize) -> Option<AlterAsk> {
         match self.scenario.script.get(number) {
             Some((_, Stroke::Ask(ask))) => Some(ask.clone()),
@@ -36,7 +38,7 @@ impl World {
         }
     }
 
-    /// The node that leads the first shard, as the first node sees it that knows one.
+    /// Returns the leader of the first shard, according to the first node that knows of one.
     fn leader(&self) -> Option<usize> {
         let serving = self.observer.lineage().serving();
         let mut seen = self
@@ -46,13 +48,13 @@ impl World {
         seen.next().map(node_index)
     }
 
-    /// Nodes stand still: whatever happens to them happens when they go on.
+    /// Pauses `nodes` for `for_ns`. Their events are deferred until they resume.
     pub(super) fn pause(&mut self, nodes: &[usize], for_ns: u64) {
         let until = self.queue.now() + for_ns;
         self.paused.extend(nodes.iter().map(|node| (*node, until)));
     }
 
-    /// When a node goes on that an event waits for.
+    /// Returns the time to which `event` must be deferred, if its node is paused.
     pub(super) fn paused_until(&mut self, event: &Event) -> Option<u64> {
         if self.paused.is_empty() {
             return None;
@@ -64,7 +66,7 @@ impl World {
 }
 
 impl Event {
-    /// The node to which it happens.
+    /// Returns the node that handles this event, if any.
     const fn node(&self) -> Option<usize> {
         match self {
             Self::Tick { node, .. }

@@ -1,13 +1,25 @@
-//! The liveness phase: when is the world settled. What it holds then, `holdings` reads.
+//! The liveness phase, which polls the cluster until it has converged. `final_state` then reads the
+//! data for the checkers.
 //!
-//! Settled means: no client waits; no alter is under way, what deposed homes had has come back, and every node has the same catalog; every node's cores know their groups, with a leader, everything committed applied, no
-//! anti-entropy under way and nothing kept for other zones; every leader says that every other zone has all of its effects;
-//! every zone has taken one more write and answered one more linearizable read of every shard; and no version waits to
-//! expire, and nothing was applied since all that was asked; and every log has risen to the newest feature level; and one more backup is whole, in runs that make any. A world that is
-//! not settled within the bound breaks a promise.
+//! The cluster has converged when all of these hold:
+//! * No client has a request in progress.
+//! * No alter is in progress, the writes of deposed home zones have been recovered, and every node
+//!   has the same catalog.
+//! * The cores of every node run the expected groups. Each group has a leader, has applied all
+//!   committed entries, has no anti-entropy round in progress, and has an empty outbox.
+//! * Every leader reports that every other zone has all of its effects.
+//! * Every zone has accepted one more write and served one more linearizable read for every shard.
+//! * No version is still due to expire.
+//! * No entry was applied since the status requests were sent.
+//! * Every log has been raised to the newest feature level.
+//! * One more backup has completed, in runs that make backups.
 //!
-//! Some runs settle twice: first with a node that is cut off (`cut_off`). In some hours pass then, of which a moment each is simulated, until every op id is forgotten; and every zone has to take
-//! writes of every shard once more. Whatever clocks did in the run, no floor may stand above what is stamped now.
+//! Failure to converge within the time limit is a liveness violation.
+//!
+//! Some runs converge twice, the first time with one node still partitioned (`partial_partition`).
+//! Some runs then skip hours, of which only a moment each is simulated, until every op id has
+//! expired. Every zone must then accept writes to every shard again: however wrong the clocks were
+//! during the run, no op id floor may be above the current timestamps.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -35,16 +47,19 @@ use crate::sim::rng::{MS, SEC};
 use crate::sim::transact::judge::judge;
 use crate::sim::violation::{Checked, Violation};
 
-/// Time between two looks.
+/// The interval between two convergence checks.
 pub(super) const POLL_NS: u64 = 400 * MS;
 
-/// How long an alter may take to come to its end by itself, where a zone was lost.
+/// How long an alter may take to finish by itself after a zone's disks were lost, before the
+/// operator cancels it.
 const ALTER_WAITS_NS: u64 = 20 * SEC;
 
-/// After this time somebody looks why versions do not expire, and sets the clocks.
+/// After this time without convergence, a simulated operator corrects the clocks, which may be
+/// preventing versions from expiring.
 const CLOCKS_WAIT_NS: u64 = 20 * SEC;
 
-/// What was asked, to read the answers by.
+/// A request that the simulator sends to check convergence. It is stored so that the response can
+/// be interpreted.
 #[derive(Clone, Debug)]
 enum Question {
     Groups { node: usize, core: usize },
@@ -81,49 +96,49 @@ impl std::fmt::Display for Question {
     }
 }
 
-/// A zone, from 0, and a shard.
+/// A zero-based zone index and a shard number.
 type ZoneShard = (usize, u16);
 
-/// What the world goes through once everything is healed.
+/// The stages of the liveness phase, which starts when all faults are healed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
     #[default]
     Settling,
-    /// Hours pass until nobody remembers an op id.
+    /// Hours are skipped until every op id has expired.
     Forgetting,
-    /// Every zone is written to once more.
+    /// Every zone must accept writes once more.
     Writing,
 }
 
-/// Where settling stands.
+/// The state of the liveness phase.
 #[derive(Debug, Default)]
 pub(super) struct Settle {
     pub(super) begun_at: u64,
     pub(super) done: bool,
-    /// Answers to the world's own questions.
+    /// The responses to the simulator's own requests, by request id.
     pub(super) answers: BTreeMap<u64, Result<Response, Error>>,
     questions: BTreeMap<u64, Question>,
     asked: u64,
     phase: Phase,
-    /// The operations of the last writes; filled at the first look. One that had waited for so long that nobody remembers it makes
-    /// place for another.
+    /// The history index of the final test write for each zone and shard, filled in by the first
+    /// poll. A write that is retried for so long that its op id expires is replaced by a new one.
     probes: BTreeMap<ZoneShard, usize>,
-    /// How many there were.
+    /// The number of test writes created so far.
     probed: u64,
-    /// How far every node had applied when the last questions were asked.
+    /// The applied indexes of all replicas when the last probes were sent.
     applied: Vec<Option<u64>>,
-    /// Links that stay cut until the world has settled with them.
+    /// The links that stay cut until the cluster has converged despite them.
     pub(super) cut: Vec<(usize, usize)>,
 }
 
 impl Settle {
-    /// The number of the next question.
+    /// Allocates the id for the simulator's next request.
     pub(super) const fn next_id(&mut self) -> u64 {
         self.asked += 1;
         (WORLD_CLIENT << 32) | self.asked
     }
 
-    /// Whether somebody has told of op ids that are not forgotten.
+    /// Returns whether any group has reported op ids that have not expired yet.
     fn is_any_remembered(&self) -> bool {
         self.answers.values().any(|answer| match answer {
             Ok(Response::Groups(found)) => found.iter().any(|group| group.op_ids > 0),
@@ -187,7 +202,8 @@ impl World {
         }
     }
 
-    /// Why the world is not settled, by the answers to the last questions.
+    /// Describes why the cluster has not converged, based on the responses to the last probes.
+    /// Returns `None` if it has converged.
     fn look(&mut self) -> Option<String> {
         if let Some(client) = self.clients.iter().find(|client| client.running.is_some()) {
             return Some(format!("client {} has a pending request", client.index));
@@ -261,8 +277,8 @@ impl World {
         reason.or_else(|| self.still_expiring())
     }
 
-    /// An alter that is under way, or a node that does not know yet what came of one. What has begun comes to its end by
-    /// itself once nothing is in its way.
+    /// Describes an alter that is still in progress, or a node that does not know its outcome yet.
+    /// Once the faults are healed, a started alter must finish by itself.
     fn still_altering(&mut self) -> Option<String> {
         if let Some(alter) = self.observer.lineage().under_way().cloned() {
             self.give_up_if_lost();
@@ -289,8 +305,11 @@ impl World {
         ))
     }
 
-    /// A zone of several nodes whose disks were all lost has lost the groups of the successor that stood in it; and a node that lost
-    /// its disk, its part of the mirror that is promoted. Such an alter waits for ever, and is to be cancelled.
+    /// Cancels an alter that can never finish because of lost disks.
+    ///
+    /// If all disks of a multi-node zone were lost, the successor keyspace has lost its groups in
+    /// that zone. If a single node lost its disk during a promotion, its shards of the promoted
+    /// mirror are lost.
     fn give_up_if_lost(&mut self) {
         let per_zone = usize::from(self.scenario.topology.nodes_per_zone);
         let under_way = self.observer.lineage().under_way();
@@ -303,7 +322,7 @@ impl World {
         }
     }
 
-    /// The zones that hold the keyspace, from 0.
+    /// Returns the zero-based indexes of the zones that store the keyspace.
     pub(super) fn zones(&self) -> Vec<usize> {
         let policy = self.observer.lineage().serving_policy();
         let all = 0..usize::from(self.scenario.topology.zones);
@@ -312,13 +331,15 @@ impl World {
         all.filter(holds).collect()
     }
 
-    /// Where a snapshot keyspace takes writes.
+    /// Returns the index of the keyspace's home zone, which accepts the writes of a `snapshot`
+    /// keyspace.
     fn home(&self) -> Option<usize> {
         let home = self.observer.lineage().serving_policy().home?;
         self.zones().into_iter().find(|zone| zone_id(*zone) == home)
     }
 
-    /// A mirror that does not show what the home zone holds: at rest it soon does.
+    /// Describes the difference if `zone` is a mirror and its `result` differs from that of the
+    /// home zone. On an idle cluster, a mirror soon catches up.
     fn unlike_home(&self, zone: usize, shard: u16, answer: &Answer) -> Option<String> {
         if !self.mirrors(zone) {
             return None;
@@ -340,7 +361,8 @@ impl World {
         }
     }
 
-    /// A node that holds versions whose time is still to come, or whose expiry is not logged.
+    /// Describes a node that stores a version that has not expired yet or whose expiry has not been
+    /// logged, if there is one.
     fn still_expiring(&self) -> Option<String> {
         let keyspace = self.observer.lineage().serving();
         let shards = 0..self.scenario.shards;
@@ -395,7 +417,7 @@ impl World {
             let whole =
                 status.leader.is_some() && status.commit == status.applied && !status.comparing;
             let data = status.group.keyspace != KeyspaceId::CONTROL;
-            // What is kept for caches stays.
+            // The outbox entries that are retained for caches are never removed.
             let owes = data && status.outbox_bytes > 0 && !self.scenario.has_caches;
             if !whole || owes {
                 return Some(format!("n{}: {status:?}", node + 1));
@@ -420,7 +442,7 @@ impl World {
         None
     }
 
-    /// The operation whose write the world asks for under a number.
+    /// Returns the history index of the test write that was sent with request id `id`.
     pub(super) fn probed(&self, id: u64) -> Option<usize> {
         match self.settle.questions.get(&id)? {
             Question::Write { operation, .. } => Some(*operation),
@@ -428,7 +450,7 @@ impl World {
         }
     }
 
-    /// Asks everybody everything.
+    /// Sends a new round of probes to every core, and for every shard in every zone.
     fn ask(&mut self) -> Checked {
         self.settle.questions.clear();
         self.settle.answers.clear();
@@ -483,7 +505,8 @@ impl World {
         self.put(Question::Read { zone, shard }, node, core, read)
     }
 
-    /// Each zone's last write of a shard, until it is taken. It stands in the history like any other.
+    /// Sends the final test write for a zone and shard, unless it was already acknowledged. The
+    /// write is recorded in the history like any other operation.
     fn ask_write(&mut self, place: ZoneShard) -> Checked {
         let next = self.history.operations.len();
         let number = *self.settle.probes.entry(place).or_insert(next);
@@ -556,7 +579,7 @@ impl World {
         }
     }
 
-    /// Hands a core a question of the world.
+    /// Passes one of the simulator's own requests directly to a core.
     pub(super) fn send_own(
         &mut self,
         id: u64,
@@ -603,8 +626,11 @@ impl World {
             .collect()
     }
 
-    /// The node that holds a shard on behalf of `node`: itself, but where a zone has one replica of each shard the zone's
-    /// nodes take turns over the shards, and where nodes come and go the catalog says.
+    /// Returns the node that stores `shard` on behalf of `node`.
+    ///
+    /// This is normally `node` itself. If a zone has one replica of each shard, the shards are
+    /// assigned round-robin to the zone's nodes. In runs with membership changes, the catalog
+    /// determines the node.
     pub(super) fn holder(&self, node: usize, shard: ShardId) -> usize {
         let topology = self.scenario.topology;
         if self.scenario.changes_members {
@@ -618,7 +644,8 @@ impl World {
         nodes.start + turn
     }
 
-    /// The same by the newest catalog: the node, if it holds the shard, else another one of its zone that does.
+    /// Returns `node` if it stores `shard` according to the newest catalog, or else another node of
+    /// its zone that does.
     fn placed(&self, node: usize, shard: ShardId) -> Option<usize> {
         let topology = self.scenario.topology;
         let zone = topology.zone_of(node);

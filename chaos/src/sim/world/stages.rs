@@ -1,5 +1,5 @@
-//! Death at a stage of a transaction: a node is taken down in the very step in which it comes to one, before anything of
-//! that step has left it.
+//! Crashes nodes at specific stages of a transaction. The node crashes in the same step in which it
+//! reaches the stage, before any output of that step is sent.
 
 use meridian_core::Outputs;
 use meridian_core::api::output::{Observation, Stage};
@@ -7,7 +7,8 @@ use meridian_core::api::output::{Observation, Stage};
 use super::World;
 use crate::sim::rng::{Draw, MS};
 
-/// How often a rarer stage is chosen, as a multiple: so that a swarm dies at every stage some hundred times.
+/// Returns the factor by which the crash probability at `stage` is multiplied. Rare stages have a
+/// higher factor, so that a swarm (a batch of seeds) crashes at every stage a few hundred times.
 const fn weight(stage: Stage) -> f64 {
     match stage {
         Stage::Inquired | Stage::Aborted => 6.0,
@@ -25,7 +26,8 @@ const fn weight(stage: Stage) -> f64 {
 }
 
 impl World {
-    /// Counts the stages that a step has come to; true when the node dies of one.
+    /// Counts the stages that a step has reached, and randomly decides whether the node crashes at
+    /// one of them.
     pub(super) fn dies_at_stage(&mut self, node: usize, out: &Outputs) -> bool {
         let stages = out.observations.iter().filter_map(|one| match one {
             Observation::Stage { stage, .. } => Some(*stage),
@@ -57,7 +59,7 @@ impl World {
         false
     }
 
-    /// The node goes down with everything it was about to say.
+    /// Crashes `node` for a random time. The outputs of its current step are never sent.
     pub(super) fn die(&mut self, node: usize) {
         let down_ns = self.stage_rng.between(50 * MS, 4_000 * MS);
         self.crash(node, down_ns);

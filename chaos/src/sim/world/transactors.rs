@@ -1,4 +1,5 @@
-//! The world's side of transactional clients: requests travel to a node of their zone, answers back.
+//! Connects the transaction clients to the simulation: delivers their requests to a node of their
+//! zone and returns the responses.
 
 use meridian_core::api::request::{Request, Response};
 use meridian_core::error::Error;
@@ -13,11 +14,12 @@ use crate::sim::transact::attempt::{Attempt, Next};
 use crate::sim::transact::judge::Record;
 use crate::sim::transact::stamped::Logs;
 
-/// A new process for everyone whose last outcome is unknown.
+/// Added to a client's process id after a transaction with an unknown outcome, so that the client
+/// continues as a new process in the history.
 const PROCESS_STEP: u64 = 1000;
 
 impl World {
-    /// A client begins a transaction, or sends a request again.
+    /// Starts the next transaction of client `index`, or retries its current request.
     pub(super) fn wake_transactor(&mut self, index: usize) {
         let now = self.queue.now();
         let (zone, idle) = match self.transactors.get(index) {
@@ -69,8 +71,11 @@ impl World {
         self.queue.after(timeout_ns, Event::Silence { id });
     }
 
-    /// Remembers which keyspace a request was for. Returns false if it must not be sent there: its outcome is unknown, and the name
-    /// has moved during a rolling upgrade, when the previous release's rule against retrying across an alter still applies.
+    /// Records which keyspace a request was routed to.
+    ///
+    /// Returns `false` if the request must not be sent there. This happens when an earlier attempt
+    /// has an unknown outcome and the name moved to another keyspace during a rolling upgrade,
+    /// while the previous release's rule against retrying across an alter still applies.
     pub(super) fn transactor_goes_to(
         &mut self,
         (index, sent): (usize, u32),
@@ -96,7 +101,7 @@ impl World {
         goes
     }
 
-    /// An answer, or, without one, silence.
+    /// Handles the result of a transaction client's request; `None` means a timeout.
     pub(super) fn transactor_answer(
         &mut self,
         (index, sent): (usize, u32),
@@ -161,14 +166,14 @@ impl World {
         self.queue.after(pause, Event::Transact { client: index });
     }
 
-    /// Nobody waits for the answer.
+    /// Sends a request to close a view, without waiting for the response.
     fn close_view(&mut self, index: usize, request: Request) {
         let topology = self.scenario.topology;
         let Some(client) = self.transactors.get_mut(index) else {
             return;
         };
         if client.rng.chance(0.1) {
-            // A client that dies leaves its view open.
+            // Simulate a client that crashes and leaves its view open.
             return;
         }
         client.sent += 1;

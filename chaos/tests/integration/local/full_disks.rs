@@ -1,4 +1,7 @@
-//! Disks that run full under real nodes: file systems of our own (FUSE, no root needed) that say how much is free.
+//! Tests full disks with real nodes.
+//!
+//! Each node runs on a FUSE file system, which needs no root privileges and reports the amount of
+//! free space that the test sets.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -16,18 +19,19 @@ use super::{ONE, node};
 
 const MIB: u64 = 1 << 20;
 
-/// By the default reserve of 256 MiB: too little for puts, enough for deletes.
+/// Free space at which a node rejects puts but accepts deletes, given the default reserve of 256
+/// MiB.
 const LOW: u64 = 400 * MIB;
 
-/// Too little for anything.
+/// Free space at which a node rejects all writes, including deletes.
 const FULL: u64 = 280 * MIB;
 
 const ROOMY: u64 = 4096 * MIB;
 
-/// How long anything may take before the test gives up.
+/// The maximum time that the test waits for any condition.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// One zone of three nodes, each on a disk of its own.
+/// A cluster with one zone of three nodes, each on its own disk.
 struct World {
     cluster: Cluster,
     disks: BTreeMap<String, LossyDisk>,
@@ -77,7 +81,7 @@ impl World {
         answers.map(|(_, answer)| answer.unwrap()).collect()
     }
 
-    /// Whether all nodes say of their health that they serve.
+    /// Returns, for each node, whether its health check reports that it is serving.
     async fn all_serve(&self) -> Vec<bool> {
         let admin = self.client.admin();
         let answers = admin.each_node(|node| async move { node.health().await });
@@ -87,7 +91,7 @@ impl World {
             .collect()
     }
 
-    /// Puts to keys of every shard; the first refusal.
+    /// Writes keys in every shard, and returns the first error.
     async fn put_everywhere(&self) -> Result<(), Error> {
         for key in 0..50 {
             let options = WriteOptions::default();
@@ -97,7 +101,7 @@ impl World {
     }
 }
 
-/// Asks again until it is so.
+/// Polls `condition` until it is true. Panics with `description` after `TIMEOUT`.
 async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut() -> F) {
     let begun = Instant::now();
     while !holds().await {
@@ -119,7 +123,7 @@ async fn one_disk_fills(world: &World) {
     world.disks[full].leave(LOW);
     let begun = Instant::now();
     loop {
-        // No put is refused at any time, as the client's retries find the next leaders.
+        // No put may be rejected at any time, because the client's retries find the new leaders.
         world.put_everywhere().await.unwrap();
         let status = world.statuses().await.remove(full).unwrap();
         if status.disk == "low" && led(&status) == 0 {

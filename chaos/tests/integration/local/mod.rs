@@ -1,6 +1,8 @@
-//! The experiments that measure, in short forms on real processes: they can be made, see what they are to see, and find no
-//! broken promise. Whether a bar is reached is not asked here: a build without optimisation on a busy machine says nothing
-//! about that.
+//! Runs short versions of the measuring experiments against real `kv-node` processes.
+//!
+//! The tests check that each experiment runs, makes the expected observations, and finds no
+//! violated guarantee. They do not check performance targets, because an unoptimized build on a
+//! busy machine gives no meaningful figures.
 #![cfg(feature = "local")]
 
 mod full_disks;
@@ -11,10 +13,12 @@ use std::sync::{Mutex, PoisonError};
 
 use serde_json::Value;
 
-/// One cluster at a time: several would slow one another down until deadlines pass.
+/// Allows only one cluster to run at a time. Concurrent clusters would slow each other down until
+/// deadlines expire.
 static ONE: Mutex<()> = Mutex::new(());
 
-/// The program `kv-node`: `KV_NODE_BIN`, or the one beside `kv-chaos`, which is built when only this crate was.
+/// Returns the path of the `kv-node` binary: `KV_NODE_BIN`, or else the one in the directory of
+/// `kv-chaos`. Builds the binary if it is missing because only this crate was built.
 fn node() -> PathBuf {
     if let Some(program) = std::env::var_os("KV_NODE_BIN") {
         return program.into();
@@ -40,7 +44,8 @@ fn run(arguments: &str) -> Output {
     command.output().unwrap()
 }
 
-/// The report of an experiment that was made and broke no promise.
+/// Runs an experiment, asserts that it completed without violating a guarantee, and returns its
+/// JSON report.
 fn report(arguments: &str) -> Value {
     let output = run(&format!("{arguments} --json"));
     let said = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -1,6 +1,7 @@
-//! The keyspaces of a backup, one after the other.
+//! Copies the keyspaces of a backup sequentially.
 //!
-//! Invariant: one that cannot be read keeps none of the others out, and is named.
+//! Invariant: a keyspace that cannot be read does not prevent the backup of the others, and is
+//! reported as missing.
 
 use meridian_backup::{Keyspace, Missing};
 use meridian_client::proto::admin::v1 as wire;
@@ -11,14 +12,14 @@ use crate::app::App;
 use crate::exit::Failure;
 use crate::human;
 
-/// What a backup has, and what it was to have.
+/// The keyspaces that were copied, and those that were requested but could not be copied.
 #[derive(Default)]
 pub(super) struct Made {
     pub(super) keyspaces: Vec<Keyspace>,
     pub(super) missing: Vec<Missing>,
 }
 
-/// Copies all that can be read. Fails where that is nothing.
+/// Copies every keyspace that can be read. Fails if none can be read.
 pub(super) async fn make(
     app: &mut App<'_>,
     making: &Making<'_>,
@@ -34,7 +35,7 @@ pub(super) async fn make(
             }
             Err(failure) => failure,
         };
-        // A place that takes nothing any more is asked once, not for each keyspace.
+        // If the destination has stopped accepting writes, fail now instead of once per keyspace.
         making.begun.say_again(making.dest).await?;
         made.missing.push(Missing {
             name: keyspace.name.clone(),
@@ -54,7 +55,8 @@ pub(super) async fn make(
     Ok(made)
 }
 
-/// Somebody else may delete files there.
+/// Checks that all objects of `keyspaces` still exist, because another program may delete files
+/// from the destination.
 async fn check_is_there(making: &Making<'_>, keyspaces: &[Keyspace]) -> Result<(), Failure> {
     let listed = making.dest.list().await?;
     let mut keyspaces = keyspaces.iter();

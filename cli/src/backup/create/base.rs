@@ -1,4 +1,7 @@
-//! What a backup builds on: the newest one of each keyspace, as far as all that it names is still there.
+//! Starts a backup: selects the bases that it builds on, and claims its id.
+//!
+//! The base of a keyspace is the newest backup of that keyspace, provided that all objects which it
+//! lists still exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,28 +15,29 @@ use super::super::shelf::{self, Listing};
 use crate::exit::Failure;
 use crate::human;
 
-/// Ids that are tried: each second has one, and machines whose timers ring together begin at once.
+/// Maximum number of ids to try. There is one id per second, and machines on the same schedule
+/// start their backups at the same time.
 const IDS_MAX: u32 = 60;
 
-/// A backup that has begun.
+/// A backup that has claimed its id and selected its bases.
 pub(super) struct Begun {
     pub(super) id: Id,
-    /// What it says of itself while it runs.
+    /// The content of the backup's running marker.
     running: Bytes,
-    /// The place had none before.
+    /// Whether the destination contained no backups before this one.
     pub(super) is_first: bool,
-    /// Shards of the newest backup, by keyspace.
+    /// The shards of the newest earlier backup of each keyspace.
     bases: Bases,
 }
 
-/// What a backup is of.
+/// The parameters of a backup that is about to start.
 pub(super) struct Wanted<'a> {
     pub(super) cluster: &'a str,
-    /// Those of which earlier backups are built on.
+    /// The keyspaces that may be backed up incrementally.
     pub(super) growing: &'a [wire::Keyspace],
-    /// The cluster's time.
+    /// The current cluster time.
     pub(super) now_ms: u64,
-    /// When the last backup was taken that is known to be there.
+    /// The time of the latest backup that this machine has recorded for the destination.
     pub(super) known_ms: Option<u64>,
 }
 
@@ -44,11 +48,12 @@ impl Wanted<'_> {
     }
 }
 
-/// Shards of a keyspace, when they were cut, and by which backup.
+/// The base of each keyspace, by keyspace name: the time of its cut, the backup that contains it,
+/// and its shards.
 type Bases = BTreeMap<String, (u64, Id, Vec<Shard>)>;
 
 impl Begun {
-    /// Says in the place of backups that one runs, and what it builds on.
+    /// Selects the bases, and claims an id by writing a running marker that lists them.
     pub(super) async fn new(dest: &Dest, wanted: &Wanted<'_>) -> Result<Self, Failure> {
         let listed = dest.list().await?;
         let (mut bases, is_first) = bases(dest, &listed, wanted).await?;
@@ -59,7 +64,7 @@ impl Begun {
         let said = Bytes::from(said.map_err(|error| Failure::other(error.to_string()))?);
         let id = claim(dest, Id::at(wanted.now_ms), &said).await?;
         for base in running.builds_on {
-            // Deleted before whoever prunes could know that it is needed.
+            // A prune may have deleted the base before the running marker was written.
             if dest.find(&paths::manifest(base)).await?.is_none() {
                 bases.retain(|_, (_, id, _)| *id != base);
             }
@@ -72,13 +77,14 @@ impl Begun {
         })
     }
 
-    /// Says once more that it runs. Fails where the place takes nothing any more.
+    /// Writes the running marker again. Fails if the destination no longer accepts writes.
     pub(super) async fn say_again(&self, dest: &Dest) -> Result<(), Failure> {
         dest.put(&paths::running(self.id), self.running.clone())
             .await
     }
 
-    /// The shards that a keyspace is compared with, by number.
+    /// Returns the base shards of `keyspace`, indexed by shard number. The list is empty if there
+    /// is no base.
     pub(super) fn shards(&self, keyspace: &str) -> Vec<Option<Shard>> {
         let base = self.bases.get(keyspace);
         let shards = base.map_or(&[][..], |(_, _, shards)| shards);
@@ -86,7 +92,8 @@ impl Begun {
     }
 }
 
-/// What the place has to build on, and whether it has no backup at all.
+/// Returns the bases that are available in the destination, and whether the destination has no
+/// backups at all.
 async fn bases(
     dest: &Dest,
     listed: &Listing,
@@ -95,7 +102,8 @@ async fn bases(
     let (mut bases, mut newest_ms) = (Bases::new(), None);
     let mut is_any_unread = false;
     for (id, manifest) in shelf::newest_first(dest, listed).await {
-        // One that is damaged, or of a later release, matters only where nothing newer is a base.
+        // A manifest that is damaged or from a later release is an error only if some keyspace has
+        // no newer base.
         let manifest = match manifest {
             Ok(manifest) => manifest,
             Err(_) if wanted.have_all(&bases) => {
@@ -109,7 +117,8 @@ async fn bases(
             add(&mut bases, manifest, listed);
         }
     }
-    // One that cannot be read may be the newest: the place is there.
+    // An unreadable manifest may be that of the latest backup, and shows that the destination is
+    // mounted.
     if !is_any_unread && newest_ms < wanted.known_ms {
         return Err(remembered::gone(dest.name()));
     }
@@ -117,7 +126,7 @@ async fn bases(
     Ok((bases, newest_ms.is_none() && !is_any_unread))
 }
 
-/// What is said where the next backup would build on one that cannot be read.
+/// Returns the error for an incremental backup whose base may be the unreadable backup `id`.
 fn unread(dest: &Dest, id: Id, failure: &Failure) -> Failure {
     let (place, why) = (dest.name(), human::reason(failure));
     Failure::other(format!(
@@ -126,7 +135,10 @@ fn unread(dest: &Dest, id: Id, failure: &Failure) -> Failure {
     ))
 }
 
-/// Takes keyspaces that no newer backup has. One that lacks an object is none to build on, nor is any older one: it would lack more.
+/// Adds the keyspaces of `manifest` to `bases`, except those that already have a newer base.
+///
+/// If an object of a keyspace is missing, the keyspace is added without shards, which forces a full
+/// backup. Older backups are not used instead, because they would be missing even more.
 fn add(bases: &mut Bases, manifest: Manifest, listed: &Listing) {
     for keyspace in manifest.keyspaces {
         let cut_ms = keyspace.cut_time_ms;
@@ -144,7 +156,8 @@ fn add(bases: &mut Bases, manifest: Manifest, listed: &Listing) {
     }
 }
 
-/// Whether each object that a keyspace needs lies there in its full length.
+/// Returns whether every object that `keyspace` needs is listed in the destination with the
+/// expected length.
 pub(super) fn is_there(keyspace: &Keyspace, listed: &Listing) -> bool {
     let mut objects = keyspace.objects();
     objects.all(|object| {
@@ -153,7 +166,7 @@ pub(super) fn is_there(keyspace: &Keyspace, listed: &Listing) -> bool {
     })
 }
 
-/// Takes the first id that nobody has.
+/// Claims the first free id from `id` onwards by writing `marker` as its running marker.
 async fn claim(dest: &Dest, mut id: Id, said: &Bytes) -> Result<Id, Failure> {
     for _ in 0..IDS_MAX {
         let is_free = dest.find(&paths::manifest(id)).await?.is_none();

@@ -1,7 +1,9 @@
-//! A keyspace at one point in time over all of its shards.
+//! Copies a cut: all shards of a keyspace at one point in time.
 //!
-//! Invariant: all shards of a cut come of one view. Those that came whole of a view that was lost are what the next one is compared with,
-//! never a part of it: else one shard would show an effect, and another not its cause.
+//! Invariant: all shards of a cut come from the same view. If a view is lost, the shards that were
+//! completely copied from it serve as bases for the next attempt, but are never part of the next
+//! cut as they are. Otherwise, one shard could contain a write while another is missing the write
+//! that caused it.
 
 use futures::{StreamExt as _, stream};
 use indicatif::ProgressBar;
@@ -17,7 +19,8 @@ use super::super::viewed::Viewed;
 use super::shard::{Source, Stop};
 use crate::exit::Failure;
 
-/// Views that are opened for one cut: each is lost with a node that holds a part of it.
+/// Maximum number of views to open for one cut. A view is lost when any node that holds a part of
+/// it fails.
 const VIEWS_MAX: u32 = 10;
 
 pub(super) struct Cutting<'a> {
@@ -26,7 +29,7 @@ pub(super) struct Cutting<'a> {
     pub(super) client: &'a Client,
     pub(super) keyspace: &'a wire::Keyspace,
     pub(super) id: Id,
-    /// Compares digests of the cut with those of what was stored.
+    /// Whether to compare the digests of the cut with those of the stored backup (`--check`).
     pub(super) is_checked: bool,
 }
 
@@ -36,7 +39,8 @@ pub(super) struct Cut {
 }
 
 impl Cutting<'_> {
-    /// Cuts the keyspace. `bases` is what there is of earlier cuts, by shard.
+    /// Takes a cut of the keyspace and copies it. `bases` contains the copy of each shard from an
+    /// earlier cut, if there is one.
     pub(super) async fn run(&self, mut bases: Vec<Option<Shard>>) -> Result<Cut, Failure> {
         let shards = usize::try_from(self.keyspace.shards).unwrap_or(usize::MAX);
         bases.resize(shards, None);
@@ -99,7 +103,8 @@ impl Cutting<'_> {
             .await
     }
 
-    /// Reads back what was stored, and compares it with what the nodes say of the same view.
+    /// Reads a stored shard back, and compares its digest with the digest that the nodes compute
+    /// for the same view.
     async fn checked(
         &self,
         source: &Source<'_>,

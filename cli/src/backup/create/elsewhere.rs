@@ -1,7 +1,8 @@
-//! The first backup of a place, of a cluster that has had others.
+//! Warns when a destination has no backups although the cluster has been backed up before.
 //!
-//! Where nothing is remembered, as in a container that is new each night, only this tells of a share that is not mounted. It may also be a
-//! second place, so nothing is refused.
+//! Without a local record of destinations, for example in a container that is recreated every
+//! night, this is the only sign of an unmounted network share. The user may also be adding a second
+//! destination, so the backup is not rejected.
 
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Admin, NodeAdmin};
@@ -9,7 +10,7 @@ use meridian_client::{Admin, NodeAdmin};
 use crate::app::App;
 use crate::json;
 
-/// Says when the last one was taken, which went elsewhere.
+/// Prints a warning with the time of the cluster's latest backup, if it has had one.
 pub(super) async fn tell(app: &mut App<'_>, admin: &Admin, place: &str) {
     let ask = |node: NodeAdmin| async move { node.status(wire::StatusRequest {}).await };
     let answers = admin.each_node(ask).await.into_iter();

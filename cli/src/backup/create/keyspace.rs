@@ -1,4 +1,4 @@
-//! One keyspace of a backup.
+//! Backs up one keyspace.
 
 use indicatif::ProgressBar;
 use meridian_backup::{Keyspace, Settings as KeyspaceSettings};
@@ -14,20 +14,20 @@ use super::zones::{self, Unheard};
 use crate::app::App;
 use crate::exit::Failure;
 
-/// What all keyspaces of a backup share.
+/// The state shared by the copies of all keyspaces in one backup.
 pub(super) struct Making<'a> {
     pub(super) dest: &'a Dest,
     pub(super) begun: &'a Begun,
     pub(super) bar: &'a ProgressBar,
-    /// Of the zone that is read where a keyspace leaves the choice.
+    /// A client of the nearest zone. Keyspaces are read from that zone whenever possible.
     pub(super) nearest: &'a Client,
-    /// Zones of which no node answers.
+    /// The zones in which no node responds.
     pub(super) silent: &'a [String],
     pub(super) is_checked: bool,
 }
 
 impl Making<'_> {
-    /// Copies a keyspace as it is at one point in time.
+    /// Copies a point-in-time snapshot of `keyspace`.
     pub(super) async fn copy(
         &self,
         app: &mut App<'_>,
@@ -61,7 +61,7 @@ impl Making<'_> {
     }
 }
 
-/// From now on nodes remember which keys go.
+/// Sends `BackupBegin`, after which the nodes track deleted keys for the next incremental backup.
 async fn note_begin(app: &mut App<'_>, client: &Client, name: &str) {
     let call = |node: NodeAdmin| {
         let keyspace = name.to_owned();
@@ -79,7 +79,8 @@ async fn note_begin(app: &mut App<'_>, client: &Client, name: &str) {
     }
 }
 
-/// Waits for what zones have written that write by themselves, and tells of those that were not heard.
+/// Waits until the client's zone has received the other zones' writes to an `async` keyspace.
+/// Reports and returns the zones for which this could not be confirmed.
 async fn hear(
     app: &mut App<'_>,
     client: &Client,

@@ -1,4 +1,4 @@
-//! A layer on its way into a place of backups.
+//! Writes one layer of a shard to a backup destination, as a sequence of objects.
 
 use indicatif::ProgressBar;
 use meridian_backup::{Layer, Object, Packed, Packer, Tally};
@@ -10,7 +10,7 @@ use crate::exit::Failure;
 pub(super) struct LayerWriter<'a> {
     dest: &'a Dest,
     bar: &'a ProgressBar,
-    /// Where its objects lie, but for their numbers.
+    /// The path prefix of the layer's objects. Each object's number is appended to it.
     path: String,
     packer: Packer,
     objects: Vec<Object>,
@@ -29,7 +29,7 @@ impl<'a> LayerWriter<'a> {
         }
     }
 
-    /// Entries in the order of their keys.
+    /// Appends `entries`, which must be in key order, and stores each object that becomes full.
     pub(super) async fn add(&mut self, entries: Vec<BackupEntry>) -> Result<(), Failure> {
         for entry in &entries {
             self.tally.add(entry);
@@ -41,7 +41,8 @@ impl<'a> LayerWriter<'a> {
         Ok(())
     }
 
-    /// The layer, if it holds anything, and what was counted.
+    /// Stores the last object. Returns the layer, or `None` if it is empty, and the statistics of
+    /// its entries.
     pub(super) async fn finish(mut self) -> Result<(Option<Layer>, Tally), Failure> {
         if let Some(last) = std::mem::take(&mut self.packer).finish()? {
             self.store(last).await?;

@@ -1,7 +1,11 @@
-//! `backup create`: keyspaces at one point in time each, into a place of backups.
+//! The `kv backup create` command, which copies a point-in-time snapshot of each keyspace to a
+//! backup destination.
 //!
 //! ```text
-//! running.json  ->  of each keyspace: BackupBegin, all zones heard, a view, its shards  ->  manifest.json  ->  BackupDone
+//! write running.json
+//!   -> for each keyspace: BackupBegin, wait for all zones, open a view, copy its shards
+//!   -> write manifest.json
+//!   -> BackupDone
 //! ```
 
 mod all;
@@ -90,7 +94,7 @@ pub(crate) async fn run(app: &mut App<'_>, args: BackupCreateArgs) -> Outcome {
     Ok(Done::AsAsked)
 }
 
-/// Makes the backup valid.
+/// Writes the manifest, which makes the backup valid, and deletes the running marker.
 async fn finish(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(), Failure> {
     let bytes = manifest.to_bytes().into();
     if let Err(failure) = dest.put(&paths::manifest(manifest.id), bytes).await {
@@ -113,7 +117,8 @@ async fn finish(app: &mut App<'_>, dest: &Dest, manifest: &Manifest) -> Result<(
     Ok(())
 }
 
-/// Remembers that the place has it: the next one is to find it there.
+/// Records on this machine that `location` contains this backup, so that the next backup can check
+/// that it is still there.
 fn remember(app: &mut App<'_>, place: &str, manifest: &Manifest) {
     if let Err(error) = remembered::note(place, manifest.taken_ms()) {
         app.out.hint(&format!(
@@ -123,7 +128,8 @@ fn remember(app: &mut App<'_>, place: &str, manifest: &Manifest) {
     }
 }
 
-/// Lets nodes tell the age of the backup, and forget what went before it.
+/// Sends `BackupDone` for each keyspace, so that the nodes can report the backup's age and stop
+/// tracking the keys deleted before it.
 async fn note_done(app: &mut App<'_>, client: &Client, manifest: &Manifest) {
     for keyspace in &manifest.keyspaces {
         let places = keyspace.shards.iter();
@@ -137,7 +143,7 @@ async fn note_done(app: &mut App<'_>, client: &Client, manifest: &Manifest) {
             let request = request.clone();
             async move { node.backup_done(request).await }
         };
-        // It is the groups of that zone that are told.
+        // The request must go to the groups in the zone from which the keyspace was read.
         let nodes = Nodes::of(&client.admin(), &keyspace.zone);
         if let Err(error) = nodes.ask(0, call).await {
             let note = format!(
@@ -149,7 +155,7 @@ async fn note_done(app: &mut App<'_>, client: &Client, manifest: &Manifest) {
     }
 }
 
-/// Removes what there is of a backup that will not be.
+/// Deletes the files of a backup that failed or was interrupted.
 async fn give_up(app: &mut App<'_>, dest: &Dest, begun: &Begun) {
     let folder = format!("{}/", paths::folder(begun.id));
     let removed = async {

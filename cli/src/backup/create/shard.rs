@@ -1,4 +1,5 @@
-//! One shard of a cut: what it holds, or what has changed since the cut that a place of backups has.
+//! Copies one shard of a cut, either in full or as the changes since a cut that the destination
+//! already contains.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +14,13 @@ use super::super::viewed::Viewed;
 use super::layer::LayerWriter;
 use crate::exit::Failure;
 
-/// Names of keys that have gone: nodes keep less than this. Past it the shard is copied in full.
+/// Limit on the total size of a shard's deleted keys. Above it, the shard is copied in full. Nodes
+/// track less than this amount.
 const GONE_BYTES_MAX: usize = 64 << 20;
 
-/// Why a shard did not come.
+/// The reason why a shard could not be copied.
 pub(super) enum Stop {
-    /// The view has gone: another one has to be opened.
+    /// The view was lost, so the caller must open a new one.
     ViewLost,
     Failed(Failure),
 }
@@ -38,20 +40,21 @@ impl From<Error> for Stop {
     }
 }
 
-/// An open view of a keyspace, and where what is read of it goes.
+/// Copies shards from an open view of a keyspace to a backup destination.
 pub(super) struct Source<'a> {
     pub(super) dest: &'a Dest,
     pub(super) bar: &'a ProgressBar,
     pub(super) viewed: Viewed<'a>,
     pub(super) id: Id,
-    /// Which view of this backup it is.
+    /// The number of views that were opened for this cut before the current one.
     pub(super) attempt: u32,
 }
 
 impl Source<'_> {
-    /// Copies a shard. With a base only what has changed is read, unless its nodes cannot tell.
+    /// Copies a shard. If there is a `base`, only the changes since the base are read, unless the
+    /// nodes cannot determine them.
     pub(super) async fn copy(&self, shard: u32, base: Option<&Shard>) -> Result<Shard, Stop> {
-        // Two more layers may come.
+        // An incremental copy adds up to two layers: one of deleted keys and one of changed keys.
         let base = base.filter(|base| base.layers.len() + 2 <= LAYERS_MAX);
         let since = base.and_then(|base| base.place.to_wire());
         let gone = match since {
@@ -88,7 +91,8 @@ impl Source<'_> {
         Ok(copied)
     }
 
-    /// Keys that have gone since. `None` where nodes do not know them all.
+    /// Returns the keys deleted since the log position `since`, or `None` if the nodes do not know
+    /// all of them or they exceed `DELETED_BYTES_MAX`.
     async fn gone(
         &self,
         shard: u32,

@@ -1,4 +1,4 @@
-//! What a backup has done, for people and for programs.
+//! Prints the result of a backup, as text or JSON.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::app::App;
 use crate::exit::Failure;
 use crate::{human, json as shapes};
 
-/// Tells of a backup that is whole.
+/// Prints the report of a finished backup.
 pub(super) fn tell(
     app: &mut App<'_>,
     manifest: &Manifest,
@@ -46,10 +46,11 @@ pub(super) fn tell(
     Ok(())
 }
 
-/// What was done for one keyspace.
+/// The report for one keyspace.
 struct Row<'a> {
     keyspace: &'a Keyspace,
-    /// Shards that hold something, how many of them build on earlier backups, and how many do not.
+    /// The number of non-empty shards that build on an earlier backup. `full` counts the other
+    /// non-empty shards.
     grown: usize,
     full: usize,
     counts: Counts,

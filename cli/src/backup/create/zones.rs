@@ -1,4 +1,7 @@
-//! Zones that write by themselves: what each of them has received is to be in the zone that is read before it is cut.
+//! Waits for replication before the cut of an `async` keyspace is taken.
+//!
+//! Each zone of such a keyspace accepts writes independently. The zone from which the backup is
+//! read must first receive all writes that the other zones have.
 
 use std::time::{Duration, Instant};
 
@@ -7,13 +10,14 @@ use meridian_client::{Client, Error, ReadLevel, ReadOptions, ScanQuery, SessionT
 
 use crate::settings::Settings;
 
-/// How long the zone that is read may take to receive what others had.
+/// How long to wait for the zone that is being read to receive another zone's writes.
 const CATCH_UP_MAX: Duration = Duration::from_mins(1);
 
-/// A zone whose latest writes may be lacking, and why.
+/// A zone whose latest writes may be missing from the backup, and the reason.
 pub(super) type Unheard = (String, Error);
 
-/// Waits until `here` has all that these zones had. Gives those of which that is not known.
+/// Waits until the zone of `local` has every write that `zones` had at the time of the call.
+/// Returns the zones for which this could not be confirmed.
 pub(super) async fn hear(
     settings: &Settings,
     here: &Client,
@@ -47,7 +51,8 @@ async fn hear_one(
     }
 }
 
-/// Asks every shard for its first key: the token that comes back covers all that they had received.
+/// Scans the first key of every shard, and returns the resulting session token. The token covers
+/// all writes that the shards had received.
 async fn first_key(
     client: &Client,
     level: ReadLevel,

@@ -1,14 +1,17 @@
-//! Chooses between path-style (`HOST/BUCKET/KEY`) and virtual-hosted (`BUCKET.HOST/KEY`) requests to an S3 endpoint.
+//! Chooses between path-style (`HOST/BUCKET/KEY`) and virtual-hosted (`BUCKET.HOST/KEY`) requests
+//! to an S3 endpoint.
 //!
-//! A host name that begins with the bucket's name does not prove virtual-hosted style: `backup.example.com` may be a path-style service
-//! with a bucket `backup`. A wrong guess writes into another bucket, so the style is inferred only for known providers.
+//! A host name that begins with the bucket's name does not prove virtual-hosted style:
+//! `backup.example.com` may be a path-style service with a bucket `backup`. A wrong guess writes
+//! into another bucket, so the style is inferred only for known providers.
 
 use crate::exit::Failure;
 
 /// The environment variable that selects the style.
 pub(super) const VIRTUAL_HOSTED: &str = "AWS_VIRTUAL_HOSTED_STYLE_REQUEST";
 
-/// Service hosts that accept only virtual-hosted requests. A trailing `*` in a label matches the rest of that label.
+/// Service hosts that accept only virtual-hosted requests. A trailing `*` in a label matches the
+/// rest of that label.
 const VIRTUAL_HOSTED_ONLY: &[&str] = &[
     "*.aliyuncs.com",
     "s3.*.aliyuncs.com",
@@ -33,14 +36,15 @@ const BOTH_STYLES: &[&str] = &[
 #[derive(Debug)]
 pub(super) struct Endpoint {
     pub(super) url: String,
-    /// The connection does not use TLS.
+    /// Whether the connection is plain HTTP, without TLS.
     pub(super) is_plain: bool,
-    /// The host name selects the bucket, so the path must not.
+    /// Whether the host name selects the bucket, in which case the path must not.
     pub(super) has_bucket: bool,
 }
 
 impl Endpoint {
-    /// Resolves the `url` of the variable `name`. `setting` is the value of [`VIRTUAL_HOSTED`].
+    /// Resolves the endpoint `url`, which is the value of the environment variable `name`.
+    /// `setting` is the value of [`VIRTUAL_HOSTED`].
     pub(super) fn of(
         bucket: &str,
         name: &str,
@@ -63,7 +67,8 @@ impl Endpoint {
         let is_bucket_host = service.is_some_and(is_known);
         let has_bucket =
             setting.unwrap_or_else(|| is_bucket_host || matches_any(VIRTUAL_HOSTED_ONLY, &host));
-        // The host of a known service may begin with the bucket's name by coincidence, as with a bucket `storage` at Google.
+        // The host of a known service may begin with the bucket's name by coincidence, as with a
+        // bucket `storage` at Google.
         let names_bucket = is_bucket_host || (service.is_some() && !is_known(&host));
         let url = if has_bucket && !names_bucket {
             format!("{scheme}://{bucket}.{rest}")

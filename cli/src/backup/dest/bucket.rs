@@ -1,7 +1,8 @@
-//! Buckets that speak S3.
+//! Configures the client of an S3-compatible bucket from environment variables.
 //!
-//! Invariant: credentials are those of the environment, or there is no store. Without any, `object_store` would ask the metadata service of
-//! the machine that it runs on.
+//! Invariant: credentials come only from the environment, and no store is created without them.
+//! Otherwise, `object_store` would query the instance metadata service of the machine that it runs
+//! on.
 
 use std::sync::Arc;
 
@@ -14,10 +15,10 @@ use super::addressing::{Endpoint, VIRTUAL_HOSTED, parse_setting};
 use super::transport::Transport;
 use crate::exit::Failure;
 
-/// Where buckets are if nothing says so, as everywhere.
+/// The region that is used if none is configured, as in other S3 clients.
 const REGION: &str = "us-east-1";
 
-/// What stands for credentials elsewhere.
+/// Environment variables from which other AWS tools obtain credentials, but which `kv` ignores.
 const UNREAD: &[&str] = &[
     "AWS_PROFILE",
     "AWS_SHARED_CREDENTIALS_FILE",
@@ -27,15 +28,16 @@ const UNREAD: &[&str] = &[
     "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
 ];
 
-/// One bucket, in two ways.
+/// Two clients for the same bucket: one without and one with checksums.
 #[derive(Clone, Debug)]
 pub(super) struct Bucket {
     pub(super) store: Arc<dyn ObjectStore>,
-    /// Puts bear a checksum: some services want one, and some refuse it.
+    /// The client that sends a checksum with every put. Some services require a checksum, and
+    /// others reject it.
     pub(super) summing: Arc<dyn ObjectStore>,
 }
 
-/// Opens a bucket as the environment says.
+/// Opens a bucket with the credentials and settings from `environment`.
 pub(super) fn open(
     bucket: &str,
     prefix: &str,
@@ -59,7 +61,7 @@ pub(super) fn open(
             retry_timeout: patience.time,
             ..RetryConfig::default()
         })
-        // Not every service knows the call that deletes many.
+        // Not every service supports bulk deletes.
         .with_disable_bulk_delete(true);
     if let Some((name, url)) = endpoint(environment) {
         let endpoint = Endpoint::of(bucket, name, &url, virtual_hosted)?;
@@ -84,7 +86,8 @@ pub(super) fn open(
     })
 }
 
-/// Where a service is that is not Amazon's, and which variable says so.
+/// Returns the name and the value of the environment variable that sets a custom S3 endpoint, if
+/// any.
 pub(in crate::backup) fn endpoint(
     environment: impl Fn(&str) -> Option<String>,
 ) -> Option<(&'static str, String)> {

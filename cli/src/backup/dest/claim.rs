@@ -1,4 +1,5 @@
-//! Takes a name for a backup before anybody else does: machines whose timers ring together begin at once.
+//! Claims a backup id exclusively. This is needed because machines on the same schedule start their
+//! backups at the same time.
 
 use std::io::ErrorKind;
 use std::path::Path as FilePath;
@@ -11,11 +12,15 @@ use super::Dest;
 use super::transport::is_unconditional;
 use crate::exit::Failure;
 
-/// Whoever had seen that nothing was there has written by then.
+/// Time after which every competing writer that also found the path free is assumed to have written
+/// its file.
 const SETTLED_AFTER: Duration = Duration::from_secs(1);
 
 impl Dest {
-    /// Whether nothing was there yet, and now this is. `bytes` are like nobody else's.
+    /// Writes `bytes` to `path` unless another writer has claimed the path. Returns whether this
+    /// claim succeeded.
+    ///
+    /// `bytes` must differ from the content that any other writer uses.
     pub(in crate::backup) async fn claim(&self, path: &str, bytes: Bytes) -> Result<bool, Failure> {
         if let Some(folder) = &self.folder {
             let is_new = make_folder_of(&folder.join(path));
@@ -24,7 +29,8 @@ impl Dest {
         }
         match self.put_as(path, &bytes, PutMode::Create).await {
             Ok(()) => Ok(true),
-            // It may be its own: the answer to that was lost.
+            // The existing file may be from this claim, if the response to an earlier attempt was
+            // lost.
             Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => {
                 self.holds(path, &bytes).await
             }
@@ -33,7 +39,8 @@ impl Dest {
         }
     }
 
-    /// Of those who write at once the last one has it.
+    /// Claims `path` on a service without conditional puts: writes the file, waits, and reads it
+    /// back. Among concurrent writers, the last one wins.
     async fn claim_by_looking(&self, path: &str, bytes: Bytes) -> Result<bool, Failure> {
         if self.find(path).await?.is_some() {
             return Ok(false);
@@ -48,7 +55,10 @@ impl Dest {
     }
 }
 
-/// Whether the folder of a file was not there yet. A file that must be new would need hard links, which FAT and many shares lack.
+/// Creates the parent directory of `file`. Returns `false` if it already exists.
+///
+/// The directory serves as the claim because creating a file exclusively would need hard links,
+/// which FAT and many network shares do not support.
 fn make_folder_of(file: &FilePath) -> std::io::Result<bool> {
     let Some(folder) = file.parent() else {
         return Ok(false);

@@ -1,4 +1,4 @@
-//! What an error of a place means, in one line.
+//! Turns object store errors into one-line messages with advice.
 
 use object_store::Error;
 
@@ -6,18 +6,18 @@ use super::transport::innermost;
 use crate::backup::now_ms;
 use crate::json;
 
-/// Longest answer of a service that is repeated.
+/// Maximum number of characters of a service's response to quote in a message.
 const ANSWER_CHARS_MAX: usize = 200;
 
-/// What a service says of a bucket that it does not have.
+/// The S3 error code for a bucket that does not exist.
 const NO_BUCKET: &str = "NoSuchBucket";
 
-/// Whether it is the bucket that is missing, and not what was looked for in it.
+/// Returns whether `error` means that the bucket is missing, rather than an object in it.
 pub(super) fn is_without_bucket(error: &Error) -> bool {
     tagged(&innermost(error), "Code") == Some(NO_BUCKET)
 }
 
-/// The place, what is wrong, and what mends it where that is known.
+/// Returns a message with the destination, the problem and, if known, the fix.
 pub(super) fn said(place: &str, error: &Error) -> String {
     let answer = innermost(error);
     let code = tagged(&answer, "Code");
@@ -40,7 +40,7 @@ pub(super) fn said(place: &str, error: &Error) -> String {
     format!("{place}: {why}")
 }
 
-/// What mends it, by the code of a service, or by what TLS says.
+/// Returns advice for an S3 error `code`, or for a redirect or TLS error recognized in `response`.
 fn advice(code: &str, answer: &str) -> Option<String> {
     let is_said = |words: &[&str]| words.iter().any(|word| answer.contains(word));
     Some(match code {
@@ -89,7 +89,7 @@ fn own_time() -> String {
     format!("this machine's time is {}", json::time(now_ms()))
 }
 
-/// The text between two tags of an answer in XML.
+/// Returns the text of the first XML element `tag` in `text`, unless it is empty.
 fn tagged<'a>(text: &'a str, tag: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(&format!("<{tag}>"))?;
     let (inner, _) = rest.split_once(&format!("</{tag}>"))?;

@@ -1,7 +1,8 @@
-//! A place of backups: a folder or a bucket.
+//! Access to a backup destination, which is a directory or an S3 bucket.
 //!
-//! Invariants: what is not marked as a place of backups is never written to, unless it is empty; a put is there as a whole and on the disk,
-//! or not at all.
+//! Invariants:
+//! * A location without the format marker is never written to, unless it is empty.
+//! * A put is atomic and durable: the file is either complete and on disk, or not written at all.
 
 mod addressing;
 mod bucket;
@@ -33,13 +34,14 @@ pub(super) use self::bucket::endpoint;
 use self::transport::{ContentMd5, innermost};
 use crate::exit::Failure;
 
-/// Deletions under way at once.
+/// Maximum number of concurrent deletes.
 const DELETES_AT_ONCE: usize = 16;
 
-/// How often something is asked again that takes longer than a store itself tries: by a slow link each try takes minutes.
+/// Maximum number of attempts for a request that fails only after the object store's own retry
+/// timeout has passed. On a slow link, a single attempt takes minutes.
 const LONG_TRIES_MAX: u32 = 4;
 
-/// How long a bucket that does not answer, or is too busy, is asked again.
+/// Limits on the retries of a request to a bucket that is unresponsive or overloaded.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Patience {
     pub(super) retries: usize,
@@ -55,29 +57,29 @@ impl Default for Patience {
     }
 }
 
-/// See the module.
+/// An open backup destination, whose files can be listed, read, written and deleted.
 #[derive(Clone, Debug)]
 pub(crate) struct Dest {
     store: Arc<dyn ObjectStore>,
-    /// The same place, where puts bear a checksum.
+    /// A store for the same location that sends a checksum with every put.
     summing: Arc<dyn ObjectStore>,
     wants_sums: Arc<AtomicBool>,
     patience: Patience,
-    /// As it was given.
+    /// The destination as the user specified it.
     name: String,
     folder: Option<PathBuf>,
 }
 
-/// Something that lies in a place.
+/// The metadata of a file in a destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Listed {
     pub(super) bytes: u64,
-    /// When it was written, by the clock of the place, in milliseconds since 1970.
+    /// The time of the last write according to the destination's clock, in Unix milliseconds.
     pub(super) written_ms: u64,
 }
 
 impl Dest {
-    /// As it was given.
+    /// Returns the destination as the user specified it.
     pub(super) fn name(&self) -> &str {
         &self.name
     }
@@ -90,7 +92,7 @@ impl Dest {
         Failure::other(explain::said(&self.name, error))
     }
 
-    /// Everything below `backups/`.
+    /// Lists all files under `backups/`, by path.
     pub(super) async fn list(&self) -> Result<BTreeMap<String, Listed>, Failure> {
         let backups = Path::from(paths::BACKUPS);
         let found = self.store.list(Some(&backups));
@@ -108,7 +110,7 @@ impl Dest {
             .map_err(|error| self.explained(&error))
     }
 
-    /// What lies at a path, if anything does.
+    /// Returns the content of the file at `path`, or `None` if it does not exist.
     pub(super) async fn find(&self, path: &str) -> Result<Option<Bytes>, Failure> {
         let at = Path::from(path);
         let read = self.patiently(|| async { self.store.get(&at).await?.bytes().await });
@@ -119,7 +121,7 @@ impl Dest {
         }
     }
 
-    /// What lies at a path.
+    /// Returns the content of the file at `path`. Fails if it does not exist.
     pub(super) async fn get(&self, path: &str) -> Result<Bytes, Failure> {
         let found = self.find(path).await?;
         found.ok_or_else(|| self.refused(&format!("the backup file {path} is missing")))
@@ -130,7 +132,8 @@ impl Dest {
         put.await.map_err(|error| self.explained(&error))
     }
 
-    /// Puts it with a checksum where the service has asked for one.
+    /// Writes a file with the given `mode`. If the service requires a checksum, this and all later
+    /// puts are sent with one.
     async fn put_as(&self, path: &str, bytes: &Bytes, mode: PutMode) -> Result<(), Error> {
         let at = Path::from(path);
         if !self.wants_sums.load(Ordering::Relaxed) {
@@ -153,7 +156,8 @@ impl Dest {
         Ok(())
     }
 
-    /// Asks again what has failed after a long time: the store itself has not.
+    /// Runs `request`, and repeats it if it fails after the retry timeout has passed. The object
+    /// store does not retry such a request itself.
     async fn patiently<T, F>(&self, ask: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -168,7 +172,7 @@ impl Dest {
         ask().await
     }
 
-    /// Deletes what is there of these.
+    /// Deletes the files at `paths`, ignoring those that do not exist.
     pub(super) async fn delete(&self, paths: Vec<String>) -> Result<(), Failure> {
         let deleted = stream::iter(paths).map(|path| async move {
             match self.store.delete(&Path::from(path)).await {
@@ -183,16 +187,18 @@ impl Dest {
         Ok(())
     }
 
-    /// Deletes what writers that were killed have left of a backup that is gone: no listing of a folder shows it.
+    /// Removes the directory of the deleted backup `id`, including temporary files left by killed
+    /// writers, which listings do not return. Does nothing in a bucket.
     pub(super) fn sweep(&self, id: Id) {
         if let Some(folder) = &self.folder {
-            // It may be gone already, and what stays takes room at worst.
+            // Errors are ignored: the directory may not exist, and leftovers only waste disk space.
             drop(std::fs::remove_dir_all(folder.join(paths::folder(id))));
         }
     }
 }
 
-/// Whether a service has refused a put for want of a checksum, as buckets do whose objects are locked.
+/// Returns whether the service rejected a put because it had no checksum, as buckets with Object
+/// Lock do.
 fn wants_sum(error: &Error) -> bool {
     let said = innermost(error).to_ascii_lowercase();
     ["checksum", "md5"].iter().any(|word| said.contains(word))

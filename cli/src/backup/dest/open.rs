@@ -1,4 +1,4 @@
-//! Opens a place, and tells whether it has backups or could have some.
+//! Opens a backup destination, and checks that it either contains backups or can be initialized.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use super::{Dest, Patience, explain};
 use crate::backup::remembered;
 use crate::exit::Failure;
 
-/// What systems put on a disk or a share by themselves.
+/// Entries that operating systems create on a disk or network share. A directory that has only
+/// these counts as empty.
 const OF_SYSTEMS: &[&str] = &[
     "lost+found",
     "System Volume Information",
@@ -33,7 +34,7 @@ const OF_SYSTEMS: &[&str] = &[
     "aquota.group",
 ];
 
-/// The trash of a user stands behind it.
+/// The name prefix of a user's trash directory. The user's id follows it.
 const TRASH: &str = ".Trash-";
 
 fn variable(name: &str) -> Option<String> {
@@ -41,7 +42,7 @@ fn variable(name: &str) -> Option<String> {
 }
 
 impl Dest {
-    /// A place that has backups.
+    /// Opens an existing backup destination for reading.
     pub(in crate::backup) async fn to_read(text: &str) -> Result<Self, Failure> {
         let dest = Self::at(text)?;
         if dest.is_marked().await? {
@@ -51,7 +52,10 @@ impl Dest {
             that its disk is mounted"))
     }
 
-    /// A place for backups; one that is empty becomes one, unless it is known to have some.
+    /// Opens a backup destination for writing.
+    ///
+    /// An empty location is initialized as a new destination, unless `expect_backups` indicates
+    /// that it is known to have contained backups.
     pub(in crate::backup) async fn to_write(text: &str, has_some: bool) -> Result<Self, Failure> {
         if let Place::Folder(folder) = Place::of(text)? {
             if has_some && !folder.is_dir() {
@@ -122,7 +126,8 @@ impl Dest {
         })
     }
 
-    /// Whether it is a place of backups, of a format that is known.
+    /// Returns whether the location has the format marker of a backup destination. Fails if the
+    /// format version is not supported.
     pub(super) async fn is_marked(&self) -> Result<bool, Failure> {
         let Some(mark) = self.find(paths::MARK).await? else {
             return Ok(false);
@@ -137,7 +142,8 @@ impl Dest {
         )))
     }
 
-    /// Something that somebody has put there.
+    /// Returns the name of a file in the location that was not created by the system, if there is
+    /// one.
     async fn anything(&self) -> Result<Option<String>, Failure> {
         if let Some(folder) = &self.folder {
             for entry in std::fs::read_dir(folder)? {
@@ -148,7 +154,7 @@ impl Dest {
             }
             return Ok(None);
         }
-        // Consoles make a folder of a bucket as an object of no bytes.
+        // S3 web consoles represent a directory as an empty object, so such objects are ignored.
         let found = self.store.list(None);
         let mut found = found.try_filter(|one| std::future::ready(one.size > 0));
         let first = found.try_next().await;

@@ -1,4 +1,4 @@
-//! Which place a text names.
+//! Parses the location of a backup destination from the command line.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use crate::exit::Failure;
 const FORMS: &str =
     "a backup destination is a directory path, file:DIRECTORY or s3://BUCKET/PREFIX";
 
-/// Where backups lie.
+/// The location of a backup destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     Folder(PathBuf),
@@ -40,7 +40,8 @@ impl Place {
     }
 }
 
-/// Whether a scheme or a host stands before the path, as in `s3:b/x` and `user@host:/srv/b`. What is given as a file is one.
+/// Returns whether `text` has a scheme or host before its path, as in `s3:b/x` and
+/// `user@host:/srv/b`. A `file:` prefix always denotes a local path.
 fn is_address(text: &str) -> bool {
     let first = text.split('/').next().unwrap_or(text);
     first.contains(':') && !text.starts_with("file:") && !text.contains("://")

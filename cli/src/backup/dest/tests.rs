@@ -1,4 +1,4 @@
-//! Buckets that do not do what they should.
+//! Tests of the handling of S3 services that fail or misbehave.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,7 +17,10 @@ const NO_BUCKET: &str = "HTTP/1.1 404 No\r\ncontent-length: 40\r\nconnection: cl
 const MARK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\
     last-modified: Tue, 22 Dec 2026 01:30:00 GMT\r\netag: \"1\"\r\n\r\n1\n";
 
-/// A bucket that answers requests with these, one after the other, and all others with the last. An empty answer is a connection that ends.
+/// Starts a mock bucket that sends `responses` in order and then repeats the last one. An empty
+/// response closes the connection.
+///
+/// Returns the destination and a counter of the requests received.
 async fn answering(answers: &'static [&str]) -> (Dest, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -1,7 +1,8 @@
-//! HTTP to buckets.
+//! The HTTP transport for S3 requests.
 //!
-//! Invariant: what moves is not given up. A request has time by its length, an answer by each piece of it; a peer that takes nothing any more
-//! is given up by the kernel.
+//! Invariant: a transfer that is making progress does not time out. The timeout for sending a
+//! request grows with its length, and the timeout for a response applies to each chunk separately.
+//! The kernel closes the connection to a peer that stops accepting data.
 
 use std::error::Error as StdError;
 use std::time::Duration;
@@ -22,37 +23,41 @@ use crate::exit::Failure;
 
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// How long nothing may move.
+/// How long a transfer may make no progress before it fails.
 const IDLE_TIME_MAX: Duration = Duration::from_mins(1);
 
-/// Slower links are taken for dead, in bytes a second.
+/// Minimum upload rate in bytes per second. A slower link is considered dead.
 const PACE_MIN: u64 = 4 << 10;
 
-/// The service does not know a put on the condition that nothing is there.
+/// The error for a service that does not support conditional puts (`If-None-Match`).
 #[derive(Clone, Copy, Debug, Error)]
 #[error("the S3 service does not support conditional PUT requests")]
 pub(super) struct Unconditional;
 
-/// The peer has stopped in the middle.
+/// The error for a peer that stopped in the middle of a transfer.
 #[derive(Clone, Copy, Debug, Error)]
 #[error("the S3 request timed out: no data was transferred for {} s", IDLE_TIME_MAX.as_secs())]
 struct Stalled;
 
-/// A checksum for services that want this one; it travels beside a request.
+/// A request extension with the value of the `Content-MD5` header, for services that require this
+/// checksum.
 #[derive(Clone, Debug)]
 pub(super) struct ContentMd5(pub(super) HeaderValue);
 
-/// See the module.
+/// An HTTP client for `object_store` whose timeouts depend on the progress of a transfer.
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
     client: Client,
 }
 
 impl Transport {
-    /// Trusts the CAs of `AWS_CA_BUNDLE` alone, else those of the system, and where that has none, as in a container without anything else,
-    /// those that come with this program.
+    /// Creates a transport that trusts only the CAs in `AWS_CA_BUNDLE`, if that is set.
+    ///
+    /// Otherwise it trusts the system's CAs or, if the system has none (as in a minimal container),
+    /// the CAs bundled with this program.
     pub(super) fn new(environment: impl Fn(&str) -> Option<String>) -> Result<Self, Failure> {
-        // Whoever has chosen one already has chosen the same.
+        // This fails only if a crypto provider is already installed, and that provider is the same
+        // one.
         drop(ring::default_provider().install_default());
         if let Some(file) = environment("AWS_CA_BUNDLE") {
             let refused = |why: String| {
@@ -76,7 +81,7 @@ impl Transport {
         let named = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(environment);
         let client = match of_system {
             Ok(client) => client,
-            // Whoever names CAs wants no others.
+            // The user specified which CAs to trust, so do not fall back to the bundled ones.
             Err(error) if named.iter().any(Option::is_some) => {
                 let why = innermost(&error);
                 return Err(Failure::usage(format!(
@@ -98,7 +103,7 @@ fn builder() -> ClientBuilder {
         .http1_only()
 }
 
-/// Trusts the CAs that browsers trust.
+/// Creates a client that trusts the bundled root CAs, which are those that browsers trust.
 fn bundled() -> Result<Client, Failure> {
     let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
     let roots = roots.filter_map(|root| Certificate::from_der(root).ok());
@@ -131,7 +136,8 @@ impl HttpService for Transport {
         let answer = answer.await.unwrap_or_else(|_late| Err(stalled()));
         let answer = answer.map_err(lasting)?;
         if is_conditional && answer.status() == StatusCode::NOT_IMPLEMENTED {
-            // It would be asked again, as after other errors of a service.
+            // Return a non-retryable error. `object_store` would retry this response like any other
+            // server error.
             return Err(HttpError::new(HttpErrorKind::Unknown, Unconditional));
         }
         let (head, body) = answer.into_parts();
@@ -151,7 +157,8 @@ fn stalled() -> HttpError {
     HttpError::new(HttpErrorKind::Timeout, Stalled)
 }
 
-/// A certificate that is refused stays so: it is not worth asking again.
+/// Makes a certificate error non-retryable, because the certificate would be rejected again.
+/// Returns other errors unchanged.
 fn lasting(error: HttpError) -> HttpError {
     if innermost(&error).contains("certificate") {
         return HttpError::new(HttpErrorKind::Unknown, error);
@@ -159,7 +166,7 @@ fn lasting(error: HttpError) -> HttpError {
     error
 }
 
-/// What lies behind all else is what happened.
+/// Returns the message of the last error in the source chain of `error`.
 pub(super) fn innermost(error: &dyn StdError) -> String {
     let mut last = error;
     while let Some(source) = last.source() {
@@ -168,7 +175,7 @@ pub(super) fn innermost(error: &dyn StdError) -> String {
     last.to_string()
 }
 
-/// Whether a service has said that it knows no put on a condition.
+/// Returns whether `error` was caused by a service that does not support conditional puts.
 pub(super) fn is_unconditional(error: &object_store::Error) -> bool {
     let mut last: Option<&dyn StdError> = Some(error);
     while let Some(error) = last {

@@ -1,7 +1,8 @@
-//! Which versions of a backup are restored, and what becomes of their ends and of where they were written.
+//! Selects the versions of a backup to restore, and adjusts their expiry times and origin zones.
 //!
-//! Invariant: where the newest version counts, it is the same one as before. If that has expired, it comes back as a deletion: else
-//! readers would find what had lost to it.
+//! Invariant: under last-writer-wins, the winning version is the same as before the backup. If the
+//! winner has expired, it is restored as a tombstone, because reads would otherwise return an LWW
+//! loser.
 
 use std::collections::BTreeMap;
 
@@ -9,29 +10,32 @@ use bytes::Bytes;
 use meridian_backup::newest;
 use meridian_client::proto::admin::v1::{BackupEntry, BackupVersion, Policy};
 
-/// What becomes of versions that expire.
+/// How a restore treats versions that have an expiry time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::backup) enum Ends {
-    /// What has expired is left out.
+    /// Expired versions are skipped.
     Heeded,
-    /// What has expired is restored without an end.
+    /// Expired versions are restored without a TTL.
     Lifted,
-    /// What expires within so many milliseconds, too.
+    /// Versions that have expired, or will expire within this many milliseconds, are restored
+    /// without a TTL.
     LiftedWithin(u64),
 }
 
-/// What readers are shown of versions that were written without knowledge of one another.
+/// Which of a key's concurrent versions the restored keyspace returns to readers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shows {
     Siblings,
     Newest,
-    /// The newest, once the keyspace has its name: nodes of an earlier release can't be told before. What has lost would be shown until
-    /// then, and is left out.
+    /// Last-writer-wins, but only after the keyspace is published, because nodes of an earlier
+    /// release cannot enable it during a restore. LWW losers would be visible until then, so they
+    /// are not restored.
     NewestLater,
 }
 
 impl Shows {
-    /// By what was asked for, and what was made.
+    /// Derives the mode from the policy that was `requested` and the one with which the cluster
+    /// `created` the keyspace.
     pub(super) fn of(asked: &Policy, made: &Policy) -> Self {
         match (&*asked.conflicts, &*made.conflicts) {
             ("newest", "newest") => Self::Newest,
@@ -41,14 +45,14 @@ impl Shows {
     }
 }
 
-/// What was left out or changed.
+/// Counts of the versions that the filter skipped or changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::backup) struct Changed {
-    /// Versions that are left out, as they have expired.
+    /// Versions that were skipped because they have expired.
     pub(in crate::backup) expired: u64,
-    /// Versions that had lost to newer ones.
+    /// LWW losers that were skipped.
     pub(in crate::backup) lost: u64,
-    /// Versions of zones that the cluster does not have, by zone.
+    /// Versions written in zones that the cluster does not have, by zone.
     pub(in crate::backup) strangers: BTreeMap<String, u64>,
 }
 
@@ -62,20 +66,20 @@ impl Changed {
     }
 }
 
-/// See the module.
+/// Decides which versions of each key are restored, and with which expiry time and origin zone.
 #[derive(Clone, Debug)]
 pub(super) struct Choice {
     pub(super) now_ms: u64,
     pub(super) ends: Ends,
     pub(super) shows: Shows,
-    /// Those of the cluster.
+    /// The zones of the cluster.
     pub(super) zones: Vec<String>,
-    /// Where versions of other zones count as written.
+    /// The origin zone that is assigned to versions from zones that the cluster does not have.
     pub(super) zone: String,
 }
 
 impl Choice {
-    /// The versions of a key that are restored. None where all are deleted.
+    /// Returns the versions of a key to restore. The result is empty if only tombstones remain.
     pub(super) fn versions(&self, entry: BackupEntry, changed: &mut Changed) -> Vec<BackupVersion> {
         let mut versions = entry.versions;
         if self.shows != Shows::Siblings {
@@ -110,7 +114,7 @@ impl Choice {
         shown
     }
 
-    /// What readers are to find of versions that are restored.
+    /// Returns the versions that a read should return once `versions` are restored.
     pub(super) fn shown(&self, versions: &[BackupVersion]) -> Vec<BackupVersion> {
         match self.shows {
             Shows::Siblings => versions.to_vec(),
@@ -118,7 +122,10 @@ impl Choice {
         }
     }
 
-    /// A version as it is by now. `counts`: readers are shown this one alone.
+    /// Applies the TTL policy to `version` as of `now_ms`. Returns `None` if the version is
+    /// skipped.
+    ///
+    /// `is_winner` indicates that this is the LWW winner, the only version that reads return.
     fn in_time(
         &self,
         mut version: BackupVersion,
@@ -142,7 +149,8 @@ impl Choice {
         Some(version)
     }
 
-    /// Where a version counts as written: as a rule, where it was.
+    /// Returns the origin zone to restore a version with. This is its original `zone`, unless the
+    /// cluster does not have that zone.
     fn origin(&self, zone: String, changed: &mut Changed) -> String {
         if zone.is_empty() || self.zones.contains(&zone) {
             return zone;
@@ -152,7 +160,10 @@ impl Choice {
     }
 }
 
-/// The oldest first, and no two of one moment: there the cluster that made the backup went by its own names of zones.
+/// Sorts `versions` oldest first, and gives each a distinct timestamp.
+///
+/// The source cluster broke ties by its own zone names, so the winner of a tie could otherwise
+/// change.
 fn order(versions: &mut [BackupVersion]) {
     let written = |version: &BackupVersion| (version.written_at_ms, version.written_at_order);
     versions.sort_by_key(written);
@@ -165,7 +176,8 @@ fn order(versions: &mut [BackupVersion]) {
     }
 }
 
-/// Versions that say the same until the same time are one to readers: the one that was written last.
+/// Removes duplicates among versions with the same content and expiry time, keeping the one that
+/// was written last. Readers see such versions as one.
 fn distinct(versions: impl Iterator<Item = BackupVersion>) -> Vec<BackupVersion> {
     let says = |version: &BackupVersion| {
         let value = Bytes::clone(&version.value);
@@ -203,7 +215,8 @@ mod tests {
         }
     }
 
-    /// Versions by value, zone and end; an empty value is a deleted one.
+    /// Builds an entry from `(value, zone, expiry time)` tuples. An empty value represents a
+    /// tombstone.
     fn entry(versions: &[(&'static str, &str, u64)]) -> BackupEntry {
         let versions = versions.iter().map(|(value, zone, ends)| BackupVersion {
             value: (*value).into(),
@@ -240,7 +253,7 @@ mod tests {
         assert_eq!(kept, ["old a 0", "new b 0"]);
     }
 
-    /// Versions by value, time of writing and end.
+    /// Builds an entry from `(value, write time, expiry time)` tuples.
     fn written(versions: &[(&'static str, u64, u64)]) -> BackupEntry {
         let mut entry = entry(
             &versions
@@ -254,7 +267,8 @@ mod tests {
         entry
     }
 
-    /// What is restored and what of it is shown, where the newest version counts.
+    /// Returns the values that are restored under last-writer-wins, and those of them that reads
+    /// return. A tombstone appears as a dash.
     fn newest_of(ends: Ends, shows: Shows, versions: &[(&'static str, u64, u64)]) -> [String; 2] {
         let choice = Choice {
             shows,

@@ -1,6 +1,7 @@
-//! Fills a keyspace that serves nobody yet with what a backup holds.
+//! Loads the data of a backup into a hidden keyspace, which does not serve requests yet.
 //!
-//! Invariant: it is filled once every zone has received every version, and all that was read is what the manifest says.
+//! Invariant: a load succeeds only once every zone has received every version, and the data that
+//! was read matches the manifest.
 
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -19,24 +20,25 @@ use super::receiver::{Receiver, Target};
 use super::site::Site;
 use crate::exit::Failure;
 
-/// A keyspace that has everything, and no name yet.
+/// A keyspace that is completely loaded, but not yet published under its name.
 pub(in crate::backup) struct Restored<'a> {
     pub(in crate::backup) from: &'a Keyspace,
     pub(in crate::backup) name: String,
     pub(in crate::backup) keyspace: u64,
-    /// What is still to be said of it once it has its name.
+    /// The policy change to apply after the keyspace is published, if any.
     pub(in crate::backup) later: Option<wire::Policy>,
     pub(in crate::backup) filled: Filled,
 }
 
-/// What was restored.
+/// Counts and digests of the data that was loaded.
 #[derive(Clone, Debug, Default)]
 pub(in crate::backup) struct Filled {
-    /// As it lies in the backup.
+    /// The counts and the digest of the entries as stored in the backup.
     pub(in crate::backup) read: Tally,
-    /// As it was written.
+    /// The digest of the versions that were written to the cluster.
     pub(in crate::backup) digest: Digest,
-    /// As readers find it.
+    /// The number of keys that are visible to readers. `visible_digest` covers the versions that
+    /// reads return.
     pub(in crate::backup) keys: u64,
     pub(in crate::backup) shown: Digest,
     pub(in crate::backup) changed: Changed,
@@ -53,7 +55,10 @@ impl Filled {
     }
 }
 
-/// Fills all that is planned. `begun` names what is there of it, whatever happens.
+/// Creates and loads a hidden keyspace for each of `plans`.
+///
+/// The id of each keyspace is appended to `started` as soon as it is created, so that the caller
+/// can clean up after an error or cancellation.
 pub(in crate::backup) async fn fill<'a>(
     dest: &Dest,
     site: &Site,
@@ -91,7 +96,8 @@ pub(in crate::backup) async fn fill<'a>(
     Ok(restored)
 }
 
-/// The digest of what a reader finds under a key, who is told no ends.
+/// Returns the digest of the versions that a read of `key` returns. Expiry times are excluded,
+/// because the comparison does not get them from reads.
 pub(in crate::backup) fn found(key: &[u8], versions: &[wire::BackupVersion]) -> Digest {
     if versions.is_empty() {
         return Digest::default();
@@ -103,7 +109,7 @@ pub(in crate::backup) fn found(key: &[u8], versions: &[wire::BackupVersion]) -> 
     Digest::of(key, &endless.collect::<Vec<_>>())
 }
 
-/// Whom to send what.
+/// Returns the zones to send the versions to, and the filter that selects the versions.
 async fn target(
     site: &Site,
     made: wire::RestoreBeginResponse,
@@ -112,7 +118,8 @@ async fn target(
 ) -> Result<(Target, Choice), Failure> {
     let policy = made.policy.unwrap_or_default();
     let zone = cluster::zone_of(&policy, &site.client.zone());
-    // Of the other modes one group has all, whichever zone is asked.
+    // Only `async` keyspaces have a separate writable group in each zone. In the other modes, one
+    // group receives all versions, whichever zone they are sent to.
     let others = policy.zones.iter();
     let others = others.filter(|one| policy.mode == "async" && **one != zone);
     let zones = std::iter::once(&zone).chain(others);

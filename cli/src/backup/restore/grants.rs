@@ -1,4 +1,7 @@
-//! What roles may do with a keyspace that a restored one replaces: a grant is on a keyspace, and not on its name.
+//! Preserves the grants on a keyspace that a restored keyspace replaces.
+//!
+//! A grant refers to the keyspace itself and not to its name, so it is lost when the keyspace is
+//! deleted.
 
 use meridian_client::proto::admin::v1 as wire;
 use meridian_client::{Error, NodeAdmin, reason};
@@ -7,20 +10,20 @@ use super::site::Site;
 use crate::app::App;
 use crate::human;
 
-/// What each role is granted on one keyspace.
+/// The grants of all roles on one keyspace.
 pub(super) struct Grants {
     keyspace: String,
     of_roles: Vec<(String, wire::Grant)>,
-    /// Somebody has made roles in this cluster.
+    /// Whether the cluster has any roles other than the built-in ones.
     has_roles: bool,
 }
 
 impl Grants {
-    /// Those on the keyspace of that name, if there is one.
+    /// Fetches the grants on the keyspace called `keyspace`. There are none if it does not exist.
     pub(super) async fn on(site: &Site, keyspace: &str) -> Result<Self, Error> {
         let ask = |node: NodeAdmin| async move { node.user_list(wire::UserListRequest {}).await };
         let listed = match site.client.admin().any_node(ask).await {
-            // Nodes of a release without roles.
+            // The nodes run a release that does not support roles.
             Err(error) if error.reason() == reason::UNIMPLEMENTED => {
                 wire::UserListResponse::default()
             }
@@ -45,7 +48,8 @@ impl Grants {
         })
     }
 
-    /// Gives them again on what bears the name now. Whether all are there; those that are not are named.
+    /// Recreates the grants on the keyspace that now has the name. Reports each grant that could
+    /// not be recreated, and returns whether all succeeded.
     pub(super) async fn give_again(self, app: &mut App<'_>, site: &Site) -> bool {
         let mut lost = Vec::new();
         for (role, grant) in &self.of_roles {
@@ -72,7 +76,7 @@ impl Grants {
         lost.is_empty()
     }
 
-    /// Tells what is gone with the keyspace that was replaced.
+    /// Reports all grants as lost together with the replaced keyspace.
     pub(super) fn tell_lost(&self, app: &mut App<'_>) {
         let lost = self.of_roles.iter();
         let lost: Vec<String> = lost.map(|(role, grant)| command(role, grant)).collect();

@@ -1,25 +1,25 @@
-//! Versions of one shard that were written in one zone, on their way into a keyspace.
+//! The send buffer for the restored versions of one shard that were written in one zone.
 //!
-//! Invariant: they are numbered from 1 without gaps, and each is kept until it was received.
+//! Invariant: versions are numbered from 1 without gaps, and each is kept until it is acknowledged.
 
 use std::collections::VecDeque;
 
 use meridian_client::proto::admin::v1::RestoreVersion;
 use meridian_client::proto::admin::v1::backup_version::Part;
 
-/// What a version costs beside its bytes.
+/// Estimated overhead of a version in bytes, in addition to its key and value.
 const VERSION_COST: usize = 64;
 
-/// Bytes of one message.
+/// Target size of one batch in bytes.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Versions that have not been received.
+/// A queue of numbered versions that have not been acknowledged yet.
 #[derive(Debug)]
 pub(super) struct Lane {
     versions: VecDeque<RestoreVersion>,
-    /// The number of the first of them.
+    /// The sequence number of the first version in the queue.
     first: u64,
-    /// How many of them have been sent.
+    /// The number of versions at the front of the queue that have been sent.
     sent: usize,
     bytes: usize,
     bytes_sent: usize,
@@ -50,17 +50,18 @@ impl Lane {
         self.versions.push_back(version);
     }
 
-    /// Bytes that have not been received.
+    /// Returns the size of all unacknowledged versions in bytes.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether there is enough for a message.
+    /// Returns whether the unsent versions are enough to fill a batch.
     pub(super) const fn is_worth_sending(&self) -> bool {
         self.bytes - self.bytes_sent >= BATCH_BYTES
     }
 
-    /// The next message: its first number, and versions. Without any it asks what was received.
+    /// Returns the next batch and the sequence number of its first version. An empty batch serves
+    /// to poll for acknowledgments.
     pub(super) fn next_batch(&mut self) -> (u64, Vec<RestoreVersion>) {
         let first = self.first + u64::try_from(self.sent).unwrap_or(0);
         let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -76,7 +77,8 @@ impl Lane {
         (first, batch)
     }
 
-    /// All up to this number are there. Whether that is news.
+    /// Removes the versions up to and including sequence number `number`, which the shard has
+    /// received. Returns whether any were removed.
     pub(super) fn received(&mut self, number: u64) -> bool {
         let before = self.first;
         while self.first <= number
@@ -93,7 +95,7 @@ impl Lane {
         self.first > before
     }
 
-    /// What was sent and not received is lost: it goes again.
+    /// Treats all unacknowledged versions as lost, so that they are sent again.
     pub(super) const fn send_again(&mut self) {
         self.sent = 0;
         self.bytes_sent = 0;
@@ -106,7 +108,7 @@ mod tests {
 
     use super::*;
 
-    /// So many versions of 300 KiB: four make a message.
+    /// Returns a stream with this many versions of 300 KiB each. Four of them fill a batch.
     fn lane(versions: usize) -> Lane {
         let mut lane = Lane::default();
         for _ in 0..versions {

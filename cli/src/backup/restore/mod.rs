@@ -1,7 +1,10 @@
-//! `restore`: keyspaces of a backup, beside those that live or into a new cluster.
+//! The `kv restore` command, which restores keyspaces from a backup, either next to existing
+//! keyspaces or into a new cluster.
 //!
 //! ```text
-//! RestoreBegin  ->  versions, until every zone has them and the digest fits  ->  RestoreEnd: the keyspace has its name
+//! RestoreBegin: create a hidden keyspace
+//!   -> send versions until every zone has them and the digest matches
+//!   -> RestoreEnd: publish the keyspace under its name
 //! ```
 
 mod choice;
@@ -77,7 +80,10 @@ pub(crate) async fn run(app: &mut App<'_>, args: RestoreArgs) -> Outcome {
     Ok(Done::AsAsked)
 }
 
-/// Gives keyspaces their names. Those that have theirs keep them, whatever becomes of the others. Whether roles may do what they could.
+/// Publishes the loaded keyspaces under their names. Keyspaces that were published stay available
+/// even if a later one fails.
+///
+/// Returns whether all grants on the replaced keyspaces were preserved.
 async fn serve(
     app: &mut App<'_>,
     site: &Site,
@@ -112,7 +118,7 @@ async fn serve_one(
 ) -> Result<bool, Failure> {
     let grants = Grants::on(site, &one.name).await?;
     if site.cluster.keyspace(&one.name).is_some() {
-        // Somebody may have used it meanwhile.
+        // Check again, because a client may have written to the keyspace during the restore.
         plans::refuse_taken(app, &site.cluster, &one.name, replaces_empty).await?;
         site.delete(&one.name).await?;
     }

@@ -1,10 +1,14 @@
-//! A version as it is sent: a map part by part, each as of the zone that wrote it.
+//! Converts a backed-up version into the form in which a restore sends it. A map is split into
+//! parts, each attributed to the zone that wrote it.
 
 use bytes::Bytes;
 use meridian_client::proto::admin::v1::backup_version::Part;
 use meridian_client::proto::admin::v1::{BackupVersion, RestoreVersion};
 
-/// What restores it. A map's end is as young as its newest field, so it is for all of them.
+/// Returns the messages that restore `version`: one for a plain value, or for a map its expiry
+/// time, if any, and each field.
+///
+/// A map's expiry gets the write time of the map's newest field, so that it applies to all fields.
 pub(super) fn of(key: &Bytes, version: &BackupVersion) -> Vec<RestoreVersion> {
     let sent = |version: BackupVersion, part| RestoreVersion {
         key: key.clone(),

@@ -1,4 +1,4 @@
-//! What is to be restored, and under which names.
+//! Plans a restore: selects the backup, the keyspaces to restore, and their names and policies.
 
 use meridian_backup::{Keyspace, Manifest};
 use meridian_client::ScanQuery;
@@ -14,16 +14,17 @@ use crate::args::RestoreArgs;
 use crate::exit::Failure;
 use crate::out::Out;
 
-/// A keyspace that is to be.
+/// The plan for restoring one keyspace: its source in the backup, its new name and its policy.
 pub(in crate::backup) struct Plan<'a> {
     pub(in crate::backup) from: &'a Keyspace,
     pub(in crate::backup) name: String,
     pub(in crate::backup) policy: wire::Policy,
-    /// Zones that are down, and do without it for now.
+    /// Unreachable zones that were left out of the policy. The user can add them later.
     pub(in crate::backup) without: Vec<String>,
 }
 
-/// The backup that is meant: the newest that has what is wanted, unless it is named.
+/// Returns the manifest of the backup to restore: the one named by `--at`, or else the newest that
+/// contains the requested keyspaces.
 pub(super) async fn backup(
     out: &mut Out,
     dest: &Dest,
@@ -69,7 +70,8 @@ pub(super) async fn backup(
     Err(Failure::other(why))
 }
 
-/// One that was named and lacks a keyspace is not taken for all of them.
+/// Rejects `--all` if the selected backup is missing a keyspace, which can happen if it was named
+/// by `--at`.
 fn refuse_lacking(manifest: &Manifest, place: &str, args: &RestoreArgs) -> Result<(), Failure> {
     let missing = manifest.missing_names();
     if !args.all || missing.is_empty() {
@@ -88,7 +90,7 @@ fn one_by_one(place: &str) -> String {
     )
 }
 
-/// Everything that the command asks for.
+/// Returns a plan for each keyspace that the command restores.
 pub(super) fn of<'a>(
     args: &RestoreArgs,
     manifest: &'a Manifest,
@@ -103,7 +105,7 @@ pub(super) fn of<'a>(
         };
         let mut policy = policy::settled(&from.name, was, &said, &site.cluster.zones)?;
         site.refuse_unfit(&from.name, &policy)?;
-        // Whoever names zones wants these.
+        // Zones that the user selected explicitly are never left out.
         let is_free = args.policy.zones.is_empty();
         let without = is_free.then(|| site.leave_out_silent(&mut policy));
         Ok(Plan {
@@ -120,7 +122,7 @@ pub(super) fn of<'a>(
     all.map(|from| plan(from, &from.name)).collect()
 }
 
-/// The one keyspace that is restored under a new name.
+/// Returns the single keyspace to restore under a new name (`--as`).
 fn only<'a>(args: &RestoreArgs, manifest: &'a Manifest) -> Result<&'a Keyspace, Failure> {
     if let Some(found) = args
         .keyspace
@@ -145,7 +147,10 @@ fn only<'a>(args: &RestoreArgs, manifest: &'a Manifest) -> Result<&'a Keyspace, 
     }
 }
 
-/// Refuses a name that somebody uses. Where all are restored, a keyspace without keys may be replaced, as `default` of a new cluster.
+/// Fails if a keyspace called `name` already exists.
+///
+/// With `may_replace_empty`, which is set for `--all`, a keyspace without keys is accepted, such as
+/// `default` in a new cluster.
 pub(super) async fn refuse_taken(
     app: &mut App<'_>,
     cluster: &Cluster,

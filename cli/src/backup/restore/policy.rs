@@ -1,4 +1,5 @@
-//! How a restored keyspace is replicated: as it was, but for what the command says.
+//! Determines the replication policy of a restored keyspace: the policy in the backup, overridden
+//! by command-line options.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +9,11 @@ use super::super::nodes;
 use crate::args::PolicyArgs;
 use crate::exit::Failure;
 
-/// Zones that a sync keyspace needs.
+/// Minimum number of zones of a `sync` keyspace.
 const SYNC_ZONES_MIN: usize = 3;
 
-/// The policy of a backup with what `args` say. Refused where it names zones that the cluster does not have.
+/// Returns the `original` policy with the overrides in `args` applied. Fails if the result names
+/// zones that the cluster does not have.
 pub(in crate::backup) fn settled(
     keyspace: &str,
     was: Policy,
@@ -36,7 +38,11 @@ pub(in crate::backup) fn settled(
     )))
 }
 
-/// What is said of several keyspaces at once, as far as one that was of this mode knows it.
+/// Returns the options in `args` that apply to a keyspace whose mode in the backup is
+/// `original_mode`.
+///
+/// When several keyspaces are restored together, each ignores the options that its resulting mode
+/// does not support.
 pub(in crate::backup) fn of_several(args: &PolicyArgs, was_mode: &str) -> PolicyArgs {
     let mut args = args.clone();
     let said = args.to_wire().mode;
@@ -55,7 +61,9 @@ pub(in crate::backup) fn of_several(args: &PolicyArgs, was_mode: &str) -> Policy
     args
 }
 
-/// Refuses at once what a cluster whose zones are `silent` would never serve, or would refuse without a name.
+/// Rejects a policy before the restore starts if the keyspace could never become available while
+/// the zones in `unreachable` are down, or if the cluster would reject the policy with an error
+/// that does not name the keyspace.
 pub(super) fn refuse_unfit(
     keyspace: &str,
     policy: &Policy,
@@ -92,7 +100,8 @@ pub(super) fn refuse_unfit(
     Ok(())
 }
 
-/// Of another mode, only what all modes know stays.
+/// Applies `overrides` to `original`. If the mode changes, only the original settings that are
+/// common to all modes are kept.
 fn overlaid(was: Policy, said: Policy) -> Policy {
     let was = if said.mode.is_empty() || said.mode == was.mode {
         was

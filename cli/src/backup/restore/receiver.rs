@@ -1,4 +1,4 @@
-//! One zone that is filled: what it was sent of a shard, and what it has.
+//! Sends the restored versions of one shard to one zone, with flow control and retransmission.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,40 +13,41 @@ use super::parts;
 use crate::exit::Failure;
 use crate::human;
 
-/// Bytes that are on their way, of versions from one zone: enough to keep a group busy over an ocean.
+/// Maximum unacknowledged bytes per origin zone. This is enough to keep a group busy over an
+/// intercontinental link.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// What was not received for so long is sent again.
+/// Versions are resent if no acknowledgment has arrived for this long.
 const SENT_AGAIN_AFTER: Duration = Duration::from_millis(300);
 
-/// Between two questions how much was received.
+/// Interval between polls for acknowledgments.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A zone that has received nothing for so long is given up.
+/// The restore fails if a zone acknowledges nothing for this long.
 const STALLED_MAX: Duration = Duration::from_mins(1);
 
-/// The keyspace that is filled.
+/// The hidden keyspace into which versions are loaded.
 pub(super) struct Target {
     pub(super) keyspace: u64,
-    /// Each zone that is to be sent everything.
+    /// The zones that must each be sent all versions.
     pub(super) zones: Vec<Nodes>,
     pub(super) nonce: u64,
-    /// Operations of before are not known in it.
+    /// The op id floor: the restored keyspace has no record of operations from before this time.
     pub(super) op_floor_ms: u64,
 }
 
-/// See the module.
+/// Sends the versions of one shard to one zone, and tracks which of them the zone has acknowledged.
 pub(super) struct Receiver<'a> {
     target: &'a Target,
     nodes: &'a Nodes,
     shard: u32,
-    /// By the zone where the versions were written.
+    /// The unacknowledged versions, by the zone in which they were originally written.
     lanes: BTreeMap<String, Lane>,
     op_floor_ms: u64,
 }
 
 impl<'a> Receiver<'a> {
-    /// One for each zone.
+    /// Returns a sender for `shard` in each zone of `target`.
     pub(super) fn all(target: &'a Target, shard: u32) -> Vec<Self> {
         let zones = target.zones.iter();
         let receivers = zones.map(|nodes| Self {
@@ -69,12 +70,13 @@ impl<'a> Receiver<'a> {
         }
     }
 
-    /// Whether there is enough for a message.
+    /// Returns whether any stream has enough unsent versions to fill a batch.
     pub(super) fn is_worth_sending(&self) -> bool {
         self.lanes.values().any(Lane::is_worth_sending)
     }
 
-    /// Sends what is worth a message, and waits where too much is on its way.
+    /// Sends a batch from each stream that can fill one, and waits for acknowledgments if a stream
+    /// exceeds `WINDOW_BYTES`.
     pub(super) async fn send(&mut self) -> Result<(), Failure> {
         let mut lanes = std::mem::take(&mut self.lanes);
         for (zone, lane) in &mut lanes {
@@ -89,10 +91,11 @@ impl<'a> Receiver<'a> {
         Ok(())
     }
 
-    /// Waits until it has everything, and knows that operations of before are not known.
+    /// Waits until the zone has acknowledged all versions and the op id floor.
     pub(super) async fn finish(&mut self) -> Result<(), Failure> {
         let mut lanes = std::mem::take(&mut self.lanes);
-        // A shard without keys has to be told of the floor, too.
+        // Ensure that there is at least one stream, because a shard without keys also needs the op
+        // id floor.
         lanes.entry(String::new()).or_default();
         for (zone, lane) in &mut lanes {
             self.settle(zone, lane, 0).await?;
@@ -100,7 +103,8 @@ impl<'a> Receiver<'a> {
         Ok(())
     }
 
-    /// Sends until no more than so many bytes wait to be received.
+    /// Sends and resends the versions of `stream` until at most `bytes_max` bytes are
+    /// unacknowledged. If `bytes_max` is 0, also waits for the op id floor to be acknowledged.
     async fn settle(
         &mut self,
         zone: &str,
@@ -130,7 +134,8 @@ impl<'a> Receiver<'a> {
         Ok(())
     }
 
-    /// Sends the next message of a lane. Whether more was received, and whether the message was a mere question.
+    /// Sends the next batch of `stream`. Returns whether the response acknowledged more versions,
+    /// and whether the batch was empty and thus only a poll.
     async fn exchange(&mut self, zone: &str, lane: &mut Lane) -> Result<(bool, bool), Error> {
         let (first, versions) = lane.next_batch();
         let is_question = versions.is_empty();

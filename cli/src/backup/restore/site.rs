@@ -1,6 +1,7 @@
-//! A cluster into which keyspaces are restored: what is asked of it before and after they are filled.
+//! The admin requests that a restore sends to the target cluster before and after it loads a
+//! keyspace.
 //!
-//! Each of these calls may be made twice: what is there already stays, and what has gone is gone.
+//! All of these requests are idempotent, so they are safe to retry.
 
 use std::time::{Duration, Instant};
 
@@ -15,17 +16,18 @@ use super::policy;
 use crate::app::App;
 use crate::exit::Failure;
 
-/// How long nodes may take to hear of a new keyspace. Those that have not by then are cut off, or busy otherwise.
+/// How long to wait for all nodes to learn of a new keyspace. Nodes that take longer are
+/// partitioned or overloaded.
 const HEARD_MAX: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// See the module.
+/// The cluster into which keyspaces are restored.
 pub(in crate::backup) struct Site {
     pub(in crate::backup) client: Client,
     pub(in crate::backup) cluster: Cluster,
     nodes: Nodes,
-    /// Zones of which no node answers.
+    /// The zones in which no node responds.
     silent_zones: Vec<String>,
 }
 
@@ -41,7 +43,8 @@ impl Site {
         })
     }
 
-    /// Refuses what zones that are down would keep from ever serving.
+    /// Rejects a `policy` that is invalid, or under which unreachable zones would prevent
+    /// `keyspace` from ever becoming available.
     pub(in crate::backup) fn refuse_unfit(
         &self,
         keyspace: &str,
@@ -50,7 +53,10 @@ impl Site {
         policy::refuse_unfit(keyspace, policy, &self.silent_zones)
     }
 
-    /// Leaves out zones that are down, where each zone has to take everything: they would keep the keyspace from ever serving. Gives them.
+    /// Removes the unreachable zones from an `async` policy, and returns them.
+    ///
+    /// Every zone of an `async` keyspace must receive all versions, so an unreachable zone would
+    /// block the restore forever.
     pub(in crate::backup) fn leave_out_silent(&self, policy: &mut wire::Policy) -> Vec<String> {
         let (left, silent): (Vec<String>, Vec<String>) = policy
             .zones
@@ -64,14 +70,15 @@ impl Site {
         silent
     }
 
-    /// Makes a keyspace that serves nobody, and waits until nodes know of it.
+    /// Creates the hidden keyspace for `plan`, and waits until the nodes have learned of it.
     pub(super) async fn begin(
         &self,
         plan: &Plan<'_>,
     ) -> Result<wire::RestoreBeginResponse, Failure> {
         let request = wire::RestoreBeginRequest {
             name: plan.name.clone(),
-            // So that each shard of the backup is one of the keyspace.
+            // Use the same number of shards, so that each shard of the backup maps to one shard of
+            // the keyspace.
             shards: u32::try_from(plan.from.shards.len()).unwrap_or(u32::MAX),
             policy: Some(plan.policy.clone()),
         };
@@ -91,7 +98,8 @@ impl Site {
         Ok(made)
     }
 
-    /// Asks every node about the first shard, until none says that there is no such keyspace.
+    /// Polls the first shard of `keyspace` on every node, until no node reports that the keyspace
+    /// does not exist or `PROPAGATION_TIMEOUT` has passed.
     async fn wait_until_heard(&self, keyspace: u64) {
         let admin = self.client.admin();
         let until = Instant::now() + HEARD_MAX;
@@ -112,7 +120,8 @@ impl Site {
         }
     }
 
-    /// Gives a keyspace its name: from now on it serves.
+    /// Publishes a loaded keyspace under its name, after which it serves requests. Then applies its
+    /// deferred policy, if any.
     pub(in crate::backup) async fn end(&self, restored: &Restored<'_>) -> Result<(), Error> {
         self.end_or_not(restored.keyspace, false).await?;
         let Some(later) = &restored.later else {
@@ -130,7 +139,7 @@ impl Site {
         Box::pin(self.nodes.ask(0, call)).await.map(|_altered| ())
     }
 
-    /// Drops what there is of it.
+    /// Aborts the restore of the hidden keyspace with id `keyspace`, and drops its data.
     pub(in crate::backup) async fn give_up(&self, app: &mut App<'_>, keyspace: u64) {
         if let Err(error) = self.end_or_not(keyspace, true).await {
             app.out.hint(&format!(
@@ -146,7 +155,7 @@ impl Site {
         self.nodes.ask(0, call).await.map(|_ended| ())
     }
 
-    /// Deletes a keyspace that serves, if there is one of that name.
+    /// Deletes the published keyspace called `name`, if it exists.
     pub(in crate::backup) async fn delete(&self, name: &str) -> Result<(), Error> {
         let call = |node: NodeAdmin| {
             let name = name.to_owned();

@@ -1,4 +1,4 @@
-//! What a restore has done, for people and for programs.
+//! Prints the result of a restore, as text or JSON.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::app::App;
 use crate::exit::Failure;
 use crate::{human, json as shapes};
 
-/// Tells of keyspaces that serve from now on, in the order of the backup's own.
+/// Prints the report for the restored keyspaces, in the order in which the backup lists them.
 pub(super) fn tell(
     app: &mut App<'_>,
     manifest: &Manifest,
@@ -60,7 +60,8 @@ pub(super) fn tell(
     Ok(())
 }
 
-/// Tells of zones that were down, and how they get what was restored. Whether there are any.
+/// Reports the unreachable zones that were left out, with the command that adds them later. Returns
+/// whether there were any.
 pub(super) fn without(app: &mut App<'_>, plans: &[Plan<'_>]) -> bool {
     let lacking = plans.iter().filter(|plan| !plan.without.is_empty());
     let mut is_any = false;
@@ -78,7 +79,7 @@ pub(super) fn without(app: &mut App<'_>, plans: &[Plan<'_>]) -> bool {
     is_any
 }
 
-/// What is not as it was.
+/// Returns a hint for each kind of value that the restore skipped or changed.
 fn left_out(restored: &Restored<'_>) -> Vec<String> {
     let (name, changed) = (&restored.name, &restored.filled.changed);
     let mut hints = Vec::new();

@@ -1,36 +1,39 @@
-//! Tracks the writes that were acknowledged before `kv lag --wait` started, until every zone has them.
+//! Tracks the writes that were acknowledged before `kv lag --wait` started, until every zone has
+//! them.
 //!
-//! Under load the lag is rarely zero in all shards at one moment. So a stream is also complete once its oldest unreplicated write is
-//! younger than the wait.
+//! Under load, the lag is rarely zero in all shards at the same moment. A replication stream is
+//! therefore also complete once its oldest unreplicated write was made after the wait started.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use meridian_client::proto::admin::v1 as wire;
 
-/// How much younger than the wait the oldest write must be. Its age may be too low if the clock of an earlier leader was ahead, and
-/// clocks that differ by more than this raise an alert.
+/// How long after the start of the wait the oldest unreplicated write must have been made. The
+/// write's reported age may be too low if an earlier leader's clock was ahead. Clocks that differ
+/// by more than this margin raise an alert.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 
-/// The sending zone, the receiving zone and the keyspace.
+/// Identifies a replication stream by its sending zone, receiving zone and keyspace.
 type Stream = (String, String, String);
 
 /// The progress of each replication stream.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// The streams that have delivered all earlier writes.
+    /// The streams that have delivered all writes from before the wait.
     complete: BTreeSet<Stream>,
-    /// The number of unreplicated entries in the previous row.
+    /// The number of unreplicated entries that each stream had at the previous poll.
     entries: BTreeMap<Stream, u64>,
 }
 
 impl Backlog {
     /// Records a row that was requested `waited` after the wait started.
     pub(super) fn observe(&mut self, row: &wire::LagRow, waited: Duration) {
-        // Entries that have left the outbox have neither bytes nor an age.
+        // Entries that have been dropped from the outbox have neither a size nor an age.
         let has_age = row.untold_shards == 0 && row.bytes > 0;
         let age = Duration::from_millis(row.lag_ms).saturating_add(CLOCK_MARGIN);
-        // A full outbox drops its oldest entries, so the age also stays low while a partition lasts. The count then never falls.
+        // A full outbox drops its oldest entries, so the age also stays low during a partition. The
+        // entry count never falls in that case, so require a falling count too.
         let previous = self.entries.insert(stream(row), row.entries);
         let is_delivering = previous.is_some_and(|previous| row.entries < previous);
         if row.entries == 0 || (has_age && is_delivering && age < waited) {
@@ -38,7 +41,8 @@ impl Backlog {
         }
     }
 
-    /// Returns whether the receiving zone of this row has all writes that were acknowledged before the wait started.
+    /// Returns whether the receiving zone of this row has all writes that were acknowledged before
+    /// the wait started.
     pub(super) fn is_complete(&self, row: &wire::LagRow) -> bool {
         self.complete.contains(&stream(row))
     }

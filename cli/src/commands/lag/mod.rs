@@ -1,4 +1,4 @@
-//! `lag`: what each zone has not yet handed to each other one.
+//! `kv lag`: reports the replication backlog from each zone to each other zone.
 
 mod backlog;
 
@@ -75,7 +75,8 @@ async fn ask(admin: &Admin, keyspace: &str) -> Vec<Told<wire::LagRow>> {
     measure::each(admin, keyspace, call).await
 }
 
-/// The leaders of a sync keyspace are asked through every zone: what they lack is one row, by the worst that was told.
+/// Returns one row per pair of zones and keyspace. The leaders of a `sync` keyspace are queried
+/// through every zone, which produces duplicates; the row with the highest lag is kept.
 fn rows(told: &[Told<wire::LagRow>]) -> Vec<wire::LagRow> {
     let rows = told.iter().flat_map(|told| &told.rows).flatten();
     let mut once: Vec<wire::LagRow> = Vec::new();
@@ -92,7 +93,8 @@ fn rows(told: &[Told<wire::LagRow>]) -> Vec<wire::LagRow> {
     once
 }
 
-/// Whose lag is not known: of a sync keyspace any zone may have told.
+/// Returns the failed queries that leave some lag unknown. For a `sync` keyspace, a response from
+/// any one zone is enough.
 fn untold(told: &[Told<wire::LagRow>]) -> Vec<Untold<'_>> {
     let is_told = |keyspace: &str| {
         let of = told.iter().filter(|told| told.keyspace == keyspace);
@@ -102,7 +104,8 @@ fn untold(told: &[Told<wire::LagRow>]) -> Vec<Untold<'_>> {
     open.filter_map(Told::untold).collect()
 }
 
-/// How much waits, and for how long. Of a zone that has not told since a shard has its leader, the most that it may be.
+/// Formats the lag, entries and bytes of a row. If the receiving zone has not reported its position
+/// to the current leader of some shard, only an upper bound on the entries is printed.
 fn measured(row: &wire::LagRow) -> [String; 3] {
     let (lag, entries) = (format!("{} ms", row.lag_ms), row.entries.to_string());
     if row.untold_shards == 0 {

@@ -1,8 +1,11 @@
-//! `txn`: several keys as one, sent whole (a JSON object) or line by line.
+//! `kv txn`: runs a transaction over several keys, given as one JSON object or as a script with one
+//! operation per line.
 //!
-//! What it is not: it decides nothing about conflicts. The client begins anew; here is only told how it ended.
+//! `one_shot` handles the JSON form. `script` parses the lines of a script, `execute` runs them,
+//! and `interactive` runs lines as they are entered. `output` prints the results.
 //!
-//! Read `once` for the whole form, `script` for lines, `play` for carrying them out, `typed` for somebody who types.
+//! The client library handles conflicts by retrying the transaction. This module only reports the
+//! outcome.
 
 mod once;
 mod play;
@@ -18,7 +21,7 @@ use crate::app::App;
 use crate::args::TxnArgs;
 use crate::exit::{Failure, Outcome};
 
-/// Longest text: a transaction that a node takes is far below.
+/// Maximum size of the input text. It is far above the size of any transaction that a node accepts.
 const TEXT_BYTES_MAX: u64 = 16 << 20;
 
 pub(crate) async fn run(app: &mut App<'_>, args: TxnArgs) -> Outcome {

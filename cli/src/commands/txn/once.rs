@@ -1,4 +1,4 @@
-//! A transaction sent whole: one JSON object.
+//! Parses a one-shot transaction from a JSON object and sends it as a single request.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -69,7 +69,7 @@ struct ActionForm {
     if_context: Option<String>,
 }
 
-/// The transaction that an object describes.
+/// Parses a transaction from its JSON form.
 fn parse(text: &str) -> Result<Transaction, String> {
     let form: Form =
         serde_json::from_str(text).map_err(|error| format!("invalid JSON transaction: {error}"))?;
@@ -167,7 +167,8 @@ impl ActionForm {
     }
 }
 
-/// A false flag is more likely a mistake than a way to say nothing.
+/// Returns whether a boolean field is set. An explicit `false` is rejected, because it is more
+/// likely a mistake than a way to omit the field.
 fn flag(name: &str, given: Option<bool>) -> Result<bool, String> {
     match given {
         Some(false) => Err(format!("`{name}` must be true or omitted")),

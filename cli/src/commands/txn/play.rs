@@ -1,4 +1,5 @@
-//! Carrying out a script: in a transaction that is begun anew after a conflict, or against one view.
+//! Executes a transaction script, either in a transaction that is retried after a conflict or
+//! against a read-only view.
 
 use bytes::Bytes;
 use meridian_client::{Client, Entry, Error, KeyRange, ScanQuery, Txn, View};
@@ -9,14 +10,14 @@ use crate::app::App;
 use crate::args::TxnArgs;
 use crate::exit::{Done, Failure, Outcome};
 
-/// What one step showed.
+/// The result of one step of a script.
 #[derive(Clone, Debug)]
 pub(super) enum Shown {
-    /// A key.
+    /// The entry that a `get` read.
     Key(Box<Entry>),
-    /// Keys of a range.
+    /// The entries that a `scan` read.
     Keys(Vec<Entry>),
-    /// A write, which shows nothing.
+    /// A `put` or `delete`, which has no output.
     Write,
 }
 
@@ -40,7 +41,8 @@ pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs, text: &str) -> Outcom
     }
 }
 
-/// What the last run showed is printed, once it has committed.
+/// Runs the steps in a transaction and commits it. Prints the results of the last attempt only,
+/// after the commit.
 async fn committed(app: &mut App<'_>, client: &Client, args: &TxnArgs, steps: &[Step]) -> Outcome {
     let body = |txn: Txn| async move { all(&txn, steps).await };
     let committed = Box::pin(client.txn(&args.options(), body)).await?;
@@ -70,7 +72,7 @@ async fn all(txn: &Txn, steps: &[Step]) -> Result<Vec<Shown>, Error> {
     Ok(shown)
 }
 
-/// Carries out one step of a transaction.
+/// Executes one step in a transaction.
 pub(super) async fn play(txn: &Txn, step: Step) -> Result<Shown, Error> {
     match step {
         Step::Get(key) => txn
@@ -103,7 +105,7 @@ pub(super) fn read_only() -> Failure {
     Failure::usage("put and delete are not allowed in a --read-only transaction")
 }
 
-/// Carries out one step that reads from a view; writes were refused before.
+/// Executes one read step against a view. Callers reject write steps beforehand.
 pub(super) async fn look(view: &View, step: Step) -> Result<Shown, Failure> {
     match step {
         Step::Get(key) => Ok(Shown::Key(Box::new(view.entry(key).await?))),
@@ -125,7 +127,7 @@ async fn scan(view: &View, prefix: Bytes) -> Result<Vec<Entry>, Error> {
     Ok(entries)
 }
 
-/// What was read stands, whether the view could be closed or not.
+/// Closes a view. A failure only prints a note, because the data that was read remains valid.
 pub(super) async fn close(app: &mut App<'_>, view: View) {
     if let Err(error) = view.close().await {
         app.out

@@ -1,18 +1,18 @@
-//! What the lines of a transaction say.
+//! Parser for transaction scripts, which have one operation per line.
 
 use bytes::Bytes;
 
-/// One read or write.
+/// A read or write operation in a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Get(Bytes),
-    /// All keys that begin with it.
+    /// Reads all keys with this prefix.
     Scan(Bytes),
     Put(Bytes, Bytes),
     Delete(Bytes),
 }
 
-/// One line.
+/// A parsed line of a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Line {
     /// A comment or an empty line.
@@ -22,18 +22,18 @@ pub(super) enum Line {
     Abort,
 }
 
-/// How a script ends.
+/// The command that ends a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
     Commit,
     Abort,
 }
 
-/// A script that was read whole.
+/// A completely parsed script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Script {
     pub(super) steps: Vec<Step>,
-    /// `None` when it does not say.
+    /// The final command, or `None` if the script has neither `commit` nor `abort`.
     pub(super) end: Option<End>,
 }
 
@@ -70,7 +70,7 @@ pub(super) fn parse_line(line: &str) -> Result<Line, String> {
     Ok(line)
 }
 
-/// Reads a script to its end; nothing may follow `commit` or `abort`.
+/// Parses a complete script. No command may follow `commit` or `abort`.
 pub(super) fn parse(text: &str) -> Result<Script, String> {
     let mut script = Script {
         steps: Vec::new(),

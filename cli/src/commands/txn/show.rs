@@ -1,4 +1,4 @@
-//! What `txn` prints.
+//! Prints the results of `kv txn`, as text or as JSON.
 
 use std::io;
 
@@ -9,7 +9,7 @@ use super::play::Shown;
 use crate::out::Out;
 use crate::{human, json};
 
-/// What one step showed.
+/// Prints the result of one step.
 pub(super) fn step(out: &mut Out, shown: &Shown) -> io::Result<()> {
     match shown {
         Shown::Key(versions) if out.json => out.object(&json::versions(versions)),
@@ -29,7 +29,8 @@ pub(super) fn step(out: &mut Out, shown: &Shown) -> io::Result<()> {
     }
 }
 
-/// One answer to each read, in their order: what is not there or in conflict is one too.
+/// Prints the result of a `get`. A key that is absent or in conflict is printed too, so that the
+/// output has one result per read, in order.
 fn got(out: &mut Out, entry: &Entry) -> io::Result<()> {
     match entry.value() {
         Some(value) => out.result(&human::text(value), &human::origin(entry)),
@@ -66,7 +67,7 @@ pub(super) fn aborted(out: &mut Out) -> io::Result<()> {
     }
 }
 
-/// The outcome of a transaction sent whole.
+/// Prints the outcome of a one-shot transaction.
 pub(super) fn outcome(out: &mut Out, outcome: &TransactionOutcome) -> io::Result<()> {
     if out.json {
         let mut object = facts(outcome);

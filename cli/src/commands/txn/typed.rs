@@ -1,4 +1,5 @@
-//! A transaction whose lines are carried out as they come, from somebody who types or from a program that answers.
+//! Runs a transaction interactively. Each line is executed as it arrives, from a user at a terminal
+//! or from a program that reacts to the results.
 
 use meridian_client::{Client, Error, Txn, View};
 
@@ -12,7 +13,7 @@ use crate::shell::Source;
 
 const PROMPT: &str = "txn> ";
 
-/// What steps are carried out against.
+/// The transaction or read-only view in which the steps run.
 enum Target {
     Txn(Txn),
     View(View),
@@ -86,7 +87,8 @@ pub(super) async fn run(app: &mut App<'_>, args: &TxnArgs) -> Outcome {
     }
 }
 
-/// Somebody who types loses nothing by a mistake; what ends the transaction ends the command.
+/// Prints an error and continues if the input is a terminal, so that a typing mistake does not lose
+/// the transaction. Returns the error if it ended the transaction or the input is not a terminal.
 fn forgive(app: &mut App<'_>, failure: Failure, typed: bool) -> Result<(), Failure> {
     let ended = match &failure {
         Failure::Client(error) => {
@@ -102,7 +104,8 @@ fn forgive(app: &mut App<'_>, failure: Failure, typed: bool) -> Result<(), Failu
     Ok(())
 }
 
-/// Nothing was said about what to do: nothing is done. A program may have been cut off.
+/// Aborts the transaction when the input ends without `commit` or `abort`. This is an error for a
+/// read-write transaction from a program, because the program may have been interrupted.
 async fn end_of_input(app: &mut App<'_>, target: Target, typed: bool) -> Outcome {
     let reading = matches!(target, Target::View(_));
     let aborted = target.abort(app).await;

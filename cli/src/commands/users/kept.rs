@@ -1,6 +1,8 @@
-//! Users and roles as a file, for another cluster or for the same one after a disaster.
+//! The file format of `kv user export`, which copies users and roles to another cluster or restores
+//! them after a disaster.
 //!
-//! Invariant: later releases read it. What changes the meaning of a field takes the next format number.
+//! Invariant: later releases can read the file. A change to the meaning of a field requires a new
+//! format number.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -11,7 +13,7 @@ use crate::exit::Failure;
 
 const FORMAT: u32 = 1;
 
-/// Everybody, and every role that was made.
+/// The contents of an export file: all users, and all roles that are not built in.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Kept {
     format: u32,
@@ -20,7 +22,7 @@ pub(super) struct Kept {
     pub(super) users: Vec<User>,
 }
 
-/// A role, and what it may do.
+/// A role and its grants.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Role {
     pub(super) name: String,
@@ -30,7 +32,7 @@ pub(super) struct Role {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Grant {
     rights: Vec<String>,
-    /// None: everything.
+    /// The keyspace that the grant applies to, or `None` for the entire cluster.
     keyspace: Option<String>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     prefix_base64: String,
@@ -91,7 +93,9 @@ impl From<&User> for wire::KeptUser {
 }
 
 impl User {
-    /// Whether one who is there is this one, or was left on the way to it by an import that was interrupted.
+    /// Returns whether this user can be imported over `existing`, the cluster's user of the same
+    /// name. That is the case if `existing` is deleted, equals this user, or is a partial result of
+    /// an interrupted import of this user.
     pub(super) fn may_become(&self, there: &Self) -> bool {
         if there.deleted {
             return true;
@@ -103,7 +107,8 @@ impl User {
 }
 
 impl Role {
-    /// Whether one that is there may do nothing beyond this.
+    /// Returns whether this role has every permission of `existing`, the cluster's role of the same
+    /// name.
     pub(super) fn has_all_of(&self, there: &Self) -> bool {
         let mut grants = there.grants.iter();
         grants.all(|grant| {
@@ -115,7 +120,7 @@ impl Role {
         })
     }
 
-    /// What it is granted.
+    /// Returns the role's grants as protobuf messages.
     pub(super) fn grants(&self) -> Result<Vec<wire::Grant>, Failure> {
         let grants = self.grants.iter().map(|grant| {
             let prefix = BASE64.decode(&grant.prefix_base64);
@@ -137,7 +142,7 @@ impl Role {
         grants.collect()
     }
 
-    /// Keyspaces that it has a grant on.
+    /// Returns the keyspaces that the role's grants name.
     pub(super) fn keyspaces(&self) -> impl Iterator<Item = &str> {
         let grants = self.grants.iter();
         grants.filter_map(|grant| grant.keyspace.as_deref())
@@ -151,7 +156,7 @@ impl Kept {
         Ok(format!("{text}\n"))
     }
 
-    /// Reads it. The format is looked at before all else.
+    /// Parses an export file. Checks the format number before any other field.
     pub(super) fn of_text(text: &str) -> Result<Self, Failure> {
         #[derive(Deserialize)]
         struct Head {

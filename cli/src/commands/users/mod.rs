@@ -1,4 +1,4 @@
-//! `user` and `whoami`: who there is, and what they may do.
+//! `kv user` and `kv whoami`: manage users and inspect their permissions.
 
 mod kept;
 mod moving;
@@ -17,7 +17,8 @@ use crate::exit::{Done, Failure, Outcome};
 use crate::{human, password};
 use words::{grant_json, may, told};
 
-/// Sends a change to the control group. Its response lists the nodes that lag.
+/// Sends a change of users or roles to the control group. The response lists the nodes that have
+/// not confirmed the change.
 macro_rules! change {
     ($admin:expr, $call:ident, $request:ident) => {{
         use $crate::commands::control::{Resend, change};
@@ -30,7 +31,8 @@ macro_rules! change {
 }
 use change;
 
-/// What is said of a change where the node that is asked has not heard of it yet.
+/// The message for a change whose result cannot be described, because the queried node has not
+/// applied the change yet.
 const CHANGED: &str = "was updated";
 
 async fn list(admin: &Admin) -> Result<wire::UserListResponse, Error> {
@@ -149,7 +151,9 @@ fn tell(app: &mut App<'_>, name: &str, line: &str, answer: &wire::AccessResponse
     told(app, "user", name, line, answer)
 }
 
-/// Somebody had the name before: certificates say of whose life they are.
+/// Prints the `--life` value that new certificates need, if certificates for this user name have
+/// been revoked, for example those of an earlier user with the same name. A certificate is valid
+/// only if it carries the user's current revocation number.
 fn tell_life(app: &mut App<'_>, name: &str, answer: &wire::AccessResponse) {
     if answer.life > 0 {
         let life = answer.life;

@@ -1,4 +1,5 @@
-//! `user export` and `user import`: users, roles, grants and passwords out of a cluster and into one.
+//! `kv user export` and `kv user import`: copy users, roles, grants and password hashes out of and
+//! into a cluster.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -19,7 +20,7 @@ async fn all(admin: &Admin) -> Result<Kept, Error> {
     admin.any_node(ask).await.map(Kept::from)
 }
 
-/// Into a file that its owner alone can read, or to standard output.
+/// Exports all users and roles to a file that only its owner can read, or to standard output.
 pub(super) async fn export(app: &mut App<'_>, admin: &Admin, file: Option<&Path>) -> Outcome {
     let kept = all(admin).await?;
     let text = kept.to_text()?;
@@ -50,7 +51,7 @@ fn users_and_roles(users: usize, roles: usize) -> String {
     )
 }
 
-/// As a whole, or not at all.
+/// Writes a file atomically, by renaming a temporary file.
 fn write(file: &Path, text: &str) -> std::io::Result<()> {
     let folder = file.parent().filter(|folder| *folder != Path::new(""));
     let mut written = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new(".")))?;
@@ -71,7 +72,8 @@ fn read(file: &Path) -> Result<Kept, Failure> {
     Kept::of_text(&text)
 }
 
-/// Adds what is not there. Asked again, it goes on where it was interrupted.
+/// Imports the users, roles and grants that the cluster does not have yet. Running an interrupted
+/// import again completes it.
 pub(super) async fn import(app: &mut App<'_>, admin: &Admin, file: &Path) -> Outcome {
     let kept = read(file)?;
     refuse_clashes(&kept, &all(admin).await?)?;
@@ -114,7 +116,10 @@ pub(super) async fn import(app: &mut App<'_>, admin: &Admin, file: &Path) -> Out
     Err(Failure::incomplete())
 }
 
-/// Whoever is there with anything else is not changed, and nobody else is, either: half of it would pass for all.
+/// Fails if a user or role in the file already exists in the cluster with different settings.
+///
+/// The existing entry is not changed. Nothing else is imported either, because a partial import
+/// could be mistaken for a complete one.
 fn refuse_clashes(kept: &Kept, there: &Kept) -> Result<(), Failure> {
     let users = kept.users.iter().filter(|user| {
         let mut there = there.users.iter();

@@ -1,4 +1,4 @@
-//! `role`: what a role may do.
+//! `kv role`: creates, lists and deletes roles, and grants and revokes their permissions.
 
 use meridian_client::Admin;
 use meridian_client::proto::admin::v1 as wire;
@@ -61,7 +61,8 @@ fn now(listed: &wire::UserListResponse, role: &str) -> String {
     )
 }
 
-/// What is granted or revoked. Nothing is taken for everything because it was left out.
+/// Returns the role name and the grant to add or revoke. The scope must be explicit: an omitted
+/// scope never means the entire cluster.
 fn granted(app: &App<'_>, args: RightsArgs) -> Result<(String, Option<wire::Grant>), Failure> {
     let RightsArgs { role, rights, on } = args;
     let OnArgs { all, prefix } = on;

@@ -1,4 +1,4 @@
-//! Grants and changes, in words and as JSON.
+//! Formats grants and the results of user and role changes, as text and as JSON.
 
 use meridian_client::proto::admin::v1 as wire;
 use serde_json::{Map, Value, json};
@@ -7,7 +7,8 @@ use crate::app::App;
 use crate::exit::{Done, Failure, Outcome};
 use crate::{human, json};
 
-/// A change that is not in force everywhere is not all that was asked for.
+/// Prints the result of a user or role change. Returns an "incomplete" failure if some nodes have
+/// not confirmed that they enforce the change.
 pub(super) fn told(
     app: &mut App<'_>,
     what: &str,
@@ -44,7 +45,7 @@ fn on(grant: &wire::Grant) -> String {
     }
 }
 
-/// What somebody may do.
+/// Describes the permissions that `grants` give, or returns "none".
 pub(super) fn may(grants: &[wire::Grant]) -> String {
     let all = grants.iter();
     let all = all.map(|grant| format!("{} on {}", grant.rights.join(", "), on(grant)));

@@ -1,4 +1,4 @@
-//! Reads every record once, before the first is stored.
+//! The validation pass, which parses every record of an import file before the first one is stored.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::ControlFlow;
@@ -12,25 +12,30 @@ use super::shape::Shape;
 use super::wanted::{Refusal, Wanted};
 use crate::transfer::records::Record;
 
-/// Records kept to be shown.
+/// Maximum number of records that are kept for the preview.
 const SHOWN_MAX: usize = 10;
 
-/// What there is to be stored.
+/// The result of the validation pass: statistics and a sample of the records that an import would
+/// store.
 #[derive(Clone, Debug, Default)]
 pub(in crate::transfer) struct Findings {
-    /// All of the file was looked at; of a stream it may be the beginning.
+    /// Whether the entire input was validated. False if only the beginning of a stream was
+    /// available.
     pub(in crate::transfer) is_whole: bool,
     pub(in crate::transfer) records: u64,
-    /// Of keys and values.
+    /// The total size of all keys and values.
     pub(in crate::transfer) bytes: u64,
     pub(in crate::transfer) first: Vec<Record>,
-    /// Records whose key came before: the last of them stays.
+    /// The number of records that repeat the key of an earlier record. The import keeps the last
+    /// value of each key.
     pub(in crate::transfer) repeated: u64,
-    /// Records that are passed over, as asked.
+    /// The number of records that the options exclude: those with a null value or marked as
+    /// deleted.
     pub(in crate::transfer) passed: u64,
-    /// Records that cannot be read.
+    /// The number of records that cannot be parsed.
     pub(in crate::transfer) broken: u64,
-    /// The same for two readings that store the same.
+    /// A hash of all records. Two ways to parse a file have the same digest if they store the same
+    /// data.
     pub(super) digest: u64,
     has_value: bool,
 }
@@ -42,7 +47,7 @@ impl Findings {
             ..Self::default()
         };
         let mut seen = Seen::default();
-        // What refuses the file, and what does if nothing in it is a record.
+        // `fatal` rejects the file. `first_error` rejects it only if the file has no valid record.
         let (mut refused, mut broken) = (None, None);
         let read = shape.read(opened.text()?, &mut |entry| {
             let (number, place) = (entry.number, shape.place());
@@ -108,7 +113,10 @@ impl Findings {
     }
 }
 
-/// An end counts by the hour: a time to live is counted from now.
+/// Returns the digest `previous` extended with `record`.
+///
+/// The expiry time is truncated to the hour, because a TTL is relative to the current time and so
+/// gives a slightly different expiry time in each pass.
 fn digest(before: u64, record: &Record) -> u64 {
     let mut hasher = DefaultHasher::new();
     let hour = record.expires_at_ms.map(|ms| ms / 3_600_000);

@@ -1,4 +1,4 @@
-//! What a text was saved in, told by its bytes or by the caller.
+//! Determines the character encoding of an import file, from its bytes or from `--encoding`.
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
@@ -7,19 +7,21 @@ use super::doubt::Doubt;
 use super::facts::Facts;
 use crate::args::SavedIn;
 
-/// How bytes become text.
+/// How the bytes of an import file are decoded to text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Coding {
     Utf8,
-    /// Keys and values may hold any.
+    /// No decoding: keys and values may contain arbitrary bytes.
     Bytes,
-    /// The same, from the first one on.
+    /// Like `Bytes`, but a leading byte order mark is also kept as data. Used for TSV files that
+    /// end with the `END_OF_EXPORT` marker.
     Export,
     Encoded(&'static Encoding),
 }
 
 impl Coding {
-    /// What a file was saved in. An error says what decides.
+    /// Determines the encoding of a file. `requested` is the value of `--encoding`. An error names
+    /// the option that resolves the problem.
     pub(super) fn of(facts: &Facts, wanted: Option<SavedIn>) -> Result<Self, Doubt> {
         if facts.ends_as_export && wanted.is_none() {
             return Ok(Self::Export);
@@ -50,7 +52,7 @@ impl Coding {
         }
     }
 
-    /// As the option takes it.
+    /// Returns the value of `--encoding` that selects this encoding.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Utf8 => UTF_8.name(),
@@ -93,14 +95,16 @@ fn foreign(line: u64, facts: &Facts) -> Doubt {
     Doubt::new(why).either("--encoding", &[likeliest, "windows-1252", "bytes"])
 }
 
-/// Only ever proposed.
+/// Guesses the encoding of `text`. The guess is only suggested to the user, and never applied
+/// automatically.
 fn likeliest(text: &[u8]) -> &'static Encoding {
     let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
     detector.feed(text, false);
     detector.guess(None, Utf8Detection::Deny)
 }
 
-/// UTF-16 that lacks its mark: plain letters have a zero behind them or before them, and so has every line feed.
+/// Detects UTF-16 without a byte order mark. Each ASCII character, including every line feed, is
+/// then followed (little-endian) or preceded (big-endian) by a zero byte.
 fn utf_16(beginning: &[u8]) -> Option<&'static Encoding> {
     match beginning {
         [a, 0, b, 0, ..] if *a > 0 && *b > 0 => return Some(UTF_16LE),

@@ -1,15 +1,15 @@
-//! What stands in one field, as text or as JSON.
+//! The content of one field of a record, from either a table or JSON.
 
 use std::borrow::Cow;
 
-/// What stands in a field.
+/// The content of a table cell or a JSON field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Content<'a> {
     Text(Cow<'a, [u8]>),
-    /// A number, `true` or `false`, as it is written.
+    /// A JSON number, `true` or `false`, exactly as written in the file.
     Bare(&'a str),
     Null,
-    /// An object or an array, as it is written.
+    /// A JSON object or array, exactly as written in the file.
     Nested(&'a str),
 }
 
@@ -20,7 +20,7 @@ impl<'a> From<&'a str> for Content<'a> {
 }
 
 impl Content<'_> {
-    /// What one word or number says.
+    /// Returns the content as trimmed text, or `None` for null, an object or an array.
     pub(super) fn plain(&self) -> Option<Cow<'_, str>> {
         match self {
             Self::Text(text) => Some(String::from_utf8_lossy(text.trim_ascii())),
@@ -29,7 +29,11 @@ impl Content<'_> {
         }
     }
 
-    /// Null, as JSON and the exports of databases write it. For what describes a record: a value may be any of these texts.
+    /// Returns whether the content is null in any of the spellings that JSON and database exports
+    /// use.
+    ///
+    /// Use this only for metadata fields, because a record's value may legitimately be any of these
+    /// strings.
     pub(super) fn is_null(&self) -> bool {
         let nulls = [
             "null",
@@ -43,7 +47,7 @@ impl Content<'_> {
         *self == Self::Null || self.is_one_of(&nulls)
     }
 
-    /// `false`, 0, nothing.
+    /// Returns whether the content is false, zero, empty or null.
     pub(super) fn is_no(&self) -> bool {
         self.is_null() || self.is_one_of(&["", "0", "0.0", "false", "f", "no", "n"])
     }
@@ -54,7 +58,7 @@ impl Content<'_> {
     }
 }
 
-/// A JSON text without the blanks between its parts.
+/// Returns `json` with all whitespace outside of strings removed.
 pub(super) fn compact(json: &str) -> String {
     let (mut in_text, mut is_escaped) = (false, false);
     let keeps = |letter: &char| {

@@ -1,32 +1,37 @@
-//! The stores whose exports people have, by the fields of their records.
+//! Recognizes the exports of other key-value stores by their field names, and assigns a role to
+//! each known field.
 
 use crate::args::InBase64;
 
-/// Who wrote a record of JSON.
+/// The program that wrote a JSON record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// `kv export`, or anybody.
+    /// `kv export`, or an unrecognized program.
     Plain,
-    /// `kv export` of a map. Of JSON alone: in a table `fields` is a name like any other.
+    /// A map written by `kv export`. Recognized only in JSON: in a table, `fields` is an ordinary
+    /// column name.
     Map,
     /// `kv watch --json`.
     Watch,
     /// `etcdctl get -w json`.
     Etcd,
-    /// `consul kv export`, and the answers of its HTTP interface.
+    /// `consul kv export`, or a response of Consul's HTTP API.
     Consul,
-    /// Tools that write the keys of Redis as JSON name the `type` of each.
+    /// A tool that dumps Redis keys as JSON. Such tools write the `type` of each key.
     Redis,
 }
 
-/// What a field says.
+/// The meaning of a field in a record.
+///
+/// The variant names are part of the `Debug` form of `DetectedFormat`, which is stored in resume
+/// files that must keep working across releases. Do not rename them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Key,
     KeyBase64,
     Value,
     ValueBase64,
-    /// Whether the value is in base64.
+    /// A flag that specifies whether the value is in base64.
     IsBase64,
     Sibling,
     Siblings,
@@ -35,15 +40,17 @@ pub(super) enum Role {
     Ttl,
     TtlMs,
     Deleted,
-    /// Of a value of Redis.
+    /// The Redis data type of the value.
     Type,
-    /// Nothing as long as it is 0.
+    /// Metadata that cannot be imported. The field is ignored if it is 0, and is an error
+    /// otherwise.
     Zero,
-    /// Nothing about key or value.
+    /// A field that is irrelevant to the key and the value, and is ignored.
     Nothing,
 }
 
-/// Fields of `kv export`, and others whose names leave no doubt; in small letters, without `_`.
+/// The roles of the fields that `kv export` writes, and of other unambiguous field names. The names
+/// are in lower case, without `_`.
 const FIELDS: [(&str, Role); 23] = [
     ("key", Role::Key),
     ("keybase64", Role::KeyBase64),
@@ -70,7 +77,8 @@ const FIELDS: [(&str, Role); 23] = [
     ("expired", Role::Deleted),
 ];
 
-/// What a field says to everybody.
+/// Returns the role that a field with this name has in every dialect. Ignores case, `_`, `-` and
+/// spaces.
 pub(super) fn usual(name: &str) -> Option<Role> {
     let mut plain = name.trim().to_ascii_lowercase();
     plain.retain(|letter| !"_- ".contains(letter));
@@ -79,7 +87,7 @@ pub(super) fn usual(name: &str) -> Option<Role> {
 }
 
 impl Dialect {
-    /// By the names of a record's fields.
+    /// Detects the dialect from the names of a record's fields.
     pub(super) fn of<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Self {
         let has = |wanted: &str| names.clone().any(|name| name == wanted);
         let only = |wanted: &[&str]| names.clone().all(|name| wanted.contains(&name));
@@ -98,7 +106,7 @@ impl Dialect {
         }
     }
 
-    /// The same of an object.
+    /// Detects the dialect of a JSON object. Unlike `detect`, also recognizes exported maps.
     pub(super) fn of_object<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Self {
         let has = |wanted: [&str; 2]| names.clone().any(|name| wanted.contains(&name));
         let is_map = has(["key", "key_base64"]) && has(["fields", "fields_base64"]);
@@ -112,11 +120,12 @@ impl Dialect {
         Self::of(names)
     }
 
-    /// What a field says that only this store has.
+    /// Returns the role of a field that is specific to this dialect.
     pub(super) fn own(self, name: &str) -> Option<Role> {
         Some(match (self, name) {
             (Self::Etcd, "create_revision" | "mod_revision" | "version") => Role::Nothing,
-            // Around the records: `more` says that the answer is a part.
+            // Top-level fields of an etcd response. `more` indicates that the response is
+            // incomplete.
             (Self::Etcd, "header" | "count") => Role::Nothing,
             (Self::Etcd, "lease" | "more") => Role::Zero,
             (Self::Consul, "flags" | "Flags") => Role::Zero,
@@ -147,13 +156,14 @@ impl Dialect {
         }
     }
 
-    /// Leaves out values that are empty.
+    /// Returns whether this dialect omits the value field when the value is empty.
     pub(super) const fn omits_empty(self) -> bool {
         matches!(self, Self::Etcd | Self::Consul)
     }
 }
 
-/// What Redis calls its values.
+/// The Redis data types whose values are imported as strings. `REDIS_OTHER_TYPES` lists the
+/// remaining types.
 pub(super) static TEXTS: [&str; 3] = ["string", "json", "ReJSON-RL"];
 pub(super) static OTHERS: [&str; 7] =
     ["hash", "list", "set", "zset", "sortedset", "stream", "none"];

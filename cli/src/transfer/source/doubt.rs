@@ -1,14 +1,17 @@
-//! Why something is not read, and the options that may decide it.
+//! Errors for input that is ambiguous or cannot be parsed, with the options that may resolve them.
 
 use std::fmt;
 
-/// An option with its value, as it is typed.
+/// One command-line option and its value, as separate arguments.
 pub(super) type Choice = Vec<String>;
 
-/// Options that belong together.
+/// A set of options that together may resolve an ambiguity.
 pub(super) type Way = Vec<Choice>;
 
-/// What is not understood. Its ways are only tried (`propose`), the likeliest first: none need lead anywhere.
+/// Describes why the input cannot be parsed, and suggests options that may fix that.
+///
+/// The suggestions are ordered with the most likely first. They are only candidates for the
+/// `suggest` module to try, and all of them may fail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::transfer) struct Doubt {
     pub(in crate::transfer) why: String,
@@ -23,13 +26,13 @@ impl Doubt {
         }
     }
 
-    /// Another way.
+    /// Adds an alternative suggestion that consists of `option`.
     pub(super) fn or(mut self, choice: &[&str]) -> Self {
         self.ways.push(Vec::new());
         self.and(choice)
     }
 
-    /// The last way takes this, too.
+    /// Adds `option` to the most recent suggestion.
     pub(super) fn and(mut self, choice: &[&str]) -> Self {
         let way = self
             .ways
@@ -39,13 +42,14 @@ impl Doubt {
         self
     }
 
-    /// A way for each value of an option.
+    /// Adds one suggestion for each of the `values` of `option`.
     pub(super) fn either(self, option: &str, values: &[&str]) -> Self {
         let or = |doubt: Self, value: &&str| doubt.or(&[option, value]);
         values.iter().fold(self, or)
     }
 
-    /// Ways to take key and value from fields of these names.
+    /// Adds suggestions for `--key` and `--value`, using the most likely pairs of the field names
+    /// in `names`.
     pub(super) fn pairs(self, names: &[&str]) -> Self {
         let keys = ranked(names, &["key", "name", "id"]);
         let values = ranked(names, &["value", "data", "json", "body"]);
@@ -57,14 +61,18 @@ impl Doubt {
         pairs.filter(|(key, value)| key != value).fold(self, or)
     }
 
-    /// The same, told of a line or a field.
+    /// Prefixes the message with the line or field that it refers to.
     pub(super) fn at(self, place: impl fmt::Display) -> Self {
         let why = format!("{place}: {}", self.why);
         Self { why, ..self }
     }
 }
 
-/// Names that end so first. A name alone is a key only beside a value: else it is one itself.
+/// Sorts `names` so that those with one of the suffixes in `endings` come first, in the order of
+/// `endings`.
+///
+/// The suffix `name` indicates a key only if another name ends with `value`. Otherwise that field
+/// is more likely to be the value.
 fn ranked<'n>(names: &[&'n str], endings: &[&str]) -> Vec<&'n str> {
     let ends = |name: &str, ending: &str| name.to_lowercase().ends_with(ending);
     let has_value = names.iter().any(|name| ends(name, "value"));

@@ -1,28 +1,31 @@
-//! What a file is made of, whatever its form: records, and what is wrong with some.
+//! The output of the parsers for all import formats: a sequence of entries, each a record or a
+//! parse error.
 
 use std::ops::ControlFlow;
 
 use super::doubt::Doubt;
 use crate::transfer::records::Record;
 
-/// Longest record: a value of 1 MiB whose every byte is escaped as `\u00xx`, and its key.
+/// Maximum size of a record in a file. It fits a key and a 1 MiB value in which every byte is
+/// escaped as `\u00xx`.
 pub(super) const RECORD_BYTES_MAX: usize = 8 << 20;
 
-/// One record of a file, or what is wrong with it.
+/// One record of an import file, or the error from parsing it.
 #[derive(Debug)]
 pub(in crate::transfer) struct Entry {
-    /// The line where it begins; of a document, its place in it. It grows from one to the next.
+    /// The line on which the record starts or, in a JSON document, its ordinal number. It increases
+    /// with each entry.
     pub(in crate::transfer) number: u64,
-    /// Nothing of one that is to be passed over.
+    /// The parsed record, or `Ok(None)` if the options exclude it.
     pub(in crate::transfer) record: Result<Option<Record>, Fault>,
 }
 
-/// Why a record cannot be read.
+/// The reason why a record cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::transfer) enum Fault {
-    /// It is broken, and those around it are whole.
+    /// This record is malformed, but the surrounding records are unaffected.
     Record(String),
-    /// The file is not what it was taken for, or not understood.
+    /// The file does not have the detected format, or its meaning is ambiguous.
     File(Doubt),
 }
 
@@ -33,5 +36,5 @@ impl Fault {
     }
 }
 
-/// Takes records, until it has enough.
+/// A callback that receives entries until it returns `Break`.
 pub(super) type Sink<'a> = dyn FnMut(Entry) -> ControlFlow<()> + 'a;

@@ -1,16 +1,20 @@
-//! Backslashes in a TSV file: `\t`, `\n`, `\r` and `\\` stand for single characters in what `kv export` writes, and for themselves in
-//! what others do.
+//! Backslash escapes in TSV files.
+//!
+//! In files from `kv export`, `\t`, `\n`, `\r` and `\\` are escape sequences for single characters.
+//! In files from other programs, they are literal text.
 
-/// What the backslashes of a text can be.
+/// Classifies the backslashes in a text as possible escape sequences or literal characters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Backslashes {
     #[default]
     None,
-    /// Each begins an escape, as in `CORP\nora`: nothing tells.
+    /// Every backslash starts a valid escape sequence, as in `CORP\nora`, so both interpretations
+    /// are possible.
     Either,
-    /// One begins nothing, so they are letters.
+    /// At least one backslash does not start a valid escape sequence, so all of them are literal.
     Letters,
-    /// A field is `\N`, which databases write for null: others of theirs may be escapes.
+    /// A field is `\N`, which databases write for null. Other backslashes in such a file may be
+    /// escapes.
     Null,
 }
 
@@ -31,7 +35,8 @@ impl Backslashes {
     }
 }
 
-/// What a letter behind a backslash stands for.
+/// Returns the character that a backslash followed by `letter` represents, or `None` if that is not
+/// an escape sequence.
 const fn character(letter: u8) -> Option<u8> {
     match letter {
         b't' => Some(b'\t'),
@@ -42,7 +47,8 @@ const fn character(letter: u8) -> Option<u8> {
     }
 }
 
-/// The inverse of what a TSV file is written with. Exports have `\f`, too.
+/// Decodes the escape sequences in a TSV field, reversing the escaping of `kv export`. `\f` is
+/// accepted only if `is_export` is true.
 pub(super) fn unescape(field: &[u8], is_export: bool) -> Result<Vec<u8>, String> {
     let mut plain = Vec::with_capacity(field.len());
     let mut rest = field.iter().copied();

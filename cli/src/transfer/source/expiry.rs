@@ -1,4 +1,5 @@
-//! When a record expires, in the ways that files say it. What could be meant in two ways is an error that names the option.
+//! Parses expiry times and TTLs in the notations that import files use. An ambiguous value is an
+//! error that names the option which resolves it.
 
 use std::time::SystemTime;
 
@@ -10,17 +11,21 @@ use crate::parse::utc_offset_ms;
 
 type Found = Result<Option<u64>, Doubt>;
 
-/// The last moment that a time of four digits a year can say. Exports of old wrote an empty text for what expires later.
+/// The latest time that a timestamp with a four-digit year can represent. Older releases of
+/// `kv export` wrote an empty string for later expiry times.
 const LAST_MS: u64 = 253_402_300_799_999;
 
-/// Moments between 2001 and 2286, in seconds and in milliseconds: nobody means the one by the other.
+/// Unix timestamps for the years 2001 to 2286, in seconds and (below) in milliseconds. The ranges
+/// do not overlap, so a number's magnitude determines its unit.
 const SECONDS: std::ops::Range<u64> = 1_000_000_000..10_000_000_000;
 const MILLISECONDS: std::ops::Range<u64> = 1_000_000_000_000..10_000_000_000_000;
 
-/// A time to live that is a moment within so long of now is one: nobody means 47 to 67 years.
+/// A TTL that, read as a Unix timestamp, is within this distance of the current time is assumed to
+/// be a timestamp. A real TTL of 47 to 67 years is implausible.
 const NEAR_MS: u64 = 10 * 365 * 24 * 3_600_000;
 
-/// A moment, as milliseconds since 1970. Nothing: never. `zone_ms`: of times that name none.
+/// Parses an absolute expiry time into milliseconds since the Unix epoch. Returns `None` if the
+/// record never expires. `zone_ms` is the UTC offset for timestamps that have no time zone.
 pub(super) fn moment(name: &str, content: &Content<'_>, zone_ms: Option<i64>) -> Found {
     let Some(text) = content.plain() else {
         return nothing(name, content);
@@ -59,7 +64,7 @@ fn no_zone(name: &str, text: &str) -> Doubt {
         .or(&["--ignore", name])
 }
 
-/// Exactly so many milliseconds since 1970.
+/// Parses an expiry time that is known to be in milliseconds since the Unix epoch.
 pub(super) fn moment_ms(name: &str, content: &Content<'_>) -> Found {
     let Some(text) = content.plain() else {
         return nothing(name, content);
@@ -74,7 +79,8 @@ pub(super) fn moment_ms(name: &str, content: &Content<'_>) -> Found {
         .map_err(|_malformed| for_ever(name, &why()))
 }
 
-/// A time that is left, counted from now. `unit` is what is sure, or was said.
+/// Parses a TTL, and returns the expiry time relative to the current time. `unit` is the unit that
+/// the field implies or that `--ttl-unit` specifies, if any.
 pub(super) fn left(name: &str, content: &Content<'_>, unit: Option<TtlUnit>) -> Found {
     let Some(text) = content.plain() else {
         return nothing(name, content);
@@ -146,7 +152,8 @@ fn for_ever(name: &str, why: &str) -> Doubt {
     Doubt::new(why).or(&["--ignore", name])
 }
 
-/// A time of RFC 3339 or of a database: what its clock shows, and how far its zone is ahead, if it names one.
+/// Parses a timestamp in RFC 3339 or SQL notation. Returns the local time and, if the text has a
+/// time zone, its UTC offset, both in milliseconds.
 fn time(text: &str) -> Option<(u64, Option<i64>)> {
     let behind_seconds = text.get("2026-12-31T23:59:59".len()..)?;
     let zone = behind_seconds.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.');

@@ -1,7 +1,10 @@
-//! TSV as `kv export` writes it: a key, a tab, a value, and a line feed; `\t`, `\n`, `\r` and `\\` stand for single characters.
+//! The TSV format that `kv export` writes: a key, a tab, a value and a line feed. `\t`, `\n`, `\r`
+//! and `\\` are escape sequences for single characters.
 //!
-//! Most of it can be read in one way only. Where `a\nb` might be a path, the first record a heading, or a byte a letter of another
-//! encoding, the file ends with a form feed, and is then read exactly as it was written. To others that is a blank.
+//! Most such files are unambiguous. Some are not: `a\nb` could be a Windows path, the first record
+//! could be a header, or a byte could be a character in another encoding. An export ends such a
+//! file with a form feed, and an import then reads it exactly as it was written. Other programs
+//! treat the form feed as whitespace.
 
 use std::io;
 
@@ -14,11 +17,11 @@ use super::lines::Lines;
 use super::text::Text;
 use crate::transfer::records::Record;
 
-/// Hands on the records of a file that ends so.
+/// Parses a file that ends with the `END_OF_EXPORT` marker, and passes its records to `sink`.
 pub(super) fn read(mut lines: Lines<Text>, sink: &mut Sink<'_>) -> io::Result<()> {
     let mut line = Vec::new();
     while lines.read(&mut line)?.is_some() {
-        // Files that were joined have the end of one before the next.
+        // In concatenated exports, the end marker of one file precedes the first line of the next.
         let row = line.strip_prefix(&[END_OF_EXPORT]).unwrap_or(&line);
         if !row.is_empty() {
             let record = record(row).map(Some).map_err(|why| Fault::File(why.into()));
@@ -40,18 +43,21 @@ fn record(row: &[u8]) -> Result<Record, String> {
     Record::new(unescape(key, true)?.into(), unescape(value, true)?.into())
 }
 
-/// What speaks against a TSV file being read as it is written.
+/// Inspects the records of a TSV export to determine whether an import could misinterpret the file
+/// without the `END_OF_EXPORT` marker.
 #[derive(Debug, Default)]
 pub(in crate::transfer) struct Doubts {
     heading: Heading,
     records: u64,
-    /// How many records hold a comma, and a semicolon. Where all do, these might part the columns.
+    /// The number of records that contain a comma, and the number that contain a semicolon. A
+    /// character that occurs in every record could be mistaken for the delimiter.
     delimiters: [u64; 2],
     has_doubtful: bool,
 }
 
 impl Doubts {
-    /// `is_rest`: the beginning of the file is not known any more.
+    /// Creates a detector. If `is_resumed` is true, the earlier records are unknown, so the file is
+    /// assumed to be ambiguous.
     pub(in crate::transfer) fn new(is_rest: bool) -> Self {
         Self {
             has_doubtful: is_rest,
@@ -78,7 +84,8 @@ impl Doubts {
     }
 }
 
-/// Letters that stand for themselves in every reading.
+/// Returns whether `field` is read literally under every format and option that an import could
+/// detect.
 fn is_plain(field: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(field) else {
         return false;

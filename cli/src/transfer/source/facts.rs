@@ -1,4 +1,5 @@
-//! What one pass over all bytes tells, before they are taken for text.
+//! The first pass over an import file, which collects statistics about its bytes before they are
+//! decoded as text.
 
 use std::io::{self, Read};
 
@@ -6,29 +7,32 @@ use super::input::is_beyond;
 use super::lines::LineCount;
 
 const PART_BYTES: usize = 256 << 10;
-/// As much of the beginning is kept for a look.
+/// Number of bytes from the start of the file that are kept for detecting its type and encoding.
 const BEGINNING_BYTES: usize = 64 << 10;
 
-/// Ends a TSV file that `kv export` wrote and that could be read in another way too: a form feed, which begins the page after the last
-/// one. It is blank to everybody else, and no line of its own.
+/// The marker that `kv export` appends to a TSV file that would otherwise be ambiguous. It is a
+/// form feed (a page break after the last line), which other programs treat as whitespace and not
+/// as an additional line.
 pub(in crate::transfer) const END_OF_EXPORT: u8 = b'\x0c';
 
-/// What a file is made of.
+/// The properties of a file's bytes that determine its type and encoding.
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 #[derive(Debug, Default)]
 pub(super) struct Facts {
     pub(super) beginning: Vec<u8>,
-    /// The first line that is not UTF-8.
+    /// The number of the first line that is not valid UTF-8.
     pub(super) foreign_line: Option<u64>,
-    /// The text from there on, as much as of the beginning.
+    /// Up to `PREFIX_BYTES` bytes starting at the first line that is not valid UTF-8, for guessing
+    /// the encoding.
     pub(super) foreign: Vec<u8>,
-    /// Some letters take several bytes, as UTF-8 has them.
+    /// Whether the file contains a valid multi-byte UTF-8 character.
     pub(super) has_wide: bool,
     pub(super) has_zero: bool,
     pub(super) has_return: bool,
-    /// The last bytes are those of an export that says so.
+    /// Whether the file ends with the `END_OF_EXPORT` marker.
     pub(super) ends_as_export: bool,
-    /// All of it was there.
+    /// Whether the pass reached the end of the input. False if only the beginning of a stream was
+    /// available.
     pub(super) is_whole: bool,
 }
 
@@ -55,9 +59,9 @@ impl Facts {
 struct Pass {
     facts: Facts,
     lines: LineCount,
-    /// Bytes that may be the first of a letter.
+    /// Trailing bytes of the previous chunk that may be the start of a multi-byte character.
     pending: Vec<u8>,
-    /// The last few bytes.
+    /// The last four bytes read, for detecting the end marker.
     last: Vec<u8>,
 }
 
@@ -120,7 +124,7 @@ impl Pass {
 mod tests {
     use super::*;
 
-    /// Hands out one byte at a time.
+    /// A reader that returns one byte per call.
     struct Slow<'a>(&'a [u8]);
 
     impl Read for Slow<'_> {

@@ -1,6 +1,7 @@
-//! What the fields of one record say together, whatever form they came in.
+//! Builds a record from its fields, independently of the file format.
 //!
-//! Invariant: a field that is not understood is never passed over in silence. It is an error that names the option which does.
+//! Invariant: a field that cannot be interpreted is never ignored silently. It causes an error that
+//! names the option for ignoring it.
 
 use std::borrow::Cow;
 
@@ -16,7 +17,7 @@ use super::{expiry, map};
 use crate::args::{InBase64, Nulls, TtlUnit};
 use crate::transfer::records::Record;
 
-/// The fields of one record.
+/// Collects the fields of one record and converts them into a `Record`.
 pub(super) struct Fields<'a> {
     rules: &'a Rules,
     dialect: Dialect,
@@ -52,7 +53,7 @@ impl<'a> Fields<'a> {
         self.value.is_some() || self.dialect.omits_empty() || self.is_deleted.is_some()
     }
 
-    /// Takes what a field says.
+    /// Adds the field `name`, interpreting its content according to `role`.
     pub(super) fn add(
         &mut self,
         role: Role,
@@ -99,7 +100,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// The record; nothing of one that is to be passed over.
+    /// Builds the record. Returns `None` if the options exclude it.
     pub(super) fn record(self) -> Result<Option<Record>, Doubt> {
         if let Some(name) = &self.is_deleted {
             if self.rules.drops(name) {
@@ -139,13 +140,14 @@ impl<'a> Fields<'a> {
         }))
     }
 
-    /// Its value is the fields of a map, unless the caller wants it as JSON.
+    /// Returns whether the value is imported as a map: the record is an exported map or a Redis
+    /// hash, and `--json-values` was not given.
     fn is_map(&self) -> bool {
         let is_said = self.dialect == Dialect::Map || self.kind.as_deref() == Some("hash");
         is_said && !self.rules.json_values
     }
 
-    /// Whether keys and values are in base64.
+    /// Returns whether the key, and whether the value, is in base64.
     fn base64(&self) -> (bool, bool) {
         match self.rules.base64.unwrap_or(self.dialect.base64()) {
             InBase64::None => (false, false),
@@ -221,7 +223,8 @@ impl<'a> Fields<'a> {
             );
             Doubt::new(why).or(&["--base64", "none"])
         })?;
-        // Of Consul there is little to tell it by; short words are base64 by chance, and become no text.
+        // Consul exports have few distinguishing fields, so the detection may be wrong. A short
+        // plain word can happen to be valid base64, but it then decodes to invalid UTF-8.
         let is_sure = self.rules.base64.is_some() || self.dialect != Dialect::Consul;
         if !is_sure && std::str::from_utf8(&decoded).is_err() {
             let why = format!(
@@ -244,7 +247,7 @@ fn not_text(name: &str, what: &str) -> Doubt {
     Doubt::new(why).or(&["--json-values"])
 }
 
-/// A field that is not understood, and can be passed over.
+/// Returns an error for a field that cannot be interpreted, with a suggestion to `--ignore` it.
 fn ignorable(name: &str, why: &str) -> Doubt {
     Doubt::new(format!("{why}; use --ignore {name} to ignore this field")).or(&["--ignore", name])
 }
@@ -265,7 +268,7 @@ fn number(name: &str, content: &Content<'_>) -> Result<u32, Doubt> {
     number.ok_or_else(|| ignorable(name, &format!("field {name} is not a whole number")))
 }
 
-/// A type of Redis.
+/// Parses the name of a Redis data type.
 fn kind(name: &str, content: &Content<'_>) -> Result<String, Doubt> {
     let kind = content.plain().unwrap_or_default();
     if TEXTS.iter().chain(&OTHERS).any(|known| *known == kind) {

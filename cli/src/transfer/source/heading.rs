@@ -1,6 +1,8 @@
-//! Whether the first row of a table looks as if it named the columns. Mostly that only makes a file ambiguous.
+//! Heuristics for whether the first row of a table is a header. In most cases a match is not
+//! conclusive, and only makes the file ambiguous.
 
-/// Columns are often named so. Both columns must be: `host` and `db1` may well be a record.
+/// Common column names. Both fields of a row must match, because a row such as `host`, `db1` may
+/// well be a record.
 const NAMES: &str = "\
     account,address,amount,capital,category,city,code,color,colour,comment,count,country,currency,customer,date,\
     department,description,domain,email,e-mail,field,file,first name,group,host,hostname,id,ip,item,key,kind,label,\
@@ -8,19 +10,23 @@ const NAMES: &str = "\
     region,role,size,sku,state,status,street,surname,text,time,timestamp,title,token,total,type,uid,unit,url,user,user id,\
     username,uuid,k,v,value,version,zip,zone";
 
-/// And longer names often end so.
+/// Common last words of compound column names.
 const ENDINGS: &str = "at,body,content,data,hash,json,message,option,param,parameter,payload,rows,setting,slug,tag,val,variable";
 
-/// Compares the first row with those below.
+/// Detects a header by comparing the first row of a table with the following rows.
 #[derive(Clone, Debug, Default)]
 pub(in crate::transfer) struct Heading {
-    /// Of its columns, which are numbers, and whether both have names that columns have.
+    /// For the first row: whether each field is a number, and whether both fields are common column
+    /// names.
     first: Option<([bool; 2], bool)>,
-    /// There is a row below, and all there are numbers.
+    /// For each column, whether all fields after the first row are numbers. `None` until there is a
+    /// second row.
     numbers: Option<[bool; 2]>,
-    /// Both of its fields could name a column of a database; and do so by their last words.
+    /// For the first row: whether both fields are valid database identifiers, and whether both are
+    /// or end with common column names.
     of_database: (bool, bool),
-    /// How many rows are below, and in which columns all have a form that no name has.
+    /// The number of rows after the first and, for each column, whether all of those rows contain
+    /// structured data that cannot be a column name.
     formed: (u64, [bool; 2]),
 }
 
@@ -47,8 +53,11 @@ impl Heading {
         }
     }
 
-    /// It has names that columns have, above keys that are all numbers. As a record it would be the only one with another kind of key; and
-    /// exports are sorted, with numbers first.
+    /// Returns whether the first row is certainly a header: it consists of common column names, and
+    /// all following keys are numbers.
+    ///
+    /// As a record, the row would be the only one with a non-numeric key. It also cannot be the
+    /// first record of an export, because exports are sorted and numbers sort first.
     pub(in crate::transfer) const fn is_sure(&self) -> bool {
         matches!(
             (&self.first, self.numbers),
@@ -56,7 +65,8 @@ impl Heading {
         )
     }
 
-    /// It has names, or words above numbers, addresses, dates and the like.
+    /// Returns whether the first row is probably a header: it has typical column names, or it has
+    /// words in a column that otherwise contains numbers, addresses, dates or similar data.
     pub(in crate::transfer) fn is_likely(&self) -> bool {
         let (Some((first, is_named)), Some(below)) = (self.first, self.numbers) else {
             return false;
@@ -68,13 +78,14 @@ impl Heading {
     }
 }
 
-/// Half of Europe writes 3,5.
+/// Returns whether `field` is a number. Accepts a decimal comma (3,5), as used in much of Europe.
 fn is_number(field: &[u8]) -> bool {
     let text = String::from_utf8_lossy(field.trim_ascii()).replace(',', ".");
     text.contains(|letter: char| letter.is_ascii_digit()) && text.parse::<f64>().is_ok()
 }
 
-/// Both are names, or end with one: `option_name`, `metaValue`, `COUNT(*)`.
+/// Returns whether both fields look like column names: each is a common name, ends with one
+/// (`option_name`, `metaValue`), or is an SQL function call (`COUNT(*)`).
 pub(super) fn names_columns(row: [&[u8]; 2]) -> bool {
     let ends_with_name = |field: &[u8]| {
         let word = last_word(field).to_ascii_lowercase();
@@ -100,7 +111,7 @@ fn is_identifier(field: &[u8]) -> bool {
     field.first().is_some_and(u8::is_ascii_alphabetic) && field.iter().all(is_part)
 }
 
-/// An address, JSON, a date, a hash, or null.
+/// Returns whether `field` looks like an email address, a URL, JSON, a date, a hash or `NULL`.
 fn is_formed(field: &[u8]) -> bool {
     let is_coded = |byte: &u8| byte.is_ascii_hexdigit() || b"-:. TZ".contains(byte);
     let is_code = field.iter().all(is_coded) && field.iter().any(u8::is_ascii_digit);

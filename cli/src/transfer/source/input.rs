@@ -1,7 +1,8 @@
-//! Where the bytes of an import come from, so that they can be looked at before any of them is taken.
+//! The raw input of an import, which can be inspected repeatedly before it is consumed.
 //!
-//! A file is opened anew each time. A stream is kept in memory until it ends, and is then as good as a file. Two things end that
-//! earlier: its size, and a pause after which the caller can say that what came so far may be taken.
+//! A file is reopened for each pass. A stream is buffered in memory until it ends, and then behaves
+//! like a file. Buffering stops early in two cases: the buffer reaches its size limit, or the
+//! stream pauses and the caller determines that the import can start with the data received so far.
 
 use std::fs::File;
 use std::io::{self, Cursor, Read};
@@ -14,16 +15,17 @@ use bytes::Bytes;
 
 pub(super) type Raw = Box<dyn Read + Send>;
 
-/// Of a stream, as much is kept.
+/// Maximum number of bytes of a stream that are buffered.
 const KEPT_BYTES_MAX: usize = 64 << 20;
 const PART_BYTES: usize = 64 << 10;
 const PARTS_AHEAD: usize = 16;
-/// Whoever writes as fast as it can pauses for less.
+/// If a pipe is idle for this long, the import may start without waiting for the end of the input.
+/// A producer that writes at full speed does not pause this long.
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) enum Input {
     File(PathBuf),
-    /// A pipe, a device. There is no `rest` when all of it is kept.
+    /// A pipe or a device. `rest` is `None` if the entire stream is buffered.
     Stream {
         kept: Bytes,
         rest: Option<Mutex<Option<Parts>>>,
@@ -31,7 +33,8 @@ pub(super) enum Input {
 }
 
 impl Input {
-    /// `may_begin`: whether a stream that pauses can be taken from what came so far.
+    /// Opens a file, or buffers a stream. When the stream pauses, `can_start` is called with the
+    /// bytes received so far, and returns whether the import can start with them.
     pub(super) fn open(path: &Path, may_begin: impl Fn(&[u8]) -> bool) -> io::Result<Self> {
         let stream: Raw = if path == Path::new("-") {
             Box::new(io::stdin())
@@ -62,7 +65,11 @@ impl Input {
         })
     }
 
-    /// All that is known by now, from the start. What comes later is told by [`is_beyond`].
+    /// Returns a reader over all data that is available so far, from the start, without consuming
+    /// it.
+    ///
+    /// If a stream continues past its buffer, the reader ends with an error for which
+    /// [`is_end_of_buffer`] is true.
     pub(super) fn look(&self) -> io::Result<Raw> {
         Ok(match self {
             Self::File(path) => Box::new(File::open(path)?),
@@ -74,7 +81,8 @@ impl Input {
         })
     }
 
-    /// All of it, from the start; of a stream that goes on, once.
+    /// Returns a reader over the entire input, from the start. For a stream that is not fully
+    /// buffered, this may be called only once.
     pub(super) fn take(&self) -> io::Result<Raw> {
         let Self::Stream {
             kept,
@@ -88,7 +96,7 @@ impl Input {
         Ok(Box::new(Cursor::new(kept.clone()).chain(rest)))
     }
 
-    /// How much a look reads.
+    /// Returns the number of bytes that `peek` reads.
     pub(super) fn bytes(&self) -> u64 {
         match self {
             Self::File(path) => std::fs::metadata(path).map_or(0, |file| file.len()),
@@ -97,7 +105,8 @@ impl Input {
     }
 }
 
-/// Where the known beginning of a stream ends: that is neither its end nor a failure.
+/// A reader that signals the end of a stream's buffered prefix, which is neither the end of the
+/// stream nor a failure.
 struct Beyond;
 
 impl Read for Beyond {
@@ -106,12 +115,13 @@ impl Read for Beyond {
     }
 }
 
-/// Whether reading has come to the end of what is known of a stream.
+/// Returns whether `error` only signals that a reader has reached the end of a stream's buffered
+/// prefix.
 pub(super) fn is_beyond(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
 }
 
-/// A stream that a thread of its own reads, so that its pauses show.
+/// Reads a stream in chunks on a dedicated thread, so that pauses can be detected with a timeout.
 pub(super) struct Parts {
     coming: Receiver<io::Result<Vec<u8>>>,
     part: Cursor<Vec<u8>>,

@@ -1,14 +1,17 @@
-//! What is no text with records in it, by its first bytes: what it is, and what to do with it.
+//! Recognizes unsupported file types by their first bytes, so that the error can name the type and
+//! explain how to convert the file.
 
 use super::facts::Facts;
 
-/// Where it begins, how, what it is, and the way out.
+/// A file signature: the offset of the magic bytes, the magic bytes, and a description of the file
+/// type with advice for the user.
 type Kind = (usize, &'static [u8], &'static str);
 
 const SQL: &str = "an SQL dump; export the table as CSV or JSON instead (for SQLite: `sqlite3 -csv -header :memory: '.read FILE' \
     'select * from TABLE' >table.csv`)";
 
-/// Archives of many parts, by the names of the parts.
+/// Document formats that are zip archives, each identified by a string that occurs in the archive's
+/// first entries.
 const PACKED: [(&[u8], &str); 5] = [
     (
         b"xl/",
@@ -116,7 +119,8 @@ const BINARY: [Kind; 23] = [
     ),
 ];
 
-/// What the file is, if it is surely no text.
+/// Returns a description of the file's type, with advice, if the file is certainly not in an
+/// importable text format.
 pub(super) fn told(facts: &Facts) -> Option<String> {
     let beginning = facts.beginning.as_slice();
     if let Some(what) = written(beginning) {
@@ -145,7 +149,8 @@ fn archive(beginning: &[u8]) -> &'static str {
     )
 }
 
-/// Texts that hold records in a way of their own, or none.
+/// Returns a description, with advice, if `prefix` is the start of an unsupported text format such
+/// as HTML, XML or an SQL dump.
 pub(super) fn written(beginning: &[u8]) -> Option<&'static str> {
     let text = beginning.strip_prefix(b"\xef\xbb\xbf").unwrap_or(beginning);
     let text = text.trim_ascii_start();

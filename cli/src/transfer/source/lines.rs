@@ -1,10 +1,10 @@
-//! Lines, whatever ends them: a line feed, a carriage return, or both.
+//! Splits text into lines that end with LF, CR or CRLF.
 
 use std::io::{self, BufRead};
 
 use super::entry::RECORD_BYTES_MAX;
 
-/// Reads lines and counts them.
+/// A line reader that tracks the line number.
 pub(super) struct Lines<R> {
     text: R,
     number: u64,
@@ -20,12 +20,12 @@ impl<R: BufRead> Lines<R> {
         }
     }
 
-    /// Leaves out all behind a line.
+    /// Makes the reader stop after line number `last`, if given.
     pub(super) const fn end_at(&mut self, last: Option<u64>) {
         self.last = last;
     }
 
-    /// The number of the last line that was read, from 1.
+    /// Returns the 1-based number of the last line that was read.
     pub(super) const fn number(&self) -> u64 {
         self.number
     }
@@ -34,7 +34,7 @@ impl<R: BufRead> Lines<R> {
         self.text
     }
 
-    /// Leaves out so many lines.
+    /// Skips the next `lines` lines.
     pub(super) fn skip(&mut self, lines: u64) -> io::Result<()> {
         let mut line = Vec::new();
         for _ in 0..lines {
@@ -46,7 +46,8 @@ impl<R: BufRead> Lines<R> {
         Ok(())
     }
 
-    /// Appends the next line. Returns what ended it: nothing at the end of a text, and `None` past it.
+    /// Appends the next line to `into`, and returns its terminator. The terminator is empty if the
+    /// last line has none. Returns `None` if there are no more lines.
     pub(super) fn read(&mut self, into: &mut Vec<u8>) -> io::Result<Option<&'static [u8]>> {
         if self.last.is_some_and(|last| self.number >= last) {
             return Ok(None);
@@ -77,7 +78,8 @@ impl<R: BufRead> Lines<R> {
         }
     }
 
-    /// A carriage return and the line feed behind it are one.
+    /// Returns the line terminator that starts with `byte`. A CR that is followed by an LF is a
+    /// single terminator, and the LF is consumed.
     fn ending(&mut self, byte: u8) -> io::Result<&'static [u8]> {
         if byte == b'\n' {
             return Ok(b"\n");
@@ -97,7 +99,7 @@ impl<R: BufRead> Lines<R> {
     }
 }
 
-/// Counts lines of a text that comes in parts, as [`Lines`] does.
+/// Counts the lines of a text that arrives in chunks, using the same terminators as [`Lines`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LineCount {
     ended: u64,
@@ -113,7 +115,7 @@ impl LineCount {
         }
     }
 
-    /// The line that the next byte stands in, from 1.
+    /// Returns the 1-based number of the line that contains the next byte.
     pub(super) const fn number(self) -> u64 {
         self.ended + 1
     }

@@ -1,4 +1,4 @@
-//! An object of a file as the fields of a map.
+//! Converts a JSON object in an import file into the fields of a map value.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use super::doubt::Doubt;
 
-/// Names and values; numbers are kept as they are spelled.
+/// Parses a JSON object into field names and values. Numbers are kept exactly as written.
 pub(super) fn fields(json: &str, is_base64: bool) -> Result<BTreeMap<Bytes, Bytes>, Doubt> {
     let members: Option<BTreeMap<String, &RawValue>> = serde_json::from_str(json).ok();
     let members = members.filter(|members| !members.is_empty());

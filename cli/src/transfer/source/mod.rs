@@ -1,16 +1,22 @@
-//! What a file holds, whatever program saved it: records, read by a thread of its own.
+//! Detects the format of an import file, whichever program wrote it, and parses its records on a
+//! dedicated thread.
 //!
 //! ```text
-//! bytes -> unpacked -> text -> shape -> records
+//! bytes -> decompressed bytes -> text -> format -> records
 //! ```
 //!
-//! Each arrow is decided once, by what is proof of it or by what the caller says. The bytes come from a file, or from a stream that is
-//! kept until it ends (`input`); one pass finds out what they are (`facts`, `kind`), another what the text is (`shape`), and a third
-//! reads every record (`check`). Only then the first one leaves.
+//! Each step is decided once, either by conclusive evidence in the file or by a command-line
+//! option. The bytes come from a file, or from a stream that is buffered until it ends (`input`).
+//! The first pass determines the file type and the encoding (`byte_stats`, `magic_bytes`), the
+//! second detects the format of the text (`detect_format`), and the third parses every record
+//! (`validate`). No record is imported before all three have succeeded.
 //!
-//! Invariant: what could be read in two ways, or is not understood, is refused as a whole, and the refusal names the option that decides
-//! (`doubt`). These options are tried, and what they give is proposed (`propose`).
-//! Of a stream that is too long to keep, the beginning is judged so, and the rest as it comes.
+//! Invariant: a file that is ambiguous or cannot be parsed is rejected entirely, and the error
+//! names the option that resolves the problem (`ambiguity`). Those options are then tried, and the
+//! ones that work are proposed to the user (`suggest`).
+//!
+//! If a stream is too long to buffer, these checks apply to its beginning, and the rest is checked
+//! as it arrives.
 
 mod check;
 mod coding;
@@ -61,20 +67,22 @@ pub(super) use shape::Shape;
 use wanted::Refusal;
 pub(super) use wanted::Wanted;
 
-/// Records read ahead; each may be as large as a value.
+/// Maximum number of records that are parsed ahead of the import. Each may be as large as the
+/// largest value.
 const AHEAD: usize = 64;
 
-/// A file that was understood.
+/// An import file whose format has been detected and whose records have been validated.
 pub(super) struct Source {
     pub(super) shape: Shape,
     pub(super) findings: Findings,
     opened: Opened,
 }
 
-/// A file that was not understood.
+/// An import file that was rejected, with the information that is needed to propose other options.
 pub(super) struct Refused {
     pub(super) failure: Failure,
-    /// Its bytes, and how they may be read after all.
+    /// The input, and the suggested options with which it might be parsed. `None` if there is no
+    /// input to retry.
     ways: Option<(Arc<Input>, Vec<doubt::Way>)>,
 }
 
@@ -99,7 +107,7 @@ impl Refused {
 }
 
 impl Source {
-    /// Finds out what the file is, and reads all of it once.
+    /// Opens the file, detects its format, and parses all of it once to validate it.
     pub(super) async fn open(path: &Path, wanted: Wanted) -> Result<Self, Refused> {
         let file = path.to_owned();
         let opening = tokio::task::spawn_blocking(move || {
@@ -127,14 +135,14 @@ impl Source {
         })
     }
 
-    /// The options that would have the file read in this way.
+    /// Returns the command-line options that explicitly select the detected format and encoding.
     pub(super) fn options(&self) -> String {
         let mut options = self.shape.options();
         options.extend(self.opened.options());
         options.join(" ")
     }
 
-    /// Begins to hand out records.
+    /// Starts the parser thread, and returns the receiver of its entries.
     pub(super) fn entries(self) -> Result<Entries, Failure> {
         let (sender, entries) = mpsc::channel(AHEAD);
         let read = Arc::<AtomicU64>::default();
@@ -155,19 +163,20 @@ impl Source {
     }
 }
 
-/// Records on their way.
+/// Receives entries from the parser thread.
 pub(super) struct Entries {
     entries: mpsc::Receiver<io::Result<Entry>>,
     read: Arc<AtomicU64>,
 }
 
 impl Entries {
-    /// The next record. Dropping the call before it is done loses nothing.
+    /// Returns the next entry, or `None` at the end of the input. Cancel-safe: dropping the future
+    /// loses no entry.
     pub(super) async fn next(&mut self) -> io::Result<Option<Entry>> {
         self.entries.recv().await.transpose()
     }
 
-    /// Bytes taken from the file.
+    /// Returns the number of bytes read from the input so far.
     pub(super) fn read_bytes(&self) -> u64 {
         self.read.load(Ordering::Relaxed)
     }

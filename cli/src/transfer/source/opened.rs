@@ -1,4 +1,5 @@
-//! A file or stream whose text can be read from its start, as often as it takes to understand it.
+//! A file or stream whose decoded text can be read from the start repeatedly, as format detection
+//! and validation require.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -20,13 +21,14 @@ pub(super) struct Opened {
     input: Arc<Input>,
     facts: Facts,
     coding: Coding,
-    /// Lines that are no part of it.
+    /// The number of leading lines to skip.
     skip: u64,
     until: Option<u64>,
     sample: Vec<u8>,
 }
 
-/// The bytes of a file or stream.
+/// Opens the raw input at `path`. If a stream pauses, the import starts early provided that a full
+/// line has arrived, and that either `--format` was given or the first line is a JSON record.
 pub(super) fn input(path: &Path, wanted: &Wanted) -> Result<Arc<Input>, Refusal> {
     let rules = Rules::of(&wanted.reading);
     let is_told = wanted.reading.format.is_some();
@@ -70,44 +72,48 @@ impl Opened {
         Ok(())
     }
 
-    /// One more line is no part of it.
+    /// Skips one more leading line, and refreshes the sample.
     pub(super) fn skip_line(&mut self) -> io::Result<()> {
         self.skip += 1;
         self.take_sample()
     }
 
-    /// The beginning of the text.
+    /// Returns the beginning of the decoded text, up to `SAMPLE_BYTES`.
     pub(super) fn sample(&self) -> &[u8] {
         &self.sample
     }
 
-    /// All of it is known; of a stream it may be the beginning.
+    /// Returns whether the entire input is available. False if only the beginning of a stream is
+    /// buffered.
     pub(super) const fn is_whole(&self) -> bool {
         self.facts.is_whole
     }
 
-    /// It ends as `kv export` ends a TSV file that could be read in another way, too.
+    /// Returns whether the input ends with the marker that `kv export` appends to an otherwise
+    /// ambiguous TSV file.
     pub(super) const fn is_export(&self) -> bool {
         self.facts.ends_as_export
     }
 
-    /// Keys and values may be any bytes.
+    /// Returns whether keys and values may contain arbitrary bytes instead of only UTF-8.
     pub(super) fn takes_bytes(&self) -> bool {
         matches!(self.coding, Coding::Bytes | Coding::Export)
     }
 
-    /// Nothing speaks against `kv export`, which ends lines with a line feed and writes UTF-8 without a mark.
+    /// Returns whether `kv export` could have written the input. Exports use LF line endings and
+    /// UTF-8 without a byte order mark.
     pub(super) fn may_be_export(&self) -> bool {
         let is_marked = self.facts.beginning.starts_with("\u{feff}".as_bytes());
         self.coding == Coding::Utf8 && !is_marked && !self.facts.has_return
     }
 
-    /// What is known of the text.
+    /// Returns a line reader over the text that is available so far, without consuming the input.
     pub(super) fn text(&self) -> io::Result<Lines<Text>> {
         self.lines(self.input.look()?)
     }
 
-    /// All of the text. Counts the bytes taken for it.
+    /// Consumes the input, and returns a line reader over the entire text. The reader adds the
+    /// number of raw bytes that it reads to `read`.
     pub(super) fn take(self, read: Arc<AtomicU64>) -> io::Result<Lines<Text>> {
         let bytes = self.input.take()?;
         self.lines(Box::new(Counted { bytes, read }))
@@ -120,7 +126,7 @@ impl Opened {
         Ok(lines)
     }
 
-    /// The options that say what was found.
+    /// Returns the command-line options that select the detected encoding and the range of lines.
     pub(super) fn options(&self) -> Vec<String> {
         let mut options = vec![format!("--encoding {}", self.coding.name())];
         if self.skip > 0 {
@@ -131,7 +137,7 @@ impl Opened {
     }
 }
 
-/// Counts what is read.
+/// A reader that adds the number of bytes read to a shared counter.
 struct Counted {
     bytes: Raw,
     read: Arc<AtomicU64>,

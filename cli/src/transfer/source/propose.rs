@@ -1,6 +1,10 @@
-//! Readings of a file that was refused: the ways of its refusal are followed, and those of the next, until it is understood.
+//! Searches for options with which a rejected file can be imported.
 //!
-//! Invariant: a proposal was read to its end with just the options that it names. So its command stores what it shows.
+//! The search tries each suggestion of the error. If that attempt fails too, it also tries the
+//! suggestions of the new error, and so on until the file is parsed.
+//!
+//! Invariant: every proposal has been validated to the end of the input with exactly the options
+//! that it lists. Its command therefore stores the records that its preview displays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,21 +14,24 @@ use super::doubt::Way;
 use super::input::Input;
 use super::wanted::Wanted;
 
-/// Nobody compares more.
+/// Maximum number of proposals. More would be too many for a user to compare.
 const PROPOSALS_MAX: usize = 3;
 
-/// Each try reads the file a few times: large ones get fewer, so that a refusal takes seconds.
+/// Bounds on the number of attempts. Each attempt reads the file several times, so large files get
+/// fewer attempts, and a rejection takes only seconds.
 const TRIES: std::ops::RangeInclusive<u64> = 4..=60;
 const TRIED_BYTES_MAX: u64 = 256 << 20;
 
-/// One way to read a file.
+/// A set of options with which a rejected file can be imported, and the result of parsing the file
+/// with them.
 pub(in crate::transfer) struct Proposal {
-    /// Beside those that were given.
+    /// The arguments to add to those that the user gave.
     pub(in crate::transfer) options: Vec<String>,
     pub(in crate::transfer) source: Source,
 }
 
-/// What is wanted with these options more; nothing where the caller has chosen one of them himself.
+/// A function that returns the `SourceOptions` for the user's command line extended with the given
+/// arguments. It returns `None` if the user has already set one of those options.
 pub(in crate::transfer) trait Asking: Fn(&[String]) -> Option<Wanted> {}
 
 impl<F: Fn(&[String]) -> Option<Wanted>> Asking for F {}
@@ -55,10 +62,11 @@ fn is_new(source: &Source, found: &[Proposal]) -> bool {
     source.findings.records > 0 && !found.iter().any(is_same)
 }
 
-/// What is left to try.
+/// The option sets that the search has not tried yet.
 #[derive(Default)]
 struct Open {
-    /// By how many likelier ways were passed to get there, then in the order in which they came.
+    /// The queue, ordered first by the number of more likely suggestions that were skipped to reach
+    /// an entry, and then by insertion order.
     by_rank: BTreeMap<(usize, usize), (Vec<String>, Wanted)>,
     seen: BTreeSet<Vec<String>>,
 }
@@ -75,7 +83,8 @@ impl Open {
     }
 }
 
-/// The choices of a way that are still open; nothing if none is.
+/// Extends `base_args` with those options of `suggestion` that are not set yet. Returns `None` if
+/// all of them are already set.
 fn follow(before: &[String], way: Way, with: &impl Asking) -> Option<(Vec<String>, Wanted)> {
     let (mut options, mut wanted) = (before.to_vec(), None);
     for choice in way {

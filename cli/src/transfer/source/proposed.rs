@@ -1,4 +1,4 @@
-//! Files as databases and tools write them: what is proposed for each.
+//! Tests of the options that are proposed for files as databases and other tools write them.
 
 use clap::Parser;
 
@@ -30,7 +30,9 @@ fn pairs(source: &Source) -> String {
     pairs.join(" ")
 }
 
-/// What is stored, or else each proposal. Its options, given anew, store what it shows.
+/// Returns the records that importing `content` would store or, if the file is rejected, the
+/// proposals. Checks that reopening the file with each proposal's options gives the records in its
+/// preview.
 async fn read(content: &[u8], given: &str) -> Result<String, Vec<String>> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), content).unwrap();

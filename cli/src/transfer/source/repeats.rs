@@ -1,9 +1,9 @@
-//! Whether something comes again, in little memory.
+//! Detects duplicate byte strings in bounded memory by storing only their hashes.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, RandomState};
 
-/// As many are remembered, 16 bytes each at most.
+/// Maximum number of hashes that are stored. Each takes at most 16 bytes.
 const KNOWN_MAX: usize = 4 << 20;
 
 #[derive(Debug, Default)]
@@ -13,7 +13,8 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// Whether it came before. Of more than [`KNOWN_MAX`] only the first are remembered.
+    /// Records `bytes`, and returns whether they were seen before. Only the first [`HASHES_MAX`]
+    /// distinct strings are recorded.
     pub(super) fn is_again(&mut self, bytes: &[u8]) -> bool {
         let hash = self.hasher.hash_one(bytes);
         if self.known.len() < KNOWN_MAX {

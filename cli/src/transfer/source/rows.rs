@@ -1,18 +1,23 @@
-//! Lines as rows of fields: CSV as of RFC 4180, and what is like it.
+//! A parser for CSV (RFC 4180) and similar delimited formats, which splits lines into rows of
+//! fields.
 //!
-//! A quote that stands where none may is told, since what follows could belong to another field.
+//! A misplaced quote is reported as an error, because the text after it could belong to a different
+//! field.
 
 use std::io::{self, BufRead};
 
 use super::entry::RECORD_BYTES_MAX;
 use super::lines::Lines;
 
-/// How rows are written.
+/// The syntax of a delimited file: its delimiter and whether it uses quoting.
+///
+/// The names of this struct and its fields are part of the `Debug` form of `DetectedFormat`, which
+/// is stored in resume files that must keep working across releases. Do not rename them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Writing {
-    /// What stands between fields.
+    /// The byte that separates fields.
     pub(super) delimiter: u8,
-    /// Fields may stand in quotes, and then hold anything.
+    /// Whether fields may be enclosed in double quotes. A quoted field can contain any character.
     pub(super) quotes: bool,
 }
 
@@ -20,7 +25,7 @@ pub(super) struct Writing {
 pub(super) struct Field {
     pub(super) text: Vec<u8>,
     pub(super) is_quoted: bool,
-    /// A blank stands between the delimiter and the field.
+    /// Whether a space precedes the field, after the delimiter.
     pub(super) is_padded: bool,
 }
 
@@ -32,12 +37,13 @@ impl Field {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Row {
-    /// The line where it begins.
+    /// The number of the line on which the row starts.
     pub(super) line: u64,
     pub(super) fields: Vec<Field>,
-    /// A quote inside quotes was doubled, which nobody does but a program that writes CSV.
+    /// Whether a quoted field contains a doubled quote, which is strong evidence that a CSV writer
+    /// produced the file.
     pub(super) has_doubled: bool,
-    /// The first of the blank lines above it.
+    /// The number of the first of the blank lines directly above this row, if there are any.
     pub(super) gap: Option<u64>,
 }
 
@@ -57,7 +63,8 @@ impl<R: BufRead> Rows<R> {
         Self { lines, writing }
     }
 
-    /// The next row that is not blank, or the line where one is broken, and how.
+    /// Returns the next non-blank row, or `None` at the end of the input. For a malformed row,
+    /// returns its line number and an error message.
     pub(super) fn read(&mut self) -> io::Result<Option<Result<Row, (u64, String)>>> {
         let mut gap = None;
         loop {
@@ -100,13 +107,13 @@ const CLOSED: &str = "unexpected text after a closing quote; write a quote insid
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Before a field, but for blanks.
+    /// At the start of a field, with at most spaces read so far.
     Before,
     Plain,
     Quoted,
-    /// Behind a quote that ends the field, or is the first of two.
+    /// After a quote that either closes the field or is the first of a doubled quote.
     Quote,
-    /// Blanks behind the end of a field.
+    /// In the spaces that follow a closing quote.
     Closed,
 }
 
@@ -189,7 +196,8 @@ impl Splitter {
 mod tests {
     use super::*;
 
-    /// Fields by `|`, rows by `/`; what is wrong with a broken one, by its line.
+    /// Parses `text` and formats the result with `|` between fields and `/` between rows. A
+    /// malformed row is formatted as its line number followed by `!`.
     fn read(text: &str, quotes: bool) -> String {
         let writing = Writing {
             delimiter: b',',

@@ -1,9 +1,14 @@
-//! What the caller says of fields: which are key and value, and what may be passed over.
+//! Maps the fields of a record to roles according to the command-line options: which fields are the
+//! key and the value, and which are ignored.
 
 use super::dialect::{Dialect, Role, usual};
 use crate::args::{InBase64, Nulls, ReadingArgs, TtlUnit};
 
-/// What the caller says of fields.
+/// The command-line options that control how the fields of a record are interpreted.
+///
+/// The names of this struct and its fields, and the variant names of `Nulls`, `InBase64` and
+/// `TtlUnit`, are part of the `Debug` form of `DetectedFormat`. That form is stored in resume files
+/// that must keep working across releases. Do not rename any of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rules {
     pub(super) key: Option<String>,
@@ -34,7 +39,8 @@ impl Rules {
         }
     }
 
-    /// The options that say so.
+    /// Returns the command-line options that select and ignore fields according to these rules, and
+    /// `--json-values` if it is set.
     pub(super) fn options(&self) -> Vec<String> {
         let given = [
             ("--under", &self.under),
@@ -53,7 +59,8 @@ impl Rules {
         options
     }
 
-    /// What holds for a value whose key is the name of its field.
+    /// Returns the subset of the rules that applies to a member of a JSON object whose name is the
+    /// record's key.
     pub(super) fn of_member(&self) -> Self {
         Self {
             json_values: self.json_values,
@@ -62,12 +69,12 @@ impl Rules {
         }
     }
 
-    /// Whoever names the fields to take leaves the others.
+    /// Returns whether `--key` or `--value` was given. If so, unknown fields are ignored.
     pub(super) const fn is_choice(&self) -> bool {
         self.key.is_some() || self.value.is_some()
     }
 
-    /// What a field says. Nothing: it is not understood.
+    /// Returns the role of the field `name`, or `None` if the field is unknown.
     pub(super) fn role(&self, name: &str, dialect: Dialect) -> Option<Role> {
         let is = |wanted: &Option<String>| {
             let wanted = wanted.as_deref();
@@ -95,7 +102,8 @@ impl Rules {
         }
     }
 
-    /// Whether records that this field marks are left out. `--ignore deleted` says so of all marks.
+    /// Returns whether records that the field `marker` marks as deleted are skipped. Ignoring any
+    /// standard deletion marker, as with `--ignore deleted`, has this effect for all markers.
     pub(super) fn drops(&self, mark: &str) -> bool {
         let is_it = |given: &String| given.eq_ignore_ascii_case(mark.trim());
         let is_mark = |name: &String| usual(name) == Some(Role::Deleted);

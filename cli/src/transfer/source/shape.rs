@@ -1,4 +1,5 @@
-//! What a text is, told by its content, by its name, and by what the caller says.
+//! Detects the format of an import file from its content, its file name and the command-line
+//! options.
 
 use std::io;
 
@@ -14,12 +15,16 @@ use super::turns;
 use super::wanted::{Refusal, Wanted};
 use crate::args::{Form, ReadingArgs};
 
-/// How a text is read.
+/// The format of an import file, with all settings that are needed to parse it.
+///
+/// The `Debug` form of this type is stored in resume files, which must keep working across
+/// releases. Do not rename any variant, struct or field that appears in that form, at any depth.
+/// The type names of enums do not appear in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::transfer) enum Shape {
     Json(Json),
     Table(Table),
-    /// TSV that says it is an export.
+    /// A TSV file that ends with the `END_OF_EXPORT` marker of `kv export`.
     Export,
     Turns,
 }
@@ -61,7 +66,7 @@ impl Shape {
         Ok(Self::Table(table::judge(opened, wanted)?))
     }
 
-    /// A word for places in it.
+    /// Returns the word that messages use for a position in the file: "line" or "record".
     pub(in crate::transfer) const fn place(&self) -> &'static str {
         match self {
             Self::Json(json) => json.place(),
@@ -73,7 +78,7 @@ impl Shape {
         matches!(self, Self::Json(json) if json.is_of_etcd())
     }
 
-    /// As `--format` takes it.
+    /// Returns the value of `--format` that selects this format.
     pub(in crate::transfer) const fn form(&self) -> &'static str {
         match self {
             Self::Json(json) => json.form(),
@@ -102,7 +107,8 @@ impl Shape {
     }
 }
 
-/// The caller says nothing else.
+/// Returns whether the options are compatible with parsing the file as the TSV format of
+/// `kv export`.
 fn is_as_exported(reading: &ReadingArgs) -> bool {
     let is_tsv =
         reading.format != Some(Form::Csv) && reading.delimiter.is_none_or(|it| it == b'\t');

@@ -1,7 +1,8 @@
 use super::*;
 use crate::args::{Form, SavedIn, TtlUnit};
 
-/// What is read from a file with this content: pairs, or `!` and the place of one that is broken.
+/// Parses a file with this content. Returns `key=value` for each record, and `!` followed by the
+/// position for each malformed record.
 async fn read(content: &[u8], wanted: Wanted) -> Result<Vec<String>, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), content).unwrap();
@@ -20,7 +21,7 @@ async fn read(content: &[u8], wanted: Wanted) -> Result<Vec<String>, String> {
     Ok(found)
 }
 
-/// With these options.
+/// Parses a file with this content, using the given command-line options.
 async fn read_with(content: &[u8], options: &str) -> Result<Vec<String>, String> {
     read(content, with(options)).await
 }
@@ -62,7 +63,7 @@ async fn expect_with(options: &str, content: impl AsRef<[u8]>, pairs: &[&str]) {
     same(content, read_with(content, options).await, pairs);
 }
 
-/// Refused as a whole, with a word of the way out.
+/// Asserts that the entire file is rejected with an error message that contains `hint`.
 async fn refused(content: impl AsRef<[u8]>, options: &str, way: &str) {
     let content = content.as_ref();
     let why = read_with(content, options).await;

@@ -1,5 +1,8 @@
-//! Bytes as text: unpacked, without a byte order mark, in UTF-8. A byte that its encoding has no letter for is a failure, never another
-//! letter.
+//! Converts the raw input to UTF-8 text: decompresses gzip, removes the byte order mark, and
+//! transcodes other encodings.
+//!
+//! A byte that is invalid in the file's encoding is an error. It is never replaced with another
+//! character.
 
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -17,7 +20,8 @@ const MARK: &[u8] = b"\xef\xbb\xbf";
 const PART_BYTES: usize = 64 << 10;
 const READ_BYTES: usize = 1 << 20;
 
-/// What gzip has packed, or the bytes as they are.
+/// Returns a reader that decompresses `bytes` if they are gzip data, and otherwise passes them
+/// through.
 pub(super) fn unpacked(bytes: Raw) -> io::Result<Raw> {
     let mut bytes = BufReader::with_capacity(READ_BYTES, bytes);
     Ok(if bytes.fill_buf()?.starts_with(GZIP) {
@@ -40,7 +44,7 @@ impl Read for Unpacked {
     }
 }
 
-/// The text of `bytes`, from its start.
+/// Returns a reader that decodes `bytes`, which must be positioned at the start of the file.
 pub(super) fn decoded(bytes: Raw, coding: Coding) -> io::Result<Text> {
     let mut bytes = BufReader::with_capacity(READ_BYTES, bytes);
     if let Coding::Encoded(encoding) = coding {
@@ -57,7 +61,7 @@ struct Decoded<R> {
     encoding: &'static Encoding,
     decoder: Decoder,
     text: Vec<u8>,
-    /// Of `text`, handed on already.
+    /// The number of bytes of `text` that have already been returned to the caller.
     taken: usize,
     lines: LineCount,
     is_over: bool,
@@ -100,7 +104,7 @@ impl<R: BufRead> Decoded<R> {
         Ok(())
     }
 
-    /// Of what stands behind `text`.
+    /// Returns the error for an invalid byte that directly follows the decoded `text`.
     fn failure(&mut self) -> io::Error {
         self.lines.take(&self.text);
         let (line, name) = (self.lines.number(), self.encoding.name());
@@ -111,7 +115,8 @@ impl<R: BufRead> Decoded<R> {
     }
 }
 
-/// Where the first letter stands that only unused bytes of a code page become: U+0080 to U+009F.
+/// Returns the offset of the first C1 control character (U+0080 to U+009F). Only the unassigned
+/// bytes of a code page decode to these characters.
 fn control(text: &[u8]) -> Option<usize> {
     let is_control = |pair: &[u8]| matches!(pair, [0xc2, 0x80..=0x9f]);
     text.windows(2).position(is_control)

@@ -1,4 +1,5 @@
-//! A key on one line and its value on the next, as `etcdctl get --prefix` prints them.
+//! Parses `--format turns`, in which each key is on one line and its value on the next, as
+//! `etcdctl get --prefix` prints them.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! What the caller says of a file, and why it is not taken so.
+//! The user's options for parsing an import file, and the errors with which a file can be rejected.
 
 use std::io;
 use std::path::Path;
@@ -8,13 +8,14 @@ use crate::args::{Form, ImportArgs, ReadingArgs};
 use crate::exit::Failure;
 use crate::transfer::form_of;
 
-/// What the caller says of a file.
+/// The settings from the command line that control how an import file is parsed.
 #[derive(Clone, Debug, Default)]
 pub(in crate::transfer) struct Wanted {
     pub(in crate::transfer) reading: ReadingArgs,
-    /// The form that the file's name tells.
+    /// The format that the file's extension implies, if any.
     pub(in crate::transfer) named: Option<Form>,
-    /// Records that cannot be read are told one by one, and the others taken.
+    /// Whether records that cannot be parsed are reported individually while the others are
+    /// imported. Set by `--max-failures`.
     pub(in crate::transfer) is_tolerant: bool,
 }
 
@@ -28,13 +29,13 @@ impl Wanted {
     }
 }
 
-/// Why a file is not taken.
+/// The reason why an import file was rejected.
 #[derive(Debug)]
 pub(super) enum Refusal {
     Unreadable(io::Error),
-    /// An option decides.
+    /// The file's type or format is ambiguous or unsupported. An option may resolve the problem.
     Unclear(Doubt),
-    /// A record cannot be read.
+    /// A record cannot be parsed.
     Broken(Doubt),
 }
 

@@ -1,4 +1,4 @@
-//! The same with a bucket, on an S3 server of this process.
+//! Tests of backups to a bucket on an in-process S3 server.
 
 use s3s::S3ErrorCode;
 
@@ -6,12 +6,13 @@ use super::server::{self, Refuses};
 use super::{Bench, told};
 
 impl Bench {
-    /// With a bucket `vault`.
+    /// Creates a fixture with an S3 server that has the bucket `vault`.
     async fn with_bucket() -> Self {
         Self::with_bucket_that(|_| None).await
     }
 
-    /// The same, of a service that does not take every put.
+    /// Creates a fixture with the bucket `vault`, on an S3 server that rejects the puts selected by
+    /// `filter`.
     async fn with_bucket_that(refuses: Refuses) -> Self {
         let mut bench = Self::new().await;
         let root = bench.folder.path().join("s3");
@@ -28,7 +29,7 @@ async fn a_bucket_holds_backups_however_many_objects_it_has() {
     let given_up = place.join("backups/20010101T000000Z/k");
     std::fs::create_dir_all(&given_up).unwrap();
     std::fs::write(place.join("meridian-backup"), "1\n").unwrap();
-    // More than a page of a listing.
+    // Create more objects than fit in one page of a listing.
     for number in 0..1_001 {
         std::fs::write(given_up.join(format!("000-0-{number}")), "").unwrap();
     }
@@ -59,7 +60,7 @@ async fn wrong_credentials_are_refused_and_harm_nothing() {
     assert!(refused.contains("AWS_ACCESS_KEY_ID"), "{refused}");
 }
 
-/// As Backblaze B2, Alibaba OSS and older Ceph answer.
+/// Backblaze B2, Alibaba OSS and older versions of Ceph reject conditional puts in this way.
 #[tokio::test]
 async fn a_service_that_knows_no_conditions_takes_backups() {
     let bench = Bench::with_bucket_that(|headers| {
@@ -75,7 +76,7 @@ async fn a_service_that_knows_no_conditions_takes_backups() {
     assert_eq!(bench.restored("new"), ["a=2"]);
 }
 
-/// As buckets with Object Lock do.
+/// Buckets with Object Lock require a checksum in this way.
 #[tokio::test]
 async fn a_bucket_that_wants_a_checksum_with_each_put_gets_it() {
     let bench = Bench::with_bucket_that(|headers| {

@@ -1,4 +1,4 @@
-//! A file that cannot be read keeps nobody from the backups beside it.
+//! Tests that an unreadable file does not prevent the use of the other backups in a destination.
 
 use super::{Bench, told};
 

@@ -1,9 +1,11 @@
-//! A keyspace that cannot be read keeps none of the others out, and nobody takes such a backup for whole.
+//! Tests of partial backups. An unreadable keyspace must not prevent the backup of the others, and
+//! no command may treat such a backup as complete.
 
 use super::{Bench, json, told};
 
 impl Bench {
-    /// One backup with everything, and a newer one that lacks a keyspace which was deleted meanwhile.
+    /// Creates a fixture with one complete backup, and a newer one that is missing a keyspace
+    /// because that keyspace was deleted during the backup.
     async fn with_one_missing() -> Self {
         let bench = Self::new().await;
         bench.kv(0, "put a 1").await;

@@ -1,4 +1,5 @@
-//! `kv backup` and `kv restore`, run against a node in memory: a backup is whole or none, and so is what is restored.
+//! Tests of `kv backup` and `kv restore` against a mock node. Both a backup and a restore must
+//! either complete or have no effect.
 
 mod buckets;
 mod damaged;
@@ -29,7 +30,8 @@ impl Bench {
         }
     }
 
-    /// Runs `kv`, and expects this exit code.
+    /// Runs `kv` with the space-separated arguments in `line`, and asserts that it exits with
+    /// `code`.
     async fn kv(&self, code: i32, line: &str) -> Output {
         let words: Vec<_> = line.split(' ').collect();
         let output = self.node.kv(self.folder.path(), &words).await;
@@ -38,7 +40,7 @@ impl Bench {
         output
     }
 
-    /// What a restore has made, as `key=value`.
+    /// Returns the versions in the restored keyspace `name`, formatted as `key=value`.
     fn restored(&self, name: &str) -> Vec<String> {
         let kept = self.node.kept.lock().unwrap();
         let keys = kept.backups.restored.get(name).unwrap().iter();
@@ -51,7 +53,7 @@ impl Bench {
         pairs.collect()
     }
 
-    /// Files below `backups/` whose names hold this.
+    /// Returns the files in the destination `b` whose paths contain `pattern`.
     fn files(&self, part: &str) -> Vec<PathBuf> {
         let mut found = Vec::new();
         walk(&self.folder.path().join("b"), &mut found);

@@ -1,9 +1,11 @@
-//! Which backup is the newest is told by the cluster's time, whatever the clock said that gave it its name.
+//! Tests that backups are ordered by cluster time, regardless of the clock from which their ids
+//! were derived.
 
 use super::{Bench, json};
 
 impl Bench {
-    /// Gives a backup the name that a machine whose clock is far ahead would have given it.
+    /// Changes a backup's `id` to `future_id`, as if it had been created on a machine whose clock
+    /// is far ahead.
     fn rename(&self, id: &str, ahead: &str) {
         let backups = self.folder.path().join("b/backups");
         std::fs::rename(backups.join(id), backups.join(ahead)).unwrap();

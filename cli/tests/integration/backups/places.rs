@@ -1,4 +1,5 @@
-//! Folders that could be a place of backups, and those that were one.
+//! Tests of which directories are accepted as backup destinations, and of the detection of an
+//! unmounted destination.
 
 use super::{Bench, told};
 
@@ -55,7 +56,8 @@ async fn a_place_whose_backups_are_gone_is_taken_for_one_that_is_not_mounted() {
     bench.kv(0, "backup create b").await;
 }
 
-/// One night the share was not mounted, and nobody knew yet that it had backups: the disk below it has one, too.
+/// A backup was once written to the mount point while the share was not mounted, before the share
+/// was known to contain backups. The disk under the mount point therefore has a backup too.
 #[tokio::test]
 async fn an_older_backup_below_a_share_does_not_pass_for_those_of_the_share() {
     let bench = Bench::new().await;

@@ -1,4 +1,4 @@
-//! An S3 server of this process, on a folder.
+//! An in-process S3 server that stores its buckets in a directory.
 
 use std::path::Path;
 
@@ -13,7 +13,8 @@ use s3s_fs::FileSystem;
 use tokio::net::TcpListener;
 use tonic::codegen::http::{Extensions, HeaderMap, Method, Uri};
 
-/// What a service finds wrong with puts that others take, by their headers.
+/// Returns the error with which the server rejects a put with the given headers, or `None` to
+/// accept the put.
 pub(crate) type Refuses = fn(&HeaderMap) -> Option<S3ErrorCode>;
 
 struct Refusing(Refuses);
@@ -32,7 +33,8 @@ impl S3Route for Refusing {
     }
 }
 
-/// Serves the folder, whose folders are buckets, and gives the variables by which `kv` finds it.
+/// Starts an S3 server whose buckets are the subdirectories of `root`. Returns the environment
+/// variables that point `kv` to it.
 pub(crate) async fn serve(root: &Path, refuses: Refuses) -> Vec<(&'static str, String)> {
     let mut service = S3ServiceBuilder::new(FileSystem::new(root).unwrap());
     service.set_auth(SimpleAuth::from_single("someone", "secret"));

@@ -1,4 +1,4 @@
-//! What `$(kv …)` holds.
+//! Tests of the output that a script captures with `$(kv …)`.
 
 use super::{Bench, Said};
 

@@ -1,4 +1,4 @@
-//! Lines of scripts whose variables are not set, or that fail in the middle.
+//! Tests of script commands whose variables are unset or empty, and of scripts that fail partway.
 
 use super::{Bench, Said};
 

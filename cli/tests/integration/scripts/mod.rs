@@ -1,4 +1,4 @@
-//! `kv` as scripts use it, run against a node in memory.
+//! Tests of `kv` as it is used from shell scripts and terminals, against a mock node.
 
 mod answers;
 mod lines;
@@ -17,7 +17,7 @@ struct Bench {
     folder: TempDir,
 }
 
-/// How a command ended, and what it said.
+/// The exit code and the output of a finished command.
 #[derive(Debug, PartialEq, Eq)]
 struct Said {
     code: Option<i32>,
@@ -36,7 +36,7 @@ impl From<Output> for Said {
 }
 
 impl Bench {
-    /// With these keys and values.
+    /// Creates a fixture whose node stores the given keys and values.
     async fn with(keys: &[(&str, &str)]) -> Self {
         let bench = Self {
             node: Node::start().await,

@@ -1,4 +1,4 @@
-//! Output that is read as it comes, and how it ends.
+//! Tests of commands that stream their output, and of how they terminate.
 
 use std::process::{Output, Stdio};
 
@@ -8,7 +8,7 @@ use tokio::process::{Child, Command};
 
 use super::{Bench, Said};
 
-/// The revisions before the first change, after it, and after the second.
+/// The revisions before the first change, after the first change, and after the second change.
 const REVISIONS: [&str; 3] = ["AA", "AQ", "Ag"];
 
 async fn with_changes() -> Bench {
@@ -19,7 +19,8 @@ async fn with_changes() -> Bench {
     bench
 }
 
-/// The same command, with signals that it heeds: whoever runs the tests may have ignored some.
+/// Returns a copy of `command` that runs with the default signal handlers, because the test runner
+/// may have set some signals to be ignored.
 fn heeding(command: &Command) -> Command {
     let command = command.as_std();
     let mut heeding = Command::new("env");
@@ -40,7 +41,7 @@ fn heeding(command: &Command) -> Command {
     heeding
 }
 
-/// The first line that is printed, which leaves the output open.
+/// Reads the first line of the child's standard output, and leaves the pipe open.
 async fn first_line(child: &mut Child) -> String {
     let mut output = BufReader::new(child.stdout.take().unwrap());
     let mut line = String::new();

@@ -1,4 +1,4 @@
-//! What somebody at a terminal sees, and is asked.
+//! Tests of the output and the confirmation prompts of `kv` on a terminal.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -7,10 +7,11 @@ use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 
 use super::Bench;
 
-/// Runs `kv` at a terminal where `typed` is typed. Its exit code, and what is on the screen.
+/// Runs `kv` on a pseudo-terminal with `typed` as keyboard input. Returns the exit code and the
+/// terminal's output.
 async fn at_terminal(bench: &Bench, arguments: &[&str], typed: &str) -> (Option<i32>, String) {
     let mut command = bench.command(arguments);
-    // As a shell does with a line that is typed.
+    // Start a new process group, as an interactive shell does for each command.
     command.process_group(0);
     shown(command, typed).await
 }
@@ -27,11 +28,11 @@ async fn shown(mut command: tokio::process::Command, typed: &str) -> (Option<i32
         .stdout(terminal.try_clone().unwrap())
         .stderr(terminal);
     let mut child = command.spawn().unwrap();
-    // It is closed once the child has ended.
+    // Drop this process's handles to the terminal, so that it closes when the child exits.
     drop(command);
     let status = child.wait().await.unwrap();
     let mut shown = Vec::new();
-    // The end of a terminal is an error.
+    // Reading a closed terminal ends with an error instead of EOF, so the result is ignored.
     drop(std::io::copy(&mut screen, &mut shown));
     (status.code(), String::from_utf8(shown).unwrap())
 }
@@ -102,7 +103,7 @@ async fn somebody_sees_where_a_value_comes_from_and_how_long_it_stays() {
 #[tokio::test]
 async fn each_pasted_line_is_a_command_and_none_that_is_typed_ahead_is_lost() {
     let bench = Bench::with(&[]).await;
-    // A terminal marks what is pasted.
+    // A terminal wraps pasted text in bracketed paste markers.
     let typed = "\x1b[200~put a 1\nput b 2\x1b[201~\nput c 3\nexit\n";
     let (code, shown) = at_terminal(&bench, &["shell"], typed).await;
     assert_eq!(code, Some(0), "{shown}");

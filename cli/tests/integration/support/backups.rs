@@ -1,4 +1,6 @@
-//! Backups of the node in memory: every key is noted when it changes, and a place in the log is the number of changes before it.
+//! The backup and restore RPCs of the mock node.
+//!
+//! Every change of a key is logged, and a log position is the number of changes before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,25 +14,27 @@ use super::{Kept, Node, Unary, refused};
 
 pub(crate) const SHARDS: u32 = 2;
 
-/// What there is for backups.
+/// The mock node's state and injected faults for backups and restores.
 #[derive(Default)]
 pub(crate) struct BackedUp {
-    /// Keys in the order in which they were written or deleted.
+    /// The keys that were written or deleted, in order.
     pub(crate) changes: Vec<Vec<u8>>,
-    /// So many more pages of entries answer that their view is lost.
+    /// The number of upcoming requests for entries that fail with `VIEW_LOST`. Requests for shard 0
+    /// are not affected.
     pub(crate) views_lost: usize,
-    /// So many messages of a restore are lost on their way.
+    /// The number of upcoming restore batches to drop.
     pub(crate) writes_lost: usize,
-    /// Keys whose entries were told.
+    /// The number of entries that were returned to backups.
     pub(crate) told: usize,
-    /// A keyspace that is listed, and deleted before anybody reads it.
+    /// A keyspace that appears in the topology, but is deleted before it can be read.
     pub(crate) deleted: Option<&'static str>,
-    /// It knows no restored keyspace that shows the newest version.
+    /// Whether the node simulates an earlier release, which cannot enable last-writer-wins during a
+    /// restore.
     pub(crate) is_old: bool,
-    /// Keyspaces that were altered, and what they are to show of conflicts.
+    /// The keyspaces that were altered, each with the requested conflict policy.
     pub(crate) altered: Vec<(String, String)>,
     filling: BTreeMap<u64, Filling>,
-    /// By name.
+    /// The contents of the restored keyspaces, by name.
     pub(crate) restored: BTreeMap<String, Versions>,
     pub(crate) given_up: usize,
 }
@@ -41,7 +45,7 @@ type Versions = BTreeMap<Vec<u8>, Vec<admin::BackupVersion>>;
 struct Filling {
     name: String,
     versions: Versions,
-    /// By shard and zone.
+    /// The last sequence number received, by shard and origin zone.
     received: BTreeMap<(u32, String), u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Watches of the node in memory: a revision is the number of changes before it.
+//! The watch RPC of the mock node. A revision is the number of changes before it.
 
 use std::iter::zip;
 
@@ -9,7 +9,8 @@ use meridian_client::proto::kv::v1::kv_server::Kv;
 use super::{Kept, Node};
 
 impl Kept {
-    /// The changes after `from` in one message. Then nothing comes any more, and the watch stays open.
+    /// Returns a stream that yields all changes after revision `from` in one message, and then
+    /// stays open without further messages.
     pub(super) fn changes_after(&self, from: &[u8]) -> <Node as Kv>::WatchStream {
         let from = from
             .first()

@@ -1,6 +1,8 @@
-//! A zone of one node that keeps everything in memory, enough of one to run `kv` against it.
+//! An in-memory mock of a single-node zone, which implements enough of the API to run `kv` against
+//! it.
 //!
-//! It serves the operations of a message in reverse, since nothing promises their order.
+//! The mock executes the operations of a request in reverse order, because the protocol does not
+//! guarantee their order.
 
 mod backups;
 mod changes;
@@ -26,25 +28,26 @@ use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-/// What the node keeps.
+/// The data and the injected faults of the mock node.
 #[derive(Default)]
 pub(crate) struct Kept {
     pub(crate) keys: BTreeMap<Vec<u8>, Vec<kv::Sibling>>,
-    /// Writes of this key are refused for lack of a quorum.
+    /// Puts of this key fail with `NO_QUORUM`.
     pub(crate) refused: Vec<u8>,
-    /// Written by others before each transaction is served, one after the other.
+    /// Simulated writes of other clients, as keys and values. The next one is applied before each
+    /// transaction.
     pub(crate) meanwhile: Vec<(&'static str, &'static str)>,
-    /// Transactions are answered with an unknown outcome.
+    /// Whether transactions fail with an unknown outcome.
     pub(crate) unknown: bool,
     pub(crate) views_open: usize,
     counter: u64,
-    /// The lease that stands, if one does.
+    /// The currently held lease, if any.
     pub(crate) lease: Option<kv::LeaseRef>,
-    /// As it was created and altered.
+    /// The keyspace that was last created.
     keyspace: admin::Keyspace,
-    /// What watches show: keys and values.
+    /// The events that watches return, as keys and values.
     pub(crate) changes: Vec<(&'static str, &'static str)>,
-    /// Nothing is answered to operations on keys.
+    /// Whether the node ignores key operations instead of responding.
     pub(crate) silent: bool,
     pub(crate) backups: BackedUp,
 }
@@ -54,7 +57,7 @@ pub(crate) use backups::BackedUp;
 #[derive(Clone)]
 pub(crate) struct Node {
     addr: String,
-    /// What `kv` finds in its environment besides.
+    /// Additional environment variables for `kv`.
     pub(crate) variables: Vec<(&'static str, String)>,
     pub(crate) kept: Arc<Mutex<Kept>>,
 }
@@ -76,12 +79,13 @@ impl Node {
         node
     }
 
-    /// Runs `kv` with these arguments in `folder`.
+    /// Runs `kv` with `arguments` in the working directory `dir`.
     pub(crate) async fn kv(&self, folder: &Path, arguments: &[&str]) -> Output {
         self.kv_reading(folder, arguments, "").await
     }
 
-    /// The same, with this standard input.
+    /// Runs `kv` with `arguments` in the working directory `dir`, and with `input` on standard
+    /// input.
     pub(crate) async fn kv_reading(
         &self,
         folder: &Path,
@@ -90,13 +94,13 @@ impl Node {
     ) -> Output {
         let mut child = self.command(folder, arguments).spawn().unwrap();
         let mut stdin = child.stdin.take().unwrap();
-        // Whoever reads nothing may have gone already.
+        // A command that does not read its input may already have exited, so errors are ignored.
         drop(stdin.write_all(input.as_bytes()).await);
         drop(stdin);
         child.wait_with_output().await.unwrap()
     }
 
-    /// The command that would run `kv`.
+    /// Builds the command that runs `kv` against this node.
     pub(crate) fn command(&self, folder: &Path, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_kv"));
         command
@@ -185,7 +189,8 @@ impl Kept {
         }
     }
 
-    /// A context is a number of siblings: that many, the oldest, are replaced. Without one, all are.
+    /// Executes a put. In this mock, a context is the number of oldest siblings to replace. A put
+    /// without a context replaces all siblings.
     fn put(&mut self, put: kv::Put) -> kv::outcome::Outcome {
         if put.key == self.refused || put.key == "malformed" {
             return kv::outcome::Outcome::Error(refusal(&put.key));
@@ -232,7 +237,7 @@ impl Kept {
         })
     }
 
-    /// Pages of two keys; the token is the key that the next one begins with.
+    /// Returns a page of up to two keys. The page token is the first key of the next page.
     fn scan(&self, scan: &kv::Scan) -> kv::ScanResponse {
         let from = if scan.page_token.is_empty() {
             &scan.from
@@ -289,7 +294,10 @@ fn refused(code: tonic::Code, reason: &str) -> Status {
 type Unary<T> = Result<Response<T>, Status>;
 type Answering<'a, T> = Pin<Box<dyn Future<Output = Unary<T>> + Send + 'a>>;
 
-/// In the form that `async_trait` gives to the methods it sees; it does not see those of a macro.
+/// Generates RPC methods that fail as unimplemented.
+///
+/// The methods are written in the form that `async_trait` expands to, because it does not transform
+/// methods generated by a macro.
 macro_rules! not_served {
     ($($name:ident: $request:ty => $response:ty;)*) => {
         $(fn $name<'life0, 'async_trait>(

@@ -1,4 +1,4 @@
-//! Transactions of the node in memory: a stamp is the dot of the newest sibling.
+//! Transactions and counters of the mock node. The stamp of a key is the dot of its newest sibling.
 
 use meridian_client::proto::kv::v1 as kv;
 use tonic::codegen::Bytes;
@@ -58,7 +58,8 @@ impl Kept {
         })
     }
 
-    /// Whether a write bound to a value may be done.
+    /// Returns whether a write may proceed: either it has no value condition, or `key` has the
+    /// `expected` value.
     pub(super) fn value_fits(&self, key: &Bytes, intent: kv::Intent, expected: &Bytes) -> bool {
         intent != kv::Intent::IfValue || self.is(key, expected)
     }
@@ -130,7 +131,7 @@ impl Kept {
                 self.keys.remove(delete.key.as_ref());
                 (delete.key, Some(Done::Write(kv::Receipt::default())))
             }
-            // This zone keeps no numbers.
+            // The mock does not implement these actions in transactions.
             Action::Add(kv::Add { key, .. })
             | Action::Expire(kv::Expire { key, .. })
             | Action::ChangeFields(kv::ChangeFields { key, .. }) => (key, None),

@@ -1,8 +1,9 @@
-//! The entries of a cache and their LRU eviction. This module does no I/O, and takes the time as an argument.
+//! The entries of a cache and their LRU eviction. This module does no I/O, and takes the time as an
+//! argument.
 //!
 //! Invariants:
-//! * A response is cached only if its key has not been invalidated since the request was sent. A read reserves a slot before it
-//!   sends its request, and an invalidation removes that slot.
+//! * A response is cached only if its key has not been invalidated since the request was sent. A
+//!   read reserves a slot before it sends its request, and an invalidation removes that slot.
 //! * `stats.bytes` is the sum of the sizes of all slots, and never exceeds the capacity.
 
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use prost::Message as _;
 use crate::entry::Entry;
 use crate::error::Error;
 
-/// Estimated memory overhead per key. The next two constants are the overhead per sibling and per map field.
+/// Estimated memory overhead per key. `SIBLING_BYTES` and `FIELD_BYTES` are the overhead per
+/// sibling and per map field.
 const PLACE_BYTES: usize = 512;
 const SIBLING_BYTES: usize = 320;
 const FIELD_BYTES: usize = 128;
@@ -37,16 +39,18 @@ pub(super) struct Held {
     places: LruCache<Bytes, Place>,
     bytes_max: usize,
     max_age: Duration,
-    /// Invalidations have been received for all writes acknowledged before this time. `None` while polling fails.
+    /// The time before which invalidations have been received for all acknowledged writes. `None`
+    /// while polling fails.
     told_at: Option<Instant>,
     stats: CacheStats,
 }
 
 struct Place {
-    /// Distinguishes this slot from a later slot for the same key.
+    /// An id that distinguishes this slot from a later slot for the same key.
     number: u64,
     bytes: usize,
-    /// The cached entry and the time its read was sent, or `None` while the first read is in flight.
+    /// The cached entry and the time its read was sent, or `None` while the first read is in
+    /// flight.
     read: Option<(Arc<Entry>, Instant)>,
 }
 
@@ -97,7 +101,8 @@ impl Held {
         })
     }
 
-    /// Records a miss and reserves a slot for the result. `key` is `None` if the key must not be cached.
+    /// Records a miss and reserves a slot for the result. `key` is `None` if the key must not be
+    /// cached.
     pub(super) fn ask(&mut self, key: Option<&Bytes>, asked_at: Instant) -> Option<Ticket> {
         self.stats.misses += 1;
         let key = key?;
@@ -179,7 +184,8 @@ impl Held {
 }
 
 impl Found {
-    /// Returns the entry with its staleness, ages and remaining TTLs adjusted to the time of the lookup.
+    /// Returns the entry with its staleness, ages and remaining TTLs adjusted to the time of the
+    /// lookup.
     pub(super) fn shown(&self) -> Entry {
         let mut entry = Entry::clone(&self.entry);
         entry.versions.staleness = Some(self.age);

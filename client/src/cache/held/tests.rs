@@ -3,7 +3,7 @@ use super::*;
 const AGE: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
 
-/// Returns a cache that has received all invalidations up to `now`.
+/// Returns an empty store that has received all invalidations so far, and the current time.
 fn told(bytes_max: usize) -> (Held, Instant) {
     let (mut held, begin) = (Held::new(bytes_max, AGE), Instant::now());
     held.told(None, begin);

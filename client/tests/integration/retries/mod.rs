@@ -1,4 +1,5 @@
-//! What the client does when nodes refuse, vanish, or answer late: shown against scripted nodes.
+//! Tests the client's retry behavior against mock nodes that reject requests, become unreachable or
+//! respond late.
 
 mod topology;
 mod updating;
@@ -121,7 +122,8 @@ async fn a_refusal_that_passes_is_waited_for_however_often_it_comes() {
 async fn a_refusal_that_lasts_is_what_the_deadline_ends_with() {
     let [a1, _a2, _b1] = cluster(&["a2", "b1"]).await;
     a1.play(refusals("KEYSPACE_MOVING", 10_000));
-    // Of an attempt that is on its way as the time ends the outcome is not known; on a busy machine the last one may be.
+    // If an attempt is in flight when the deadline expires, its outcome is unknown. That can happen
+    // on a busy machine, so try several times.
     for _ in 0..20 {
         let error = put(&client(&a1, Duration::from_secs(1)).await).await;
         let error = error.unwrap_err();
@@ -286,7 +288,7 @@ async fn an_endpoint_that_comes_to_serve_before_the_deadline_is_found() {
     let starting = TcpListener::bind(a1.addr).await.unwrap();
     let serving = async {
         for _ in 0..3 {
-            // Taken, and dropped: what a node does that is about to end.
+            // Accept the connection and close it, like a node that is shutting down.
             drop(starting.accept().await.unwrap());
         }
         a1.serve(starting);

@@ -1,4 +1,5 @@
-//! Which servers a client uses: only those of its own cluster, never a witness, and a rebuilt zone's new nodes.
+//! Tests which servers a client uses: only nodes of its own cluster, never a witness, and the new
+//! nodes of a rebuilt zone.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use tokio::net::TcpListener;
 use super::{client, patient, put, put_if_absent};
 use crate::support::{Node, cluster};
 
-/// For requests that are expected to fail.
+/// The timeout for requests that are expected to fail.
 const SHORT: Duration = Duration::from_millis(500);
 
 fn edit(node: &Node, change: impl FnOnce(&mut admin::TopologyResponse)) {

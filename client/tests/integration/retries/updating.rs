@@ -1,4 +1,5 @@
-//! An update goes on in another zone when its own is gone, and never counts twice.
+//! Tests that `update` fails over to another zone when the client's zone is down, and is never
+//! applied twice.
 
 use meridian_client::proto::kv::v1 as kv;
 use meridian_client::{Client, Effect};
@@ -20,7 +21,8 @@ fn refusal() -> Act {
     Act::Fail(error("VERSION_MISMATCH", kv::Effect::None, false))
 }
 
-/// A read that is answered, then writes that are not.
+/// Scripts `node` to serve one read, and then to close the stream on each following write without
+/// responding.
 fn dies_while_writing(node: &Node) {
     let unanswered = std::iter::repeat_n(Act::Hang, 64);
     node.play([Act::Serve].into_iter().chain(unanswered));

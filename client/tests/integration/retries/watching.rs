@@ -1,4 +1,5 @@
-//! A watch goes on where it was, at another node, and gives back what no node can cure.
+//! Tests that a watch resumes from its last revision on another node, and returns the errors that
+//! reconnecting cannot fix.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -39,7 +40,7 @@ fn failure(code: Code, reason: &str, retry: bool) -> Result<kv::WatchResponse, S
     Err(Status::with_error_details(code, reason, details))
 }
 
-/// Whichever node of the zone is asked after `from` says this.
+/// Scripts every node to send `responses` to a watch that starts after the revision `from`.
 fn script(nodes: &[Node; 3], from: &'static str, said: &[Result<kv::WatchResponse, Status>]) {
     for node in nodes {
         let mut script = node.script.lock().unwrap();
@@ -118,7 +119,7 @@ async fn a_zone_that_is_down_is_waited_for_and_told_to_who_wants_to_know() {
     let mut watch = client.watch(WatchQuery::key("k"));
     let starting = TcpListener::bind(nodes[0].addr).await.unwrap();
     let serving = async {
-        // Taken, and dropped: what a node does that is about to end.
+        // Accept the connection and close it, like a node that is shutting down.
         drop(starting.accept().await.unwrap());
         nodes[0].serve(starting);
     };

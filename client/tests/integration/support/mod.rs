@@ -1,4 +1,5 @@
-//! A node made of a script: it answers the stream as a test tells it to, and remembers what it was asked.
+//! A mock node that responds to operations as a test has scripted, and records the operations that
+//! it receives.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -18,22 +19,22 @@ use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-/// What a node does with one operation.
+/// The scripted reaction of a mock node to one operation.
 #[derive(Clone, Debug)]
 pub(crate) enum Act {
-    /// Answers that it is done.
+    /// Responds with success.
     Serve,
-    /// Answers that it is done, by another node.
+    /// Responds with success, and reports that the named node served the operation.
     ServedBy(&'static str),
-    /// Answers with this error.
+    /// Responds with this error.
     Fail(kv::Error),
-    /// Never answers.
+    /// Never responds.
     Ignore,
-    /// Ends the stream without an answer.
+    /// Closes the stream without responding.
     Hang,
 }
 
-/// An error of a node.
+/// Builds an error as a node would return it.
 pub(crate) fn error(reason: &str, effect: kv::Effect, retryable: bool) -> kv::Error {
     kv::Error {
         reason: reason.to_owned(),
@@ -45,7 +46,8 @@ pub(crate) fn error(reason: &str, effect: kv::Effect, retryable: bool) -> kv::Er
     }
 }
 
-/// Refusals without effect that will pass, each with a short pause asked for.
+/// Returns `count` retryable rejections that have no effect. Each requests a short delay before the
+/// retry.
 pub(crate) fn refusals(reason: &str, count: usize) -> Vec<Act> {
     let refusal = kv::Error {
         retry_after_ms: 1,
@@ -54,7 +56,7 @@ pub(crate) fn refusals(reason: &str, count: usize) -> Vec<Act> {
     vec![Act::Fail(refusal); count]
 }
 
-/// The same error as a unary call tells it.
+/// Converts `error` to the gRPC status with which a unary call reports it.
 fn status(error: kv::Error) -> Status {
     if error.retry_after_ms == 0 {
         return Status::unavailable(error.message);
@@ -69,24 +71,25 @@ fn status(error: kv::Error) -> Status {
 
 struct StreamEnds;
 
-/// What a node remembers, and what it is to do.
+/// The scripted behavior of a mock node, and the record of the requests that it received.
 #[derive(Default)]
 pub(crate) struct Script {
-    /// Acts for the next operations; when empty, everything is served.
+    /// The reactions to the next operations. When the queue is empty, every operation is served.
     pub(crate) acts: VecDeque<Act>,
-    /// Operations asked.
+    /// The operations received so far.
     pub(crate) asked: Vec<kv::Operation>,
-    /// Messages with operations that arrived.
+    /// Number of received messages that contained operations.
     pub(crate) messages: usize,
-    /// What a watch after a revision is told; then it ends.
+    /// The responses to send to a watch, keyed by the revision after which it starts. The stream
+    /// ends after the last response.
     pub(crate) watches: BTreeMap<Bytes, Vec<Result<kv::WatchResponse, Status>>>,
-    /// The topology is told so much later.
+    /// The delay before the node responds to a topology request.
     pub(crate) late: Duration,
-    /// When there is one, what is served is served from it.
+    /// If set, operations are served from this store instead of with canned responses.
     pub(crate) store: Option<Arc<Mutex<dyn Backend>>>,
 }
 
-/// What keeps state behind a node.
+/// The stateful store behind a mock node.
 pub(crate) trait Backend: Send {
     fn serve(&mut self, operation: &kv::Operation) -> kv::outcome::Outcome;
     fn open_view(&mut self) -> Bytes;
@@ -119,7 +122,7 @@ impl Node {
         self.script.lock().unwrap().asked.clone()
     }
 
-    /// Serves whoever comes to this address.
+    /// Starts serving the `Kv` and `Admin` gRPC services on `listener` in a background task.
     pub(crate) fn serve(&self, listener: TcpListener) {
         let serving = tonic::transport::Server::builder()
             .add_service(KvServer::new(self.clone()))
@@ -135,7 +138,8 @@ impl Node {
         }
     }
 
-    /// The outcome, if there is one.
+    /// Records `operation` and applies the next scripted reaction to it. Returns the outcome to
+    /// send, if any.
     fn act(&self, operation: kv::Operation) -> Result<Option<kv::Outcome>, StreamEnds> {
         let mut script = self.script.lock().unwrap();
         let act = script.acts.pop_front().unwrap_or(Act::Serve);
@@ -222,7 +226,7 @@ fn serve(operation: &kv::Operation, node: Option<&str>) -> kv::outcome::Outcome 
     }
 }
 
-/// Three pages of one key each.
+/// Returns the scan page that follows `token`. The canned scan has three pages of one key each.
 fn page_after(token: &[u8]) -> kv::ScanResponse {
     let (key, next): (&'static str, &'static str) = match token {
         b"" => ("k1", "1"),
@@ -247,7 +251,10 @@ type Unary<T> = Result<Response<T>, Status>;
 
 type Answering<'a, T> = Pin<Box<dyn Future<Output = Unary<T>> + Send + 'a>>;
 
-/// In the form that `async_trait` gives to the methods it sees; it does not see those of a macro.
+/// Implements RPC methods that fail with `UNIMPLEMENTED`.
+///
+/// `async_trait` does not rewrite methods that a macro generates, so they are written in the form
+/// that it would expand them to.
 macro_rules! not_scripted {
     ($($name:ident: $request:ty => $response:ty;)*) => {
         $(fn $name<'life0, 'async_trait>(
@@ -371,8 +378,10 @@ impl Admin for Node {
     }
 }
 
-/// Nodes a1 and a2 in zone a, b1 in zone b; one keyspace of one shard, led by a1. `down` nodes are listed, but nobody
-/// listens at their address.
+/// Starts a mock cluster: nodes `a1` and `a2` in zone `a`, and node `b1` in zone `b`. It has one
+/// keyspace with one shard, which `a1` leads.
+///
+/// The nodes named in `down` are listed in the topology, but nothing listens at their addresses.
 pub(crate) async fn cluster(down: &[&str]) -> [Node; 3] {
     let topology = Arc::new(Mutex::new(admin::TopologyResponse::default()));
     let mut nodes = Vec::new();

@@ -1,4 +1,4 @@
-//! What transactions of the client promise, shown against a store in memory that others write to meanwhile.
+//! Tests the guarantees of client transactions against an in-memory store with concurrent writes.
 
 mod store;
 
@@ -23,7 +23,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// A store of two keys, served by every node of the zone.
+    /// Starts mock nodes that all serve one store with two keys, and connects a client to them.
     async fn new() -> Self {
         let nodes = cluster(&[]).await;
         let store = Arc::new(Mutex::new(Store::default()));
@@ -47,7 +47,7 @@ impl Bench {
         }
     }
 
-    /// Does this before each operation that is served.
+    /// Sets a hook that runs before the store serves each operation.
     fn meanwhile(&self, act: impl FnMut(&kv::Operation, &mut Store) + Send + 'static) {
         self.store.lock().unwrap().meanwhile = Some(Box::new(act));
     }
@@ -56,7 +56,8 @@ impl Bench {
         self.store.lock().unwrap().value(key)
     }
 
-    /// Names of the operations asked, in order; all of them go to the leader.
+    /// Returns the names of the operations that the leader received, in order. The client sends all
+    /// operations to the leader.
     fn asked(&self) -> Vec<&'static str> {
         let asked = self.nodes[0].asked();
         asked.iter().map(name).collect()
@@ -234,7 +235,8 @@ async fn pages_that_were_never_true_together_are_a_conflict() {
     let bench = Bench::new().await;
     bench.store.lock().unwrap().page = 1;
     bench.meanwhile(|operation, store| {
-        // The key moves from the second page to the first, between the two.
+        // Between the two page requests, a key appears in the range of the first page, as if it had
+        // moved there from the second.
         let second = matches!(&operation.operation, Some(kv::operation::Operation::Scan(scan)) if !scan.page_token.is_empty());
         if second {
             store.put("0", "moved");
@@ -379,7 +381,7 @@ async fn a_read_that_was_given_up_is_checked_by_the_commit() {
     bench.nodes[0].play([Act::Serve, Act::Ignore]);
     let reading = txn.clone();
     let read = tokio::spawn(async move { reading.get("b").await.map(drop) });
-    // The read is given up while the question about the earlier one is open.
+    // Cancel the read while the validation of the earlier read is still in flight.
     while bench.asked() != ["get", "get", "validate"] {
         tokio::task::yield_now().await;
     }
@@ -544,7 +546,7 @@ async fn a_view_shows_one_point_in_time_and_is_closed() {
 async fn a_dropped_view_is_closed_in_the_background() {
     let bench = Bench::new().await;
     drop(bench.client.view().await.unwrap());
-    // It is closed by a task of its own: wait for it, however long it takes.
+    // A background task closes the view. Wait for that task without a deadline.
     while bench.store.lock().unwrap().views_closed == 0 {
         tokio::task::yield_now().await;
     }

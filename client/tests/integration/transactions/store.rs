@@ -1,4 +1,6 @@
-//! Keys in memory, enough of a zone to try transactions against. A stamp is the number of the change it names.
+//! An in-memory key-value store that models enough of a zone to test transactions against.
+//!
+//! The stamp of a key is the sequence number of the change that last wrote the key.
 
 use std::collections::BTreeMap;
 
@@ -16,20 +18,20 @@ struct Kept {
 
 type Keys = BTreeMap<Bytes, Kept>;
 
-/// What is done to the store before an operation is served.
+/// A hook that can modify the store before an operation is served, to simulate a concurrent writer.
 pub(crate) type Meanwhile = Box<dyn FnMut(&kv::Operation, &mut Store) + Send>;
 
 #[derive(Default)]
 pub(crate) struct Store {
     keys: Keys,
     changes: u64,
-    /// Open views, by their token.
+    /// The snapshots of the open views, keyed by view token.
     views: BTreeMap<Bytes, Keys>,
     pub(crate) views_opened: usize,
     pub(crate) views_closed: usize,
-    /// Happens before each operation is served.
+    /// The hook that runs before each operation is served.
     pub(crate) meanwhile: Option<Meanwhile>,
-    /// Keys in one page of a scan.
+    /// The maximum number of keys in one page of a scan.
     pub(crate) page: usize,
 }
 
@@ -76,7 +78,8 @@ impl Store {
         }
     }
 
-    /// The keys of a view, or those of now.
+    /// Returns the snapshot of `view`, or the current keys if `view` is empty. Returns `None` if
+    /// the view is not open.
     fn source(&self, view: &Bytes) -> Option<&Keys> {
         if view.is_empty() {
             Some(&self.keys)
@@ -146,7 +149,7 @@ impl Store {
             Compare::Absent(key) => value(key).is_none(),
             Compare::Exists(key) => value(key).is_some(),
             Compare::Value(is) => value(&is.key) == Some(&is.value),
-            // Contexts are not kept.
+            // This store does not track causal contexts.
             Compare::Context(_) => false,
         }
     }

@@ -1,32 +1,34 @@
-//! What a client asks of a map. The group makes one effect of it for each part that it changes.
+//! The map updates that a client can request. The group turns an update into one effect for each
+//! subkey that it changes.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// What becomes of one field.
+/// A requested change to one map field.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum FieldChange {
-    /// It has this value.
+    /// Sets the field to this value.
     Put(Bytes),
-    /// The same if it has none; else nothing at all is done.
+    /// Sets the field if it has no value. If it has one, the entire update is skipped.
     PutIfAbsent(Bytes),
-    /// It goes.
+    /// Deletes the field.
     Delete,
-    /// This is added to its number.
+    /// Adds this amount to the field's integer value.
     Add(i64),
 }
 
-/// Changes of fields of one key, all or none.
+/// An atomic update of several fields of one map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MapChange {
-    /// Each name once.
+    /// The changes, with each field name occurring at most once.
     pub fields: Vec<(Bytes, FieldChange)>,
-    /// The map gets the time to live of the write, whichever it had. Else only one that begins does.
+    /// Whether the write's TTL replaces the map's current TTL. If `false`, the TTL applies only
+    /// when the write creates the map.
     pub renews: bool,
 }
 
 impl FieldChange {
-    /// The value that it puts.
+    /// Returns the value to store, if the change is a put.
     pub const fn value(&self) -> Option<&Bytes> {
         match self {
             Self::Put(value) | Self::PutIfAbsent(value) => Some(value),
@@ -36,25 +38,26 @@ impl FieldChange {
 }
 
 impl MapChange {
-    /// The last field that is added to: its sum is told.
+    /// Returns the name of the last field that the update increments. The response reports this
+    /// field's new value.
     pub fn added_to(&self) -> Option<&Bytes> {
         let mut fields = self.fields.iter().rev();
         fields.find_map(|(name, change)| matches!(change, FieldChange::Add(_)).then_some(name))
     }
 
-    /// Whether what the zone holds decides if it is done.
+    /// Returns whether the update applies only under a condition on the zone's current state.
     pub fn is_conditional(&self) -> bool {
         let mut changes = self.fields.iter();
         changes.any(|(_, change)| matches!(change, FieldChange::PutIfAbsent(_)))
     }
 
-    /// Whether nothing comes by it.
+    /// Returns whether the update only deletes fields, and leaves the TTL unchanged.
     pub fn only_deletes(&self) -> bool {
         let mut changes = self.fields.iter();
         !self.renews && changes.all(|(_, change)| *change == FieldChange::Delete)
     }
 
-    /// Bytes of its names and values.
+    /// Returns the total size of the field names and values.
     pub fn size_bytes(&self) -> usize {
         let bytes = |(name, change): &(Bytes, FieldChange)| {
             name.len() + change.value().map_or(size_of::<i64>(), Bytes::len)

@@ -1,11 +1,14 @@
-//! Maps: keys whose [parts](crate::Part) are fields that all zones write.
+//! Maps: keys whose fields are stored as [subkeys](crate::Subkey), which all zones can write.
 //!
-//! Of two writes of a field at once the newest shows, and the other is kept until the field is written again. Adds add up, as in any
-//! count. A write wins over a delete that had not seen it.
+//! If a field is written concurrently, reads return the newest write, and the LWW loser is kept
+//! until the field is written again. Increments of a field are summed, as in any counter. A write
+//! wins over a delete that had not seen it.
 //!
-//! A [`Map`] is what readers are shown: made of the parts when it is read, one version among the siblings of its key, and never stored.
+//! A [`Map`] exists only in read results. It is assembled from the subkeys on each read, appears as
+//! one version among the key's siblings, and is never stored.
 //!
-//! Read `change` (what is asked for), `parts` (what they say together), `text` (what whoever knows no maps is shown).
+//! `change` defines the updates that clients request, `assemble` builds a map from its subkeys, and
+//! `json` formats a map for clients without map support.
 
 mod change;
 mod parts;
@@ -22,38 +25,43 @@ pub use parts::Gathering;
 use crate::codec::{DecodeError, Reader, put_incarnation, put_len, put_varint, serde_by_bytes};
 use crate::{CausalContext, Dot, Hlc, VersionVector};
 
-/// Name and value, incarnation, counter, time, whether it is a count.
+/// Minimum encoded size of a field: name, value, incarnation, sequence number, timestamp and
+/// counter flag.
 const FIELD_BYTES_MIN: usize = 19;
 
-/// One version of one field.
+/// One version of one map field.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Field {
-    /// Its name.
+    /// The field's name.
     pub name: Bytes,
-    /// When it was written last.
+    /// The timestamp of the version's latest write.
     pub written_at: Hlc,
-    /// By which write.
+    /// The dot of that write.
     pub dot: Dot,
-    /// What it says; of a count, the number.
+    /// The field's value. For a counter, this is the sum as decimal text.
     pub value: Bytes,
-    /// Whether zones add to it.
+    /// Whether the field is a counter.
     pub is_count: bool,
 }
 
-/// See the module.
+/// A map as readers see it, assembled from the subkeys of a key.
 ///
-/// Invariants: a field at least, unless it is [bare](Map::bare); fields are sorted by name, each name once; what has lost is sorted, and of a field that is there.
+/// Invariants:
+/// * There is at least one field, unless the map was [stripped of its fields](Map::without_fields).
+/// * `fields` is sorted by name, and each name occurs once.
+/// * `losers` is sorted, and each loser belongs to a field in `fields`.
 #[derive(Clone, Debug)]
 pub struct Map {
     fields: Vec<Field>,
     lost: Vec<Field>,
-    /// The last write of each group that a part holds, deletes too. Zones drop those at different times, so maps are equal without it.
+    /// The latest write of each actor in any subkey, including deletes. Map equality ignores this
+    /// field, because zones drop tombstones at different times.
     seen: VersionVector,
     text: Bytes,
 }
 
 impl Map {
-    /// Of all live versions of all fields; none if there are none.
+    /// Builds a map from all live versions of all fields. Returns `None` if there are none.
     fn of(mut versions: Vec<Field>, seen: VersionVector) -> Option<Self> {
         versions.sort_unstable();
         let (mut fields, mut lost) = (Vec::<Field>::new(), Vec::new());
@@ -70,7 +78,8 @@ impl Map {
         })
     }
 
-    /// The same in a scan of keys alone: no fields and no text, and the same context.
+    /// Returns a map with the same context but no fields and no text, for scans that return only
+    /// keys.
     #[must_use]
     pub fn bare(&self) -> Self {
         Self::bare_of(self.seen.clone())
@@ -85,33 +94,34 @@ impl Map {
         }
     }
 
-    /// What shows, sorted by name.
+    /// Returns the newest version of each field, sorted by name.
     pub fn fields(&self) -> &[Field] {
         &self.fields
     }
 
-    /// What was written at the same time as what shows, and is older.
+    /// Returns the LWW losers: field versions that are concurrent with the visible version, but
+    /// older.
     pub fn lost(&self) -> &[Field] {
         &self.lost
     }
 
-    /// One JSON object.
+    /// Returns the map formatted as a JSON object.
     pub const fn text(&self) -> &Bytes {
         &self.text
     }
 
-    /// What covers all that its parts hold.
+    /// Returns a context that covers every sibling of every subkey.
     pub fn context(&self) -> CausalContext {
         CausalContext::from_vector(self.seen.clone())
     }
 
-    /// Bytes of its fields as they travel beside the text, about.
+    /// Returns the approximate size of the fields on the wire, excluding the JSON text.
     pub(crate) fn size_bytes(&self) -> usize {
         let bytes = |field: &Field| field.name.len() + field.value.len() + 2 * FIELD_BYTES_MIN;
         self.versions().map(bytes).sum()
     }
 
-    /// What shows, then what has lost.
+    /// Returns all field versions: first the visible ones, then the LWW losers.
     pub fn versions(&self) -> impl Iterator<Item = &Field> {
         self.fields.iter().chain(&self.lost)
     }

@@ -1,8 +1,13 @@
-//! What the parts of a key say together.
+//! Assembles a map from the subkeys of a key, and applies the map's expiry.
 //!
-//! *The end* is a part whose versions expire. Of several given at once the last holds, and one that never expires is the last. Once all
-//! are over, so is each field that began before: it is not shown, and stays stored. *Else:* a zone that is cut off deletes a session that
-//! another one prolongs. What a zone wrote later, which knew of no end, is another map and stays.
+//! A map's TTL is stored in its *expiry subkey*, whose versions expire. Among concurrent versions
+//! the latest expiry time wins, and a version that never expires counts as the latest. Once all
+//! versions have expired, they define a *cutoff*: every field that started before it has expired
+//! too.
+//!
+//! Expired fields are hidden from reads but remain stored. Without this, a partitioned zone would
+//! delete a session that another zone is extending. A field that was written after the cutoff, by a
+//! zone that had not received the expiry, belongs to a new map and stays visible.
 
 use std::sync::Arc;
 
@@ -13,7 +18,8 @@ use crate::version::{Sameness, Version};
 use crate::{CausalContext, Content, Dot, Label, Sibling, SiblingSet, VersionVector};
 
 impl SiblingSet {
-    /// Of an end: fields that began before this time are over, in milliseconds since 1970; 0 while none are.
+    /// For an expiry subkey, returns the cutoff in Unix milliseconds: fields that started before it
+    /// have expired. Returns 0 if the map has not expired.
     pub fn over_before_ms(&self) -> u64 {
         if self.has_live() {
             return 0;
@@ -25,21 +31,24 @@ impl SiblingSet {
             .unwrap_or(0)
     }
 
-    /// Of an end that is to come: the same, once it has.
+    /// For an expiry subkey that has not yet expired, returns the cutoff that will apply once it
+    /// does.
     pub fn will_be_over_before_ms(&self) -> Option<u64> {
         let live = self.siblings().iter().filter(|one| one.is_live());
         let times: Option<Vec<u64>> = live.map(Sibling::ends_all_before_ms).collect();
         times?.into_iter().max()
     }
 
-    /// Of an end: when it comes, if it is to.
+    /// For an expiry subkey, returns the time at which the map will expire, if it has a pending
+    /// expiry.
     fn comes_at_ms(&self) -> Option<u64> {
         let live = self.siblings().iter().filter(|one| one.is_live());
         let times: Option<Vec<u64>> = live.map(|one| one.expires_at_ms).collect();
         times?.into_iter().max()
     }
 
-    /// Of a field: the version that shows, unless it began before a time.
+    /// For a field subkey, returns the newest live version, unless that version started before
+    /// `cutoff_ms`.
     pub fn field_version(&self, over_before_ms: u64) -> Option<Version<'_>> {
         let live = self.versions_by(Sameness::Value).into_iter();
         let age = |version: &Version<'_>| version.newest().map(|one| (one.written_at, one.dot));
@@ -47,12 +56,12 @@ impl SiblingSet {
         (began_ms(&newest) >= over_before_ms).then_some(newest)
     }
 
-    /// The map among its siblings.
+    /// Returns the map among the siblings, if there is one.
     pub fn map(&self) -> Option<&Map> {
         self.siblings().iter().find_map(|one| one.content.map())
     }
 
-    /// Whether a context covers every sibling, and of a map every part.
+    /// Returns whether `context` covers every sibling and, if there is a map, all of its subkeys.
     pub fn is_covered_by(&self, context: &CausalContext) -> bool {
         let covers_map = self
             .map()
@@ -60,7 +69,7 @@ impl SiblingSet {
         covers_map && self.siblings().iter().all(|one| context.covers(one.dot))
     }
 
-    /// The same with a context that covers all parts of its map, if it has one.
+    /// Returns the set with its context extended to cover all subkeys of its map, if it has one.
     #[must_use]
     pub fn covering_map(self) -> Self {
         let Some(mut context) = self.map().map(Map::context) else {
@@ -70,7 +79,8 @@ impl SiblingSet {
         Self::of_parts(context, self.siblings().to_vec())
     }
 
-    /// The same with a map. Deletes of the key that stand beside it had not seen its fields, and are no conflict.
+    /// Returns the set with `map` added as a sibling. The key's tombstones had not seen the map's
+    /// fields, so they are omitted rather than reported as a conflict.
     fn with_map(&self, map: Map, expires_at_ms: Option<u64>) -> Self {
         let mut context = self.context().clone();
         context.join(&map.context());
@@ -93,14 +103,17 @@ impl SiblingSet {
         Self::of_parts(context, siblings)
     }
 
-    /// Whether something is live that is no map.
+    /// Returns whether the set has a live sibling that is not a map.
     pub fn has_plain(&self) -> bool {
         let mut live = self.siblings().iter().filter(|one| one.is_live());
         live.any(|one| one.content.map().is_none())
     }
 
-    /// Joins what two zones show of a key, of which one at least is a map: field by field. Of a number that both have added to, the sum of
-    /// the one that added last is shown.
+    /// Merges two zones' read results for a key field by field, where at least one of them contains
+    /// a map.
+    ///
+    /// If both zones have incremented a field, the result has the sum from the zone that
+    /// incremented it last.
     pub(crate) fn merge_maps(&mut self, other: &Self) {
         let sides = [(&*self, other), (other, &*self)];
         let mut versions: Vec<Field> = sides.iter().flat_map(|(a, b)| a.left_beside(b)).collect();
@@ -122,7 +135,8 @@ impl SiblingSet {
         };
     }
 
-    /// The fields that another zone has, too, or has not seen.
+    /// Returns the field versions of this set that survive a merge with `other`: those that `other`
+    /// also has, or has not seen.
     fn left_beside(&self, other: &Self) -> Vec<Field> {
         let versions = |set: &Self| -> Vec<Field> {
             let versions = set.map().into_iter().flat_map(Map::versions);
@@ -150,14 +164,19 @@ impl SiblingSet {
 }
 
 impl Sibling {
-    /// An end is for what it has seen, too, however far ahead the clock by which that was written.
+    /// Returns the cutoff that this version of an expiry subkey defines. The cutoff also covers
+    /// every field that the write had seen, even one written by a clock that is far ahead.
     fn ends_all_before_ms(&self) -> Option<u64> {
         let seen_ms = self.written_at.wall_ms().saturating_add(1);
         Some(self.expires_at_ms?.max(seen_ms))
     }
 }
 
-/// A count is as old as its first add. *Else:* a zone that does not know of the end counts on, and a limit of requests holds for good.
+/// Returns the time at which a field version started, which for a counter is the time of its first
+/// increment.
+///
+/// Without this rule, a zone that has not received the expiry would keep the counter alive by
+/// incrementing it, and a rate limit would never reset.
 fn began_ms(version: &Version<'_>) -> u64 {
     let live = version.siblings().iter().filter(|one| one.is_live());
     let began = |one: &&Sibling| match (one.content.tally(), one.content.value()) {
@@ -167,7 +186,7 @@ fn began_ms(version: &Version<'_>) -> u64 {
     live.map(began).max().unwrap_or(0)
 }
 
-/// The parts of one key, as they are read in their order.
+/// Builds a map from the subkeys of one key, which must be added in key order.
 #[derive(Debug, Default)]
 pub struct Gathering {
     versions: Vec<Field>,
@@ -177,7 +196,7 @@ pub struct Gathering {
 }
 
 impl Gathering {
-    /// The next part.
+    /// Adds the next subkey.
     pub fn take(&mut self, label: Label<'_>, set: &SiblingSet) {
         for sibling in set.siblings() {
             self.seen
@@ -198,7 +217,8 @@ impl Gathering {
         }
     }
 
-    /// What readers are shown of the key, whose own set is this.
+    /// Returns the key as readers see it: the key's own sibling set `own`, plus the map if it has
+    /// any visible fields.
     pub fn beside(self, own: SiblingSet) -> SiblingSet {
         match Map::of(self.versions, self.seen) {
             Some(map) => own.with_map(map, self.expires_at_ms),

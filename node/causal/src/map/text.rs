@@ -1,6 +1,7 @@
-//! A map as JSON text, for whoever knows values alone.
+//! Formats a map as JSON text, for clients that support only plain values.
 //!
-//! A value that is no UTF-8 is `{"hex":"ff00"}`, which no other value is. In a name such a byte is `\xff`.
+//! A value that is not valid UTF-8 is written as `{"hex":"ff00"}`, which cannot be confused with
+//! any other value. In a field name, an invalid byte is written as `\xff`.
 
 use std::fmt::Write as _;
 
@@ -53,7 +54,7 @@ fn character(one: char, text: &mut String) {
 }
 
 fn hex(before: &str, byte: u8, text: &mut String) {
-    // Into memory it cannot fail.
+    // Writing to a `String` cannot fail.
     let _written = write!(text, "{before}{byte:02x}");
 }
 

@@ -1,4 +1,4 @@
-//! The bytes of sets and of the types around them.
+//! Tests of the encoding of sibling sets and related types.
 
 use bytes::Bytes;
 use meridian_causal::{

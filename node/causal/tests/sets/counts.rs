@@ -1,6 +1,8 @@
-//! Counts of three zones that add, set, delete, expire nothing, replicate in order and compare; one of them may go on from an old copy.
+//! Model test of a counter in three zones that increment, set and delete it, replicate in order and
+//! run anti-entropy. Nothing expires. A zone may continue from an old copy of its store.
 //!
-//! The truth is kept beside them as plain sets of dots: an add counts unless a reset had seen it, upon the newest number that was set.
+//! The model uses plain sets of dots. The expected value is the newest value that was set, plus
+//! every increment that no reset had seen.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +21,8 @@ enum Act {
     Same(usize),
     Deliver(usize, usize, usize),
     Join(usize, usize),
-    /// The zone forgets what it did since it was last delivered from, and goes on.
+    /// The zone turns out to have run on an old copy of its store, so its writes since it last sent
+    /// data move to a new actor.
     Back(usize),
 }
 
@@ -29,10 +32,10 @@ struct Effect {
     replaced: CausalContext,
 }
 
-/// What the truth knows of a write.
+/// The model's record of a write.
 #[derive(Clone)]
 struct Write {
-    /// Adds this much, or sets the number.
+    /// The amount of an increment, or the value that a reset sets.
     by: i64,
     adds: bool,
     at: Hlc,
@@ -95,7 +98,8 @@ impl World {
         let seen = local.seen.clone();
         local.set.apply(sibling.clone(), &replaced, &local.received);
         local.seen.insert(dot);
-        // A count that stays is what it was; a number that stays is set anew.
+        // `SetExpiry` leaves a counter's state unchanged, but writes a plain integer again, which
+        // acts as a reset.
         let resets = !matches!(sibling.content, Content::Count(_));
         let by = if *asked == Content::Same && resets {
             number(&self.zones[zone].set)
@@ -125,12 +129,12 @@ impl World {
             .set
             .apply(effect.sibling, &effect.replaced, &local.received);
         local.seen.extend(seen);
-        // What left a zone is in no copy that comes back without it.
+        // A zone never rolls back to a copy that is missing writes it has already sent.
         self.copies[from] = self.zones[from].clone();
         true
     }
 
-    /// A write, and what it had seen.
+    /// Returns `dot` and the dots of the writes that it had seen.
     fn seen_with(&self, dot: Dot) -> BTreeSet<Dot> {
         let seen = self.writes.get(&dot).map(|write| write.seen.clone());
         let mut seen = seen.unwrap_or_default();
@@ -152,7 +156,8 @@ impl World {
         self.copies[from] = self.zones[from].clone();
     }
 
-    /// The zone's writes since it last sent anything are made by another name: it was an old copy then.
+    /// Reassigns the writes that the zone made since it last sent data to a new actor, as if it had
+    /// been running on an old copy of its store.
     fn back(&mut self, zone: usize) {
         let above = self.copies[zone].received.get(self.zones[zone].own);
         let own = self.zones[zone].own;
@@ -207,7 +212,8 @@ impl World {
         }
     }
 
-    /// Effects that a comparison has passed over never come one by one.
+    /// Replicates until all zones converge. Effects that anti-entropy has already covered are never
+    /// delivered individually.
     fn settle(&mut self) {
         for _ in 0..4 {
             for (from, to) in [(0, 1), (1, 2), (2, 0), (1, 0), (2, 1), (0, 2)] {
@@ -236,7 +242,7 @@ impl World {
     }
 }
 
-/// The number of a set, also where it is not shown as one.
+/// Returns the set's counter value, even if a read would not return the set as a counter.
 fn number(set: &SiblingSet) -> i64 {
     let (all, dot) = (set.read_context(), Dot::new(Incarnation::from_raw(7), 1));
     let counted = set.left_by(&Content::Add(0), &all, dot).unwrap();

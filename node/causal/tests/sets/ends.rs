@@ -1,7 +1,7 @@
-//! Counts with ends, in three zones that are cut off from each other now and then.
+//! Model test of counter expiry in three zones that are intermittently partitioned.
 //!
-//! The truth is kept beside them: an end stands until somebody who had seen it gives another, and the last that stands holds for all of
-//! the count.
+//! In the model, an expiry stays in effect until a write that has seen it sets another. The latest
+//! expiry time in effect applies to the entire counter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,27 +12,27 @@ use meridian_causal::{
 };
 use proptest::prelude::*;
 
-/// All writes are made before this, and no end is sooner.
+/// All early writes happen before this time, and none of their expiry times is earlier.
 const FIRST_END_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug)]
 enum Act {
     Wait(u64),
-    /// Adds 1, with a time to live for a count that begins with it.
+    /// Adds 1. The TTL applies only if this increment creates the counter.
     Add(usize, Option<u64>),
-    /// Gives an end so long from now; without one the count is to stay.
+    /// Sets the TTL, or makes the counter persistent if it is `None`.
     Give(usize, Option<u64>),
-    /// A limiter counts a request: whoever is told 1 gives an end later.
+    /// A rate limiter counts a request. If the increment returns 1, the client sets the TTL later.
     Ask(usize),
-    /// The first of them does.
+    /// The first client whose increment returned 1 sets the TTL.
     Limit,
     Delete(usize),
     Reset(usize),
-    /// Sets a number that is to stay.
+    /// Puts an integer without a TTL.
     Put(usize),
     Deliver(usize, usize, usize),
     Join(usize, usize),
-    /// What has had its time ends.
+    /// Expires the siblings that are due.
     Tick(usize),
 }
 
@@ -47,12 +47,13 @@ struct Zone {
 struct World {
     zones: Vec<Zone>,
     effects: BTreeMap<Dot, (Sibling, CausalContext)>,
-    /// What each write had seen.
+    /// The dots that each write had seen.
     seen: BTreeMap<Dot, BTreeSet<Dot>>,
-    /// Ends that were given, and whether the write replaced those it had seen.
+    /// The expiry time set by each write, and whether the write replaced the expiry times that it
+    /// had seen.
     ends: BTreeMap<Dot, (u64, bool)>,
     added: i64,
-    /// Zones in which somebody was told 1.
+    /// The zones in which an increment returned 1 and the client has not yet set the TTL.
     told: Vec<usize>,
     window_ms: u64,
     now_ms: u64,
@@ -108,7 +109,7 @@ impl World {
         Some(dot)
     }
 
-    /// A write of this zone.
+    /// Applies a local write in `zone` and records its effect.
     fn take(
         &mut self,
         zone: usize,
@@ -204,7 +205,8 @@ impl World {
                 self.tick(zone);
                 self.write(zone, &Content::Same, Some(self.window_ms));
             }
-            // Before the end is given, it takes the first add with it, and others may be left that nobody gives one.
+            // A delete before the TTL is set would cancel the first increment, and could leave
+            // other increments for which no client sets a TTL.
             Act::Delete(zone) if self.told.is_empty() => {
                 self.tick(zone);
                 self.write(zone, &Content::Tombstone, None);
@@ -223,7 +225,7 @@ impl World {
         }
     }
 
-    /// All is connected, and everybody has looked at the time.
+    /// Runs expiry in every zone and replicates between all zones until they converge.
     fn settle(&mut self) {
         for _ in 0..6 {
             (0..3).for_each(|zone| self.tick(zone));
@@ -234,7 +236,7 @@ impl World {
         }
     }
 
-    /// The last end that nobody has replaced who had seen it.
+    /// Returns the latest expiry time that was not replaced by a write which had seen it.
     fn end_ms(&self) -> Option<u64> {
         let replaced = |dot: &Dot| {
             let mut givers = self.ends.iter().filter(|(_, (_, replaces))| *replaces);
@@ -245,7 +247,7 @@ impl World {
     }
 }
 
-/// What readers find, if it is a number.
+/// Returns the integer that a read returns, if any.
 fn number(set: &SiblingSet) -> Option<i64> {
     let versions = set.versions();
     let live = versions.iter().find(|version| version.is_live())?;
@@ -256,7 +258,7 @@ fn zones() -> impl Strategy<Value = (usize, usize, usize)> {
     (0..3_usize, 0..3_usize, 0..3_usize)
 }
 
-/// Adds and ends that are all given before the first is due.
+/// Generates increments and TTL changes that all happen before the first expiry is due.
 fn early_acts() -> impl Strategy<Value = Vec<Act>> {
     let ttl = || {
         prop_oneof![
@@ -274,7 +276,7 @@ fn early_acts() -> impl Strategy<Value = Vec<Act>> {
     prop::collection::vec(act, 1..16)
 }
 
-/// What happens while ends pass.
+/// Generates the replication and clock steps that happen while the expiry times pass.
 fn late_acts() -> impl Strategy<Value = Vec<Act>> {
     let act = prop_oneof![
         2 => (100..900_u64).prop_map(Act::Wait),
@@ -285,7 +287,7 @@ fn late_acts() -> impl Strategy<Value = Vec<Act>> {
     prop::collection::vec(act, 0..16)
 }
 
-/// Adds, some with a time for a count that begins with them.
+/// Generates increments, some with a TTL that applies if they create the counter.
 fn adding_acts() -> impl Strategy<Value = Vec<Act>> {
     let ttl = prop_oneof![Just(None), (1..9_u64).prop_map(Some)];
     let act = prop_oneof![

@@ -1,4 +1,5 @@
-//! The laws of a join, and of a write with a context, over arbitrary sets.
+//! Property tests of the algebraic laws of merges and of writes with a context, over arbitrary
+//! sets.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,7 @@ pub(crate) fn context(dots: impl IntoIterator<Item = Dot>) -> CausalContext {
     context
 }
 
-/// The write that bears `dot`. Each field depends on the dot alone, as in a store.
+/// Returns the sibling with the given dot. As in a real store, the dot determines every field.
 pub(crate) fn sibling(dot: Dot) -> Sibling {
     let n = dot.counter;
     Sibling {
@@ -52,7 +53,8 @@ pub(crate) fn any_context() -> impl Strategy<Value = CausalContext> {
     prop::collection::vec(any_dot(), 0..10).prop_map(context)
 }
 
-/// Some seen dots, of which some are siblings, of which some have expired.
+/// Generates a set with random seen dots. Some of them are siblings, and some of those have
+/// expired.
 pub(crate) fn any_set() -> impl Strategy<Value = SiblingSet> {
     (
         any_context(),
@@ -70,7 +72,8 @@ pub(crate) fn any_set() -> impl Strategy<Value = SiblingSet> {
         })
 }
 
-/// A set that has seen `superseded` and holds nothing: two writes that cover it, and each other.
+/// Builds a set that has seen `superseded` but has no siblings, by merging two writes that cover
+/// `superseded` and each other.
 fn nothing_left_of(superseded: &CausalContext) -> SiblingSet {
     let (mut one, mut other) = (SiblingSet::new(), SiblingSet::new());
     if !superseded.is_empty() {

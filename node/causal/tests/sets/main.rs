@@ -1,5 +1,6 @@
-//! What whole sibling sets promise: the laws of their joins, the protocol's counter-examples, and zones that replicate
-//! writes at random against a model that knows who has seen what.
+//! Tests of the guarantees of sibling sets: the algebraic laws of their joins, the counterexamples
+//! behind the protocol rules, and random replication between zones, checked against a model of the
+//! writes that each writer has seen.
 
 #[cfg(test)]
 mod codec;

@@ -1,5 +1,8 @@
-//! Zones that write blindly, with contexts, explicitly over everything, or delete; that ship effects in order per
-//! incarnation, through relays, repeatedly; that compare whole states, finish or not, and write meanwhile.
+//! Property tests of replication between zones.
+//!
+//! Zones make blind writes, writes with a context, explicit overwrites and deletes. They deliver
+//! effects in order per incarnation, also through relays and repeatedly. They run anti-entropy
+//! rounds, which may finish or be abandoned, and keep writing during them.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The counter-examples that made the protocol's rules necessary, one test each.
+//! One test for each counterexample that motivated a protocol rule.
 
 use bytes::Bytes;
 use meridian_causal::{
@@ -46,7 +46,7 @@ fn operation(dot: Dot, text: &'static str, id: u128) -> Sibling {
     }
 }
 
-/// A set of concurrent writes, at a replica that has received nothing else.
+/// Builds a set of concurrent writes, at a replica that has received nothing else.
 fn concurrent(siblings: impl IntoIterator<Item = Sibling>) -> SiblingSet {
     let mut set = SiblingSet::new();
     for sibling in siblings {
@@ -55,7 +55,8 @@ fn concurrent(siblings: impl IntoIterator<Item = Sibling>) -> SiblingSet {
     set
 }
 
-/// Writes as `replace` says, and hands back what the put returns.
+/// Applies a write that replaces the siblings specified by `replace`, and returns the context that
+/// the client would receive.
 fn write(set: &mut SiblingSet, sibling: Sibling, replace: &Replace) -> CausalContext {
     let dot = sibling.dot;
     let replaced = set.replaced_by(dot.zone(), replace, Sameness::Content);
@@ -241,7 +242,8 @@ fn rule_9_an_absent_key_has_seen_what_its_shard_has_received() {
 
 #[test]
 fn rule_11_a_write_joined_out_of_order_is_not_brought_back_after_anti_entropy_is_abandoned() {
-    // There: B 3 was replaced by A 9. Here neither has arrived in order.
+    // On the remote replica, (A, 9) has replaced (B, 3). The local replica has received neither
+    // through ordered replication.
     let mut there = concurrent([value(dot(B, 3), "old")]);
     let replaced = there.read_context();
     there.apply(

@@ -1,9 +1,11 @@
-//! A world of zones that write and replicate, and beside it the truth: for every write, which writes its author had
-//! seen, kept as plain sets of dots. Contexts are never asked what is true.
+//! A simulation of zones that write and replicate, with a reference model. For every write, the
+//! model records the writes that its author had seen as plain sets of dots. It never relies on the
+//! contexts under test.
 //!
-//! Two truths are kept. `seen` is closed: whoever has read a key has seen all that this zone knew of it. `shown` is
-//! strict: only the siblings that were handed to the author, and the dots of its own puts. Step by step a set must
-//! agree with the first; at the end, with the second.
+//! The model keeps two histories. `seen` is transitively closed: a client that reads a key has seen
+//! every write of that key known to the zone. `returned` is strict: it contains only the siblings
+//! that were returned to the author, and the dots of the author's own puts. A set must agree with
+//! `seen` after every step, and with `returned` at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +20,7 @@ type Dots = BTreeSet<Dot>;
 
 pub(crate) const KEYS: Key = 2;
 
-/// One write as replication ships it, and what its author had seen of the key.
+/// One replicated write, with the writes of the key that its author had seen.
 #[derive(Clone)]
 struct Effect {
     key: Key,
@@ -38,7 +40,8 @@ struct Zone {
     incarnation: Incarnation,
     received: VersionVector,
     sets: BTreeMap<Key, SiblingSet>,
-    /// Per key what was received or joined: more than `received` after anti-entropy that was not finished.
+    /// The writes of each key that were received or joined. This exceeds `received` after an
+    /// unfinished anti-entropy round.
     known: BTreeMap<Key, VersionVector>,
     anti_entropy: Option<AntiEntropy>,
 }
@@ -51,7 +54,7 @@ struct AntiEntropy {
     todo: Vec<Key>,
 }
 
-/// How a write in the world says what it replaces.
+/// The way in which a simulated write specifies the siblings to replace.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Mode {
     Newest,
@@ -60,7 +63,7 @@ pub(crate) enum Mode {
     Held,
 }
 
-/// Who writes where, and how.
+/// The zone, key, client and mode of a simulated write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Write {
     pub(crate) zone: usize,
@@ -71,7 +74,8 @@ pub(crate) struct Write {
 
 pub(crate) type Deletes = bool;
 
-/// The next `count` effects of one incarnation, and before them the last `again` once more.
+/// A delivery of up to `count` effects of one incarnation, starting with a repeat of the last
+/// `resend` effects that the receiver already has.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shipment {
     pub(crate) from: usize,
@@ -115,7 +119,8 @@ pub(crate) struct World {
     incarnations: Vec<Incarnation>,
     effects: BTreeMap<Incarnation, Vec<Effect>>,
     held: BTreeMap<(usize, Key), (CausalContext, Truth)>,
-    /// Whether an absent key stands for everything received, as where tombstones are dropped.
+    /// Whether an absent key counts as having seen all received writes, as it does when tombstones
+    /// are dropped.
     absent_is_received: bool,
     now: u64,
 }
@@ -200,7 +205,7 @@ impl World {
         }
     }
 
-    /// The set of a key as the zone would act on it.
+    /// Returns the sibling set that `zone` would use to read or write `key`.
     fn set(&self, zone: usize, key: Key) -> SiblingSet {
         let zone = &self.zones[zone];
         let absent = || {
@@ -230,7 +235,7 @@ impl World {
         all.filter(move |effect| known.covers(effect.sibling.dot))
     }
 
-    /// What the model says the key's siblings are.
+    /// Returns the siblings that `key` should have in `zone`, according to the model.
     fn live(&self, zone: usize, key: Key) -> Dots {
         let mut live: Dots = self
             .known_effects(zone, key)
@@ -256,7 +261,8 @@ impl World {
             .collect()
     }
 
-    /// Rule 2, by brute force over the live effects.
+    /// Computes the writes that a blind write replaces (rule 2), by brute force over the live
+    /// effects.
     fn replaced_when_blind(&self, zone: usize, key: Key) -> Truth {
         let live = self.live(zone, key);
         let siblings: Vec<&Sibling> = self
@@ -267,7 +273,7 @@ impl World {
             .into_iter()
             .filter(|sibling| live.contains(&sibling.dot))
             .collect();
-        // Attempts of one operation say the same, too.
+        // Attempts of one operation have equal content, so grouping by content also covers retries.
         let name = |sibling: &Sibling| sibling.content.clone();
         let versions: BTreeSet<_> = siblings.iter().map(|sibling| name(sibling)).collect();
         if versions.len() < 2
@@ -351,7 +357,8 @@ impl World {
         self.held.insert((client, key), (returned, truth));
     }
 
-    /// Ships what `from` holds of it; nothing while `to` compares itself with somebody ahead of it.
+    /// Delivers the effects of `shipment` that the sender has. Delivers nothing while the receiver
+    /// is in an anti-entropy round with a zone that is ahead of it for that incarnation.
     fn deliver(&mut self, shipment: Shipment) {
         let Shipment {
             from,
@@ -438,7 +445,7 @@ impl World {
         }
     }
 
-    /// Ships everything to everybody; abandons what is under way.
+    /// Abandons all anti-entropy rounds in progress, and delivers every effect to every zone.
     pub(crate) fn settle(&mut self) {
         self.zones
             .iter_mut()
@@ -471,7 +478,8 @@ impl World {
         }
     }
 
-    /// What a zone holds. A key that was compared and never written is as good as absent.
+    /// Returns the sets stored in `zone`. A key that anti-entropy visited but that was never
+    /// written counts as absent.
     pub(crate) fn sets(&self, zone: usize) -> BTreeMap<Key, SiblingSet> {
         let written = self.zones[zone]
             .sets
@@ -480,7 +488,7 @@ impl World {
         written.map(|(key, set)| (*key, set.clone())).collect()
     }
 
-    /// What a zone holds, as bytes.
+    /// Returns the encoded sets stored in `zone`.
     pub(crate) fn stored(&self, zone: usize) -> BTreeMap<Key, Vec<u8>> {
         let encoded = |set: SiblingSet| {
             let mut bytes = Vec::new();
@@ -493,7 +501,8 @@ impl World {
             .collect()
     }
 
-    /// Every write that nobody who was shown it has replaced, of all zones together.
+    /// Returns the writes of `key`, from all zones, that must survive: those not replaced by a
+    /// writer to which they had been returned.
     pub(crate) fn must_live(&self, key: Key) -> Dots {
         let of_key = || {
             self.effects

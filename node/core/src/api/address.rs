@@ -1,16 +1,18 @@
-//! Which core of a node a message is for, and how an answer finds back to the core that asked.
+//! Routes each peer message to a core of the node, and the response to a forwarded request back to
+//! the core that sent the request.
 //!
-//! Drivers use it on both ends: what leaves a core goes through [`outgoing`], what reaches a node through [`incoming`],
-//! also when a node's cores send to each other.
+//! A driver passes every message that leaves a core through [`outgoing`], and every message that
+//! reaches a node through [`incoming`]. This includes messages between the cores of one node.
 
 use crate::api::message::PeerMessage;
 use crate::catalog::Catalog;
 use crate::ids::{RequestId, ShardId};
 
-/// A forward's number carries the index of the core that sent it in its upper bits, so that the answer finds back.
+/// The bit position of the sending core's index in the id of a forwarded request. The index in the
+/// upper bits routes the response back to that core.
 const CORE_SHIFT: u32 = 56;
 
-/// The message as it leaves core `index`.
+/// Prepares a message that leaves core `index`: adds the index to the id of a forwarded request.
 pub fn outgoing(message: PeerMessage, index: u64) -> PeerMessage {
     match message {
         PeerMessage::Forward {
@@ -22,7 +24,7 @@ pub fn outgoing(message: PeerMessage, index: u64) -> PeerMessage {
             deadline_ms,
             request,
         },
-        // What a detour holds was addressed by whoever has written it.
+        // The original sender of a relayed message has already added its core index.
         PeerMessage::Raft { .. }
         | PeerMessage::Forwarded { .. }
         | PeerMessage::Replication { .. }
@@ -32,7 +34,8 @@ pub fn outgoing(message: PeerMessage, index: u64) -> PeerMessage {
     }
 }
 
-/// The core that `message` is for, of `cores`, and the message as that core knows it.
+/// Returns the index of the core, out of `cores`, that must handle `message`, and the message with
+/// the core index removed from its request id.
 pub fn incoming(message: PeerMessage, catalog: &Catalog, cores: usize) -> (usize, PeerMessage) {
     let index = core_of(&message, catalog, cores.max(1));
     (index, as_known(message))
@@ -53,7 +56,8 @@ fn core_of(message: &PeerMessage, catalog: &Catalog, cores: usize) -> usize {
     }
 }
 
-/// A message as the core knows it that it is for.
+/// Removes the core index that [`outgoing`] added from the id in the response to a forwarded
+/// request. Other messages are unchanged.
 pub(crate) fn as_known(message: PeerMessage) -> PeerMessage {
     match message {
         PeerMessage::Forwarded { id, result } => {

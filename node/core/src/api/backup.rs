@@ -1,4 +1,4 @@
-//! What a backup reads of shards, and what a restore writes.
+//! Requests and responses with which a backup reads shards and a restore writes them.
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, Part, SiblingSet};
@@ -9,129 +9,135 @@ use crate::api::write::Effect;
 use crate::catalog::level::Level;
 use crate::ids::{KeyspaceId, ShardId};
 
-/// A place in the log of a group.
+/// A position in the Raft log of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPlace {
-    /// Which log: that of the group of this incarnation.
+    /// The incarnation of the group, which identifies the log.
     pub log: Incarnation,
-    /// An index in it.
+    /// The log index.
     pub index: u64,
 }
 
-/// What is asked of a shard's part of a view.
+/// A backup's query for the changes to one shard of a view since an earlier position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changed {
     /// The shard.
     pub shard: ShardId,
-    /// Where it stood when it was asked last; `None`: all of it is wanted.
+    /// The shard's log position at the previous query. `None` selects the entire shard.
     pub since: Option<LogPlace>,
-    /// Where to go on: [`ChangedPage::next`]. Empty: at the beginning.
+    /// The pagination cursor, from [`BackupPage::next`]. Empty for the first page.
     pub from: Bytes,
-    /// What is wanted.
+    /// The kind of data to return.
     pub want: Want,
 }
 
-/// What is wanted of a shard.
+/// The kind of data that a `BackupQuery` returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Want {
-    /// Keys that have changed, with what they hold.
+    /// The keys that have changed, with their versions.
     Entries,
-    /// That the view stays open.
+    /// No data. The query only keeps the view open.
     Nothing,
-    /// A digest of all that the shard holds.
+    /// A digest of the shard's entire content.
     Digest,
-    /// Keys whose records have gone.
+    /// The keys whose records have been removed.
     Gone,
 }
 
-/// A page of an answer.
+/// One page of the result of a `BackupQuery`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ChangedPage {
-    /// Where the shard stands in the view.
+    /// The shard's log position in the view.
     pub place: LogPlace,
-    /// It cannot be said what has changed since: this is all that there is.
+    /// Whether the result is the shard's entire content, because the changes since the requested
+    /// position cannot be determined.
     pub full: bool,
-    /// Keys; those that have gone hold nothing.
+    /// The keys of this page. A removed key has an empty sibling set.
     pub keys: Vec<ChangedKey>,
-    /// Sum of the digests of the keys looked at, where that was wanted, and how many they are.
+    /// The sum of the digests of the keys that this page covers, and the number of those keys. Set
+    /// only if a digest was requested.
     pub digest: (u128, u64),
-    /// Where to go on, unless this was the last page.
+    /// The cursor for the next page, or `None` if this is the last page.
     pub next: Option<Bytes>,
 }
 
-/// What a key holds that lasts.
+/// A key and the versions of it that a backup stores.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ChangedKey {
     /// The key.
     pub key: Bytes,
-    /// Its siblings, but for those that vanish with a lease.
+    /// The key's siblings, excluding those that are attached to a lease.
     pub set: SiblingSet,
-    /// How many do.
+    /// The number of siblings that were omitted because they are attached to a lease.
     pub leased: u32,
 }
 
-/// What backups and restores ask of leaders.
+/// A request that a backup or a restore sends to a group's leader.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum BackupAsk {
-    /// A backup begins: the shard is to remember which keys go.
+    /// Reports that a backup has started, so that the shard records from now on which keys it
+    /// removes.
     Begins {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
     },
-    /// A backup is whole.
+    /// Reports that a backup is complete.
     Whole {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
-        /// Where the shard stood in it.
+        /// The shard's log position in the backup.
         place: LogPlace,
-        /// When its cut was taken, in milliseconds since 1970.
+        /// The time of the backup's cut, in milliseconds since 1970.
         cut_ms: u64,
     },
-    /// A keyspace is to be filled (control group). What an earlier restore under its name has left goes.
+    /// Creates the keyspace that a restore will fill, and deletes any remains of an earlier restore
+    /// under the same name. Handled by the control group.
     RestoreBegin(Box<KeyspaceCreate>),
-    /// Versions for it.
+    /// Writes versions to a keyspace that is being restored.
     RestoreWrite(Box<Restored>),
-    /// It has everything, and gets its name; or it is given up (control group).
+    /// Finishes a restore, which gives the keyspace its name, or aborts the restore. Handled by the
+    /// control group.
     RestoreEnd {
         /// The keyspace.
         keyspace: KeyspaceId,
-        /// Whether it goes.
+        /// Whether to abort the restore and delete the keyspace.
         give_up: bool,
     },
 }
 
-/// Versions of a shard that is being restored.
+/// A batch of versions for a shard that is being restored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Restored {
     /// The keyspace.
     pub keyspace: KeyspaceId,
     /// The shard.
     pub shard: ShardId,
-    /// Under which they count: it names the zone where they were written.
+    /// The incarnation of the versions' dots. It identifies the zone in which they were written.
     pub incarnation: Incarnation,
-    /// Counter of the first.
+    /// The dot counter of the first version.
     pub first: u64,
-    /// The versions, each as an effect that replaces nothing.
+    /// The versions, each as an effect that replaces no other version.
     pub effects: Vec<Effect>,
-    /// Operations stamped before this are unknown here.
+    /// The op id floor: the outcome of an operation with an earlier stamp is unknown to this shard.
     pub op_floor_ms: u64,
 }
 
-/// How far a restore has come in a shard.
+/// The progress of a restore in one shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Received {
-    /// Counter of the last version that is there with all before it; 0 where nothing was asked for.
+    /// The dot counter up to which the shard has received all versions. 0 in the response to a
+    /// request that writes no versions.
     pub through: u64,
-    /// Operations stamped before this are unknown.
+    /// The op id floor: the outcome of an operation with an earlier stamp is unknown.
     pub op_floor_ms: u64,
 }
 
 impl BackupAsk {
-    /// The feature level that it belongs to.
+    /// Returns the feature level that this request requires.
     pub(crate) fn level(&self) -> Level {
         let is_part = |effect: &Effect| Part::named(&effect.key).is_some();
         match self {
@@ -144,7 +150,7 @@ impl BackupAsk {
         }
     }
 
-    /// The shard that it is for; `None`: the control group.
+    /// Returns the keyspace and shard that handle this request, or `None` for the control group.
     pub const fn place(&self) -> Option<(KeyspaceId, ShardId)> {
         match self {
             Self::Begins { keyspace, shard }

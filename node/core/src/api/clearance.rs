@@ -1,24 +1,28 @@
-//! Whether a node may serve from its store: `docs/internals/membership.md`, "An old disk that is put back".
+//! Whether a node may serve requests from its store, which the cluster may have replaced or
+//! removed.
+//!
+//! The protocol is described in `docs/internals/membership.md`.
 
 use serde::{Deserialize, Serialize};
 
-/// What a node has found out about its store.
+/// The result of a node's check that its store is the one that the cluster has on record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Clearance {
-    /// It serves: nobody has said otherwise.
+    /// The node serves requests: no node has reported that the store is invalid.
     #[default]
     Given,
-    /// The other nodes are being asked which store is on record. Nobody is served yet.
+    /// The node is querying the other nodes for the store that they have on record, and serves no
+    /// requests yet.
     Asked,
-    /// Nobody is ever served from this store again.
+    /// The store is invalid, and the node will never serve requests from it again.
     Denied(Denial),
 }
 
-/// Why a store serves nobody any more.
+/// The reason why a store is permanently invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Denial {
-    /// The cluster has another store of the node on record.
+    /// The cluster has a different store on record for this node.
     Replaced,
-    /// The cluster has the node no more.
+    /// The node has been removed from the cluster.
     Removed,
 }

@@ -1,10 +1,13 @@
-//! Whether every shard has all the copies that it should have: what one core can say, and what follows from the words of all.
+//! Reports on whether every shard has all its replicas, and the check that combines the reports of
+//! all nodes.
 //!
-//! A copy is there when the leader of its group has said that it is a voter with all data; the copy of a mirror, when its node has a
-//! whole generation. Who is not heard has said nothing, so what he leads or holds is not known to be there.
+//! A replica counts as present when the leader of its group reports that it is a voter with all
+//! data. A mirror counts as present when its node has a complete generation. An unreachable node
+//! reports nothing, so the groups that it leads and the mirrors that it stores are not known to be
+//! present.
 //!
-//! What it is not: the plan. That says where copies should be (`catalog::members`), and a node that comes back with an empty disk
-//! changes nothing of it.
+//! The target placement is in `catalog::members`. It cannot replace these reports, because it does
+//! not change when a node restarts with an empty disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,28 +16,31 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::Catalog;
 use crate::ids::{GroupId, KeyspaceId, NodeId};
 
-/// What is said of copies: by one core, or by all cores of a node.
+/// A report on the state of replicas, from one core or from all cores of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copies {
-    /// The revision of the catalog that it goes by; 0: none.
+    /// The catalog revision on which the report is based, or 0 if there is no catalog yet.
     pub revision: u64,
-    /// How many groups are led here.
+    /// The number of groups that the reporter leads.
     pub led: usize,
-    /// How many of them have all their copies.
+    /// The number of led groups that have all their replicas.
     pub whole: usize,
-    /// How many copies of a keyspace a node lacks, as leaders and holders here know.
+    /// The number of missing replicas by keyspace and node, as far as the reporter's leaders and
+    /// mirror coordinators know.
     pub missing: BTreeMap<(KeyspaceId, NodeId), usize>,
-    /// How many of the groups led here would not survive the loss of one more disk, though all copies are there: see
-    /// `consensus::survivor`. They serve, and their nodes may be restarted.
+    /// The number of led groups that have all their replicas but would not survive the loss of one
+    /// more disk (see `consensus::two_voter_recovery`). These groups serve requests, and their
+    /// nodes may be restarted.
     pub fragile: usize,
-    /// The nodes that a peer of this node reaches. Their copies are available even if this node's own link to them is down. Never sent
-    /// to another node.
+    /// The nodes that a peer of this node can reach. Their replicas are available even if this
+    /// node's own link to them is down. Never sent to another node.
     #[serde(skip)]
     pub reached_by_peers: BTreeSet<NodeId>,
 }
 
 impl Copies {
-    /// What two cores of a node say together: no more than the one with the older catalog.
+    /// Combines the reports of two cores of one node. The result has the older of the two catalog
+    /// revisions.
     #[must_use]
     pub fn and(mut self, other: Self) -> Self {
         self.revision = self.revision.min(other.revision);
@@ -48,28 +54,32 @@ impl Copies {
         self
     }
 
-    /// So many copies more are missing.
+    /// Records that `count` more replicas of `keyspace` are missing on `node`.
     pub(crate) fn lack(&mut self, keyspace: KeyspaceId, node: NodeId, count: usize) {
         let missing = self.missing.entry((keyspace, node)).or_default();
         *missing = missing.saturating_add(count);
     }
 }
 
-/// How many groups should have a leader who says that they are whole: all there are, also of keyspaces that are on their way to
-/// another one, and the control group.
+/// Returns the number of groups whose leaders must report that they are fully replicated.
+///
+/// These are the control group and all data groups, including those of keyspaces that are being
+/// altered.
 pub fn wanted(catalog: &Catalog) -> usize {
     let keyspaces = catalog.keyspaces.values();
     let groups = keyspaces.map(|keyspace| keyspace.groups.len());
     groups.sum::<usize>().saturating_add(1)
 }
 
-/// Whether a group is one of those.
+/// Returns whether the group is one of those that `expected_groups` counts.
 pub(crate) fn is_wanted(catalog: &Catalog, id: GroupId) -> bool {
     let placed = catalog.group_of(id.keyspace, id.shard, id.zone);
     id == GroupId::CONTROL || placed.is_some_and(|group| group.id == id)
 }
 
-/// Whether nodes have said, all by this catalog, that every copy of every shard is there, and that any disk may be replaced.
+/// Returns whether every replica of every shard is present and any one disk may be replaced.
+///
+/// All nodes must have reported, based on the revision of `catalog`.
 pub fn are_all_there(catalog: &Catalog, said: &BTreeMap<NodeId, Copies>) -> bool {
     let come = catalog.nodes.iter();
     let come = come.filter(|(_, record)| !record.is_awaited());

@@ -1,29 +1,29 @@
-//! How many keys a shard has, without reading them.
+//! Queries that count the keys of a shard without scanning them.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::conflicts::Conflicts;
 
-/// What is counted.
+/// The kind of item that a count query counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Counted {
-    /// Keys that a reader finds, who is shown this of conflicts.
+    /// The keys that a read returns under this conflict policy.
     Keys(Conflicts),
-    /// Times at which keys end, a page of them.
+    /// One page of the entries of the expiry index.
     Ends {
-        /// As the page before has said; empty for the first.
+        /// The cursor that the previous page returned. Empty for the first page.
         from: Bytes,
     },
 }
 
-/// What counting has found.
+/// The result of a count query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Count {
-    /// So many, and no more follow.
+    /// The count. No further page follows.
     All(u64),
-    /// So many, and where the next page begins.
+    /// The count for this page, and the cursor for the next page.
     Page(u64, Bytes),
-    /// Too many keys would have to be read for one answer: a scan tells.
+    /// An exact count would read too many keys for one response. The caller must scan instead.
     Doubtful,
 }

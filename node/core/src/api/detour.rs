@@ -1,22 +1,22 @@
-//! Messages between nodes that do not hear one another, and by way of whom they go.
+//! Messages that are relayed between two nodes that cannot reach each other directly.
 
 use std::collections::BTreeMap;
 
 use crate::api::message::PeerMessage;
 use crate::ids::NodeId;
 
-/// Of each node that is not heard here, and that another one hears: that other one.
+/// Maps each node that this node cannot reach to a node that can reach it and relays messages.
 pub type Detours = BTreeMap<NodeId, NodeId>;
 
-/// A message that is passed on.
+/// A message that travels through one or two relay nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Detour {
-    /// Who has written it.
+    /// The original sender.
     pub from: NodeId,
-    /// Whom it is for.
+    /// The final recipient.
     pub to: NodeId,
-    /// Whoever does not hear that one either may send it by way of another.
+    /// Whether a relay node that cannot reach the recipient either may use a second relay.
     pub again: bool,
-    /// What it says, as it leaves on a link; never a detour itself.
+    /// The message, as it would be sent on a direct link. Never itself a relayed message.
     pub message: Box<PeerMessage>,
 }

@@ -1,4 +1,4 @@
-//! What may be asked of maps, and of keys beside them.
+//! Validation of map updates, and of keys that would collide with the subkeys of maps.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use meridian_causal::{Content, MapChange, PARTS_FROM};
 use crate::error::Error;
 use crate::limits::{FIELD_SIZE_BYTES_MAX, MAP_BYTES_MAX, MAP_FIELDS_MAX};
 
-/// Refuses a key that is named as parts are.
+/// Rejects a key that starts with the prefix reserved for subkeys.
 pub fn check_unreserved(key: &[u8]) -> Result<(), Error> {
     if key.starts_with(PARTS_FROM) {
         let begins = PARTS_FROM.escape_ascii();
@@ -18,7 +18,8 @@ pub fn check_unreserved(key: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Refuses changes of fields that no map could take.
+/// Rejects a map update that is invalid for any map: one that is empty, is too large or repeats a
+/// field.
 pub fn check_fields(content: &Content) -> Result<(), Error> {
     content.fields().map_or(Ok(()), check_change)
 }
@@ -29,7 +30,8 @@ fn check_change(change: &MapChange) -> Result<(), Error> {
             "a map update must specify at least one field".to_owned(),
         ));
     }
-    // All that a map has may go while as many come.
+    // The limits are doubled because one update may delete all fields of a full map and add as
+    // many.
     within(
         "the number of fields in the map update",
         change.fields.len(),

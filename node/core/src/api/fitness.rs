@@ -1,4 +1,5 @@
-//! What a node has to offer to its groups.
+//! The condition of a node, which determines the writes that it accepts and whether it should lead
+//! groups.
 
 use std::collections::BTreeMap;
 
@@ -7,26 +8,29 @@ use meridian_causal::Content;
 use crate::api::transaction::Action;
 use crate::ids::NodeId;
 
-/// How a node is.
+/// The condition of a node: healthy, short of disk space, stopping or damaged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fitness {
-    /// Nothing is amiss.
+    /// The node has no known problem.
     #[default]
     Fit,
-    /// Its disk has room for deletes, for replication and repairs, and not for what clients put.
+    /// The disk has enough free space for deletes, replication and repairs, but not for client
+    /// puts.
     Low,
-    /// Its disk has room for nothing. It goes on reading, voting and listening.
+    /// The disk has no free space for any write. The node still serves reads, votes and receives
+    /// messages.
     Full,
-    /// It is about to end.
+    /// The node is about to shut down.
     Stopping,
-    /// Its store holds a damaged value. It accepts everything, but other nodes should lead.
+    /// The store contains a damaged value. The node accepts all requests, but other nodes should
+    /// lead.
     Damaged,
 }
 
-/// The nodes that are not fit.
+/// The nodes that are not healthy, each with its condition.
 pub(crate) type Unfit = BTreeMap<NodeId, Fitness>;
 
-/// Whether any of these puts a value: it leaves more on the disk than before.
+/// Returns whether any of the actions puts a value, and so increases disk usage.
 pub(crate) fn take_room<'a>(actions: impl IntoIterator<Item = &'a Action>) -> bool {
     let puts = |action: &Action| match action {
         Action::Get { .. } => false,

@@ -1,5 +1,5 @@
-//! Messages of the handover: the transfer of transaction op ids and leases from the old groups of an altered keyspace to their
-//! successors. See "Handover" in `docs/internals/mode-changes.md`.
+//! Messages of the handover: the transfer of transaction op ids and leases from the old groups of
+//! an altered keyspace to their successors. See "Handover" in `docs/internals/mode-changes.md`.
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, OpId};
@@ -25,8 +25,8 @@ pub struct HandoverRequest {
 /// A position in the state of an old group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandoverPosition {
-    /// The incarnation whose log `operations` refers to. A group that was restored from an old disk reuses log indexes, so a request
-    /// with another incarnation starts from the beginning.
+    /// The incarnation whose log `operations` refers to. A group that was restored from an old disk
+    /// reuses log indexes, so a request with another incarnation starts from the beginning.
     pub incarnation: Option<Incarnation>,
     /// The position in the op id records. Only the old group interprets it.
     pub operations: Bytes,
@@ -87,7 +87,8 @@ pub struct AttachedKey {
 /// The log operation by which a successor group adopts a page.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdoptOp {
-    /// The request that the page answers. The operation has no effect unless it starts at the stored position.
+    /// The request that returned the page. The operation has no effect unless the request starts at
+    /// the stored position.
     pub request: HandoverRequest,
     /// All old groups of the shard. The first page of a round fixes them for that round.
     pub sources: Vec<GroupId>,
@@ -99,14 +100,14 @@ pub struct AdoptOp {
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 64;
 
 impl HandoverRequest {
-    /// An upper bound of the encoded size.
+    /// Returns an upper bound of the encoded size.
     pub fn encoded_bytes(&self) -> usize {
         self.from.variable_bytes() + RECORD_OVERHEAD_BYTES
     }
 }
 
 impl HandoverPage {
-    /// An upper bound of the encoded size.
+    /// Returns an upper bound of the encoded size.
     pub fn encoded_bytes(&self) -> usize {
         let operations = self.operations.iter().map(|(_, record)| record.len());
         let leases = self.leases.iter().map(|(name, _)| name.len());
@@ -119,7 +120,7 @@ impl HandoverPage {
 }
 
 impl AdoptOp {
-    /// An upper bound of the encoded size.
+    /// Returns an upper bound of the encoded size.
     pub(crate) fn encoded_bytes(&self) -> usize {
         let sources = self.sources.len() * RECORD_OVERHEAD_BYTES;
         self.request.encoded_bytes() + sources + self.page.encoded_bytes()

@@ -1,6 +1,9 @@
-//! What cores ask one another for transactions and views, wherever their shards are led.
+//! Requests that cores send to each other for transactions, views, read levels, mirrors and alters,
+//! and their responses.
 //!
-//! What it is not: no driver sends or sees any of it. Read `transactions` for who asks what when.
+//! A request is routed to the responsible core on any node. Drivers never send these requests or
+//! see their responses. The `transactions` module describes which core sends which request, and
+//! when.
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, OpId, VersionVector, ZoneId};
@@ -13,67 +16,70 @@ use crate::api::request::{Read, Request, Response};
 use crate::api::transaction::{Part, TransactionId, Verdict, Vote};
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 
-/// A question of one core to another.
+/// A request from one core to another.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum InnerRequest {
     /// Prepares a shard's part of a transaction.
     Prepare(Prepare),
-    /// Says what became of a transaction.
+    /// Sends the outcome of a transaction to a shard that prepared a part of it.
     Resolve {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard that prepared a part.
         shard: ShardId,
-        /// The attempt.
+        /// The id of the transaction attempt.
         id: TransactionId,
-        /// What became of it.
+        /// The outcome of the attempt.
         verdict: Verdict,
     },
-    /// Asks the shard that decides what became of a transaction.
+    /// Queries the anchor shard for the outcome of a transaction.
     Inquire {
         /// The keyspace.
         keyspace: KeyspaceId,
-        /// The shard that decides.
+        /// The anchor shard.
         shard: ShardId,
-        /// The attempt.
+        /// The id of the transaction attempt.
         id: TransactionId,
     },
-    /// Takes a shard's part of a view, and holds back what the group would say from now on.
+    /// Pins a shard's current state for a view. The group holds back its responses from then on.
     ViewPin {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
-        /// The view.
+        /// The id of the view.
         id: u64,
     },
-    /// All parts are taken: what was held back may be said. Answered once it is sure that nobody else led the group.
-    ///
+    /// Reports that all shards of a view are pinned, so the group may send the responses that it
+    /// held back. The leader responds once it has confirmed that no other replica led the group in
+    /// the meantime.
     ViewConfirm {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
-        /// The view.
+        /// The id of the view.
         id: u64,
-        /// Per shard, the node that holds its part and the log index it was taken at.
+        /// For each shard, the node that pinned it and the log index at which it was pinned.
         pins: Vec<(NodeId, u64)>,
     },
-    /// Asks the leader of a shard in its zone what it has received, once it is sure that it leads.
+    /// Queries the leader of a shard in one zone for the writes that it has received, in order to
+    /// measure staleness. The leader first confirms its leadership.
     Measure {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
     },
-    /// A read in another zone.
+    /// Reads from the shard's group in another zone.
     Read {
         /// The shard.
         shard: ShardId,
-        /// What is read.
+        /// The read request.
         read: Box<Read>,
     },
-    /// To a node: what its zone holds of a key, in a keyspace whose zones go by one log.
+    /// Queries a node for its zone's state of a key, in a keyspace whose zones all follow one log
+    /// (`sync` or `snapshot`).
     Held {
         /// The keyspace.
         keyspace: KeyspaceId,
@@ -82,38 +88,41 @@ pub enum InnerRequest {
         /// The key.
         key: Bytes,
     },
-    /// A shard's part of a view is no longer needed.
+    /// Releases the state that a shard pinned for a view.
     ViewDrop {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
-        /// The view.
+        /// The id of the view.
         id: u64,
     },
-    /// From the holder of a mirror zone: what the zone shows; what is the newest cut? To the leader of the first shard.
+    /// Reports the state of a mirror zone and requests the newest cut. Sent by the zone's mirror
+    /// coordinator to the leader of the first shard.
     MirrorCut {
         /// The keyspace.
         keyspace: KeyspaceId,
-        /// The zone that asks.
+        /// The requesting zone.
         zone: ZoneId,
-        /// What it shows and receives.
+        /// The generation that the zone serves and the cut that it is receiving.
         report: ZoneReport,
     },
-    /// To the node that holds a shard's part of a cut.
+    /// Fetches a page of a cut from the node that pinned the shard for that cut.
     MirrorFetch(MirrorFetch),
-    /// From the holder of a mirror zone to the node that mirrors a shard.
+    /// Instructs the node that mirrors a shard to receive a generation. Sent by the zone's mirror
+    /// coordinator.
     MirrorReceive {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
-        /// What is to be received.
+        /// The generation to receive, if any.
         order: Option<Order>,
-        /// The generation that the zone shows.
+        /// The generation that the zone serves.
         pointed: u64,
     },
-    /// Inside a mirror zone: what does the holder show?
+    /// Queries the mirror coordinator for the generation that its zone serves. Sent within a mirror
+    /// zone.
     MirrorPointer {
         /// The keyspace.
         keyspace: KeyspaceId,
@@ -122,98 +131,103 @@ pub enum InnerRequest {
     Handover(HandoverRequest),
 }
 
-/// Asks for a page of what changed in a shard.
+/// A mirror's request for one page of the changes to a shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MirrorFetch {
     /// The keyspace.
     pub keyspace: KeyspaceId,
     /// The shard.
     pub shard: ShardId,
-    /// The cut.
+    /// The id of the cut's view.
     pub view: u64,
-    /// The zone that asks.
+    /// The requesting zone.
     pub zone: ZoneId,
-    /// The log and the index of the generation that it has; `None`: nothing.
+    /// The log (identified by its incarnation) and the log index of the generation that the zone
+    /// has, or `None` if it has none.
     pub since: Option<(Incarnation, u64)>,
-    /// First key.
+    /// The first key of the page.
     pub from: Bytes,
-    /// Of a zone that has no generation yet, but something of the keyspace before: ranges from `from` on, each by its end
-    /// (exclusive; empty: the end of the shard) and the hash of what the zone has in it.
+    /// Consecutive key ranges that start at `from`. Each is given by its end (exclusive; empty for
+    /// the end of the shard) and the hash of the zone's data in it.
+    ///
+    /// Used by a zone that has no generation yet, but has data of the predecessor keyspace.
     pub known: Vec<(Bytes, u128)>,
 }
 
-/// A shard's part of a transaction that another shard decides.
+/// A request to prepare one shard's part of a transaction that has a different anchor shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Prepare {
     /// The keyspace.
     pub keyspace: KeyspaceId,
     /// The shard.
     pub shard: ShardId,
-    /// The attempt.
+    /// The id of the transaction attempt.
     pub id: TransactionId,
-    /// Of the transaction.
+    /// The op id of the transaction.
     pub op_id: OpId,
-    /// The shard that decides.
+    /// The anchor shard, which stores the decision to commit or abort.
     pub anchor: ShardId,
-    /// Shards that take part.
+    /// The number of participating shards.
     pub parts: u16,
-    /// What is asked of this shard.
+    /// The comparisons and actions for this shard.
     pub part: Part,
-    /// The transaction has nothing to do when a comparison does not hold.
+    /// Whether a failed comparison rejects the transaction, because it has no `otherwise` actions.
     pub refuse: bool,
 }
 
-/// The answer to an [`InnerRequest`].
+/// The response to an [`InternalRequest`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum InnerResponse {
-    /// A part of a transaction is prepared.
+    /// The shard has prepared its part of the transaction, and returns its vote.
     Voted(Vote),
-    /// A part of a transaction is resolved.
+    /// The shard has applied the outcome of the transaction.
     Resolved,
-    /// What became of a transaction; `None` while it is not decided.
+    /// The outcome of the transaction, or `None` while it is undecided.
     Inquired(Option<Verdict>),
-    /// A shard's part of a view is taken at this log index.
+    /// The shard is pinned for the view.
     ViewPinned {
-        /// The index.
+        /// The log index at which the shard was pinned.
         index: u64,
     },
-    /// The shard was led by the same leader all the while.
+    /// The shard has had the same leader since it was pinned.
     ViewConfirmed,
-    /// What a leader has, after it was sure to lead.
+    /// The state of a leader after it confirmed its leadership.
     Measured {
-        /// The last entry of its log that it has applied.
+        /// The index of the last log entry that the leader has applied.
         index: u64,
-        /// What it has received.
+        /// The writes that the leader has received.
         received: VersionVector,
-        /// How old its data is as to each other zone it knows that of, in milliseconds.
+        /// The staleness of the leader's data relative to each other zone for which it is known, in
+        /// milliseconds.
         ages: Vec<(ZoneId, u64)>,
     },
-    /// What a replica holds of a key.
+    /// A replica's state of the key.
     Held(Box<Held>),
-    /// The newest cut that the zone does not show, and how old it is in milliseconds.
+    /// The newest cut that the requesting zone does not serve yet.
     MirrorCut {
-        /// Both, if there is one.
+        /// The cut and its age in milliseconds, or `None` if there is no such cut.
         offer: Option<(Cut, u64)>,
     },
-    /// A page of a shard.
+    /// One page of the changes to a shard.
     MirrorPage(Box<MirrorPage>),
-    /// Something is prepared in the shard and not resolved: come again.
+    /// The shard has a prepared transaction that is not resolved yet. The caller must retry later.
     MirrorWait,
-    /// How far a shard's mirror is.
+    /// The progress of one shard's mirror.
     MirrorPart(PartReport),
-    /// What the zone shows, and how old it is at most, in milliseconds, if that is known.
+    /// The generation that the zone serves, and an upper bound of its age in milliseconds, if
+    /// known.
     MirrorPointed(Option<(MirrorPointer, Option<u64>)>),
     /// A page of an old group's transaction op ids and leases.
     HandoverPage(Box<HandoverPage>),
 }
 
 impl InnerRequest {
-    /// Whether it is a step towards the end of a transaction whose parts are prepared.
+    /// Returns whether this request helps to finish a transaction whose parts are prepared.
     pub const fn ends_transaction(&self) -> bool {
         matches!(self, Self::Resolve { .. } | Self::Inquire { .. })
     }
 
-    /// The keyspace and shard it is about.
+    /// Returns the keyspace and shard that this request addresses.
     pub fn place(&self) -> (KeyspaceId, ShardId) {
         match self {
             Self::Prepare(prepare) => (prepare.keyspace, prepare.shard),

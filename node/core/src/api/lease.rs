@@ -1,11 +1,12 @@
-//! Leases: the core's own words for them.
+//! The core's types for lease requests, log operations and records.
 //!
-//! A lease is a name that at most one holds at a time, in one zone. It stands in the shard of its name. Each acquisition
-//! gets a fencing token, greater than all before; whoever guards a resource refuses what bears an older one. A lease that
-//! is not renewed within its time ends, by the clock of the group's leader.
+//! A lease is a name that has at most one holder at a time within a zone. It is stored in the shard
+//! that its name hashes to. Each acquisition gets a fencing token that is greater than all earlier
+//! ones, so a protected resource can reject requests that carry an older token. A lease that is not
+//! renewed within its TTL expires, according to the clock of the group's leader.
 //!
-//! Not here: what an entry does (`shard::leases`), deadlines and who waits (`lead::leases`), where requests go
-//! (`calls::route`). Read `docs/internals/leases.md`.
+//! `shard::leases` applies the log entries, `leader::leases` tracks deadlines and waiters, and
+//! `requests::route` routes the requests. See `docs/internals/leases.md`.
 
 use bytes::Bytes;
 use meridian_causal::{Hlc, OpId};
@@ -14,10 +15,11 @@ use serde::{Deserialize, Serialize};
 use crate::api::write::Waiter;
 use crate::ids::KeyspaceId;
 
-/// Bits of a fencing token below the group's epoch.
+/// The number of low bits of a fencing token that hold the counter. The group's epoch is above
+/// them.
 const COUNTER_BITS: u32 = 48;
 
-/// Names one holding of a lease.
+/// Identifies one acquisition of a lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LeaseRef {
     /// The lease's name.
@@ -27,30 +29,33 @@ pub struct LeaseRef {
 }
 
 impl LeaseRef {
-    /// About how many bytes it takes in the log.
+    /// Returns the approximate encoded size in the log, in bytes.
     pub(crate) fn encoded_bytes(&self) -> usize {
         self.name.len().saturating_add(24)
     }
 }
 
-/// Asks for a lease.
+/// A request to acquire a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseAcquire {
     /// The keyspace.
     pub keyspace: KeyspaceId,
     /// The lease's name.
     pub name: Bytes,
-    /// How long it stands without being renewed.
+    /// The time after which the lease expires unless it is renewed.
     pub ttl_ms: u64,
-    /// Its id names the acquisition through its retries: they get the token of the first that was granted. Its stamp is the number of the
-    /// attempt.
+    /// Identifies the acquisition across retries, which all get the token of the first attempt that
+    /// was granted. The stamp of the op id is the attempt number.
     pub op_id: OpId,
-    /// Waits while another holds it.
+    /// Whether to wait while another client holds the lease.
     pub wait: bool,
 }
 
 impl LeaseAcquire {
-    /// Says that nobody waits for this attempt any more: for no time, which nodes of older releases refuse.
+    /// Converts this request into a cancellation, which reports that no client waits for this
+    /// attempt any longer.
+    ///
+    /// A cancellation is encoded as a TTL of 0, which nodes of older releases reject.
     #[must_use]
     pub fn withdrawn(self) -> Self {
         Self {
@@ -65,68 +70,71 @@ impl LeaseAcquire {
     }
 }
 
-/// A lease that somebody has.
+/// A lease that has been granted to a holder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holding {
     /// The lease.
     pub lease: LeaseRef,
-    /// How long it stands without being renewed.
+    /// The time after which the lease expires unless it is renewed.
     pub ttl_ms: u64,
 }
 
-/// An acquisition as it stands in the log.
+/// The log operation that acquires a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcquireOp {
     /// The lease's name.
     pub name: Bytes,
-    /// How long it stands without being renewed.
+    /// The time after which the lease expires unless it is renewed.
     pub ttl_ms: u64,
-    /// Who wants it: the id of the operation.
+    /// The prospective owner, identified by the id part of the op id.
     pub owner: u128,
-    /// Who waits for the outcome.
+    /// The request that waits for the outcome.
     pub waiter: Waiter,
 }
 
-/// What became of an operation on a lease, decided in apply.
+/// The outcome of a lease operation, which is decided when its entry is applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseOutcome {
-    /// The owner has it, from now on or since an earlier attempt.
+    /// The owner holds the lease, through this attempt or an earlier one.
     Granted(Holding),
-    /// Somebody else has it.
+    /// Another owner holds the lease.
     Held,
-    /// It has ended.
+    /// The lease has ended.
     Ended,
-    /// It was not there to be ended.
+    /// The lease could not be ended because it was not held.
     NotHeld,
-    /// The shard is sealed: leases are to be had where the keyspace goes.
+    /// The shard is sealed for an alter. Leases must be acquired in the successor keyspace.
     Moving,
 }
 
-/// What an entry did to a lease, for the leader's clock.
+/// The change that a log entry made to a lease. The leader updates its lease timers from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseChange {
-    /// It stands.
+    /// The lease is held.
     Granted(Holding),
-    /// It is gone.
+    /// The lease has ended.
     Gone(LeaseRef),
 }
 
-/// The fencing token of a group's `counter`-th acquisition. Groups of one shard and zone follow one another by epoch.
+/// Returns the fencing token of a group's `counter`-th acquisition.
+///
+/// Successive groups of one shard and zone have increasing epochs, so tokens increase across groups
+/// too.
 pub(crate) const fn token(epoch: u32, counter: u64) -> u64 {
     let (epoch, limit) = (epoch as u64, 1 << COUNTER_BITS);
     (epoch << COUNTER_BITS) | (counter & (limit - 1))
 }
 
-/// A lease that stands.
+/// The stored record of a lease that is held.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRecord {
-    /// The fencing token of its acquisition.
+    /// The fencing token of the acquisition.
     pub token: u64,
-    /// How long it stands without being renewed.
+    /// The time after which the lease expires unless it is renewed.
     pub ttl_ms: u64,
-    /// Who acquired it: the id of the operation.
+    /// The holder, identified by the id part of the acquisition's op id.
     pub owner: u128,
-    /// When, by the group's clock. For display.
+    /// The time of the acquisition, by the group's clock. Used only for display.
     pub acquired: Hlc,
 }
 

@@ -1,4 +1,5 @@
-//! What is asked and said of the level of a read, beside its answer.
+//! Types for read levels: the session that a read carries, and the freshness metadata that its
+//! result carries.
 
 use meridian_causal::{Dot, SiblingSet, VersionVector, ZoneId};
 use serde::{Deserialize, Serialize};
@@ -7,47 +8,50 @@ use crate::api::mirror::MirrorStamp;
 use crate::api::request::Answer;
 use crate::ids::{GroupId, NodeId};
 
-/// The session a read belongs to, as far as the shard it reads is concerned.
+/// The part of a client's session that concerns the shard being read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
-    /// What the session has seen and written in this shard: no replica that lacks any of it answers, whatever the level.
+    /// The writes that the session has read or made in this shard. At every read level, only a
+    /// replica that has received all of them serves the read.
     pub after: VersionVector,
-    /// What is done when the replica at hand is behind.
+    /// The action to take if the local replica is behind the session.
     pub behind: OnBehind,
 }
 
-/// What is done when the replica at hand has not received what a read asks for.
+/// The action to take if the local replica has not received the writes that a read requires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnBehind {
-    /// The read waits, until its deadline.
+    /// The read waits for the writes, up to its deadline.
     #[default]
     Wait,
-    /// It fails with [`Error::Stale`], which names a node that is further.
+    /// The read fails with [`Error::Stale`], which names a node that is more up to date.
     Redirect,
-    /// It fails with [`Error::Stale`].
+    /// The read fails with [`Error::Stale`].
     Fail,
 }
 
-/// An answer, with what is known of the state it was read from.
+/// A read result with metadata about the state from which it was read.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Shown {
-    /// The answer.
+    /// The result of the read.
     pub answer: Answer,
-    /// The node that served it.
+    /// The node that served the read.
     pub by: NodeId,
-    /// What its replica had received, at least: whoever has received this has received all that the answer shows.
+    /// A lower bound of the writes that the serving replica had received. A replica that has
+    /// received these has received every write in the result.
     pub seen: VersionVector,
-    /// Everything acknowledged longer ago than this, in whatever zone, is in it; `None`: it cannot be said.
+    /// The staleness bound: the result reflects every write that any zone acknowledged more than
+    /// this many milliseconds ago. `None` if unknown.
     pub age_ms: Option<u64>,
-    /// With [`ReadLevel::Zones`]: the zones that answered.
+    /// For [`ReadLevel::Zones`], the zones that responded.
     pub zones: Vec<ZoneId>,
-    /// With [`ReadLevel::Zones`]: which of them hold each sibling.
+    /// For [`ReadLevel::Zones`], the responding zones that store each sibling.
     pub held: Vec<(Dot, Vec<ZoneId>)>,
-    /// With [`ReadLevel::Zones`]: what the mirrors among them show.
+    /// For [`ReadLevel::Zones`], the generation that each responding mirror serves.
     pub mirrors: Vec<(ZoneId, MirrorStamp)>,
 }
 
-/// What is said of the state that a read is served from.
+/// The group, node and staleness of the state from which a read is served.
 #[derive(Clone, Debug)]
 pub(crate) struct ShownOf {
     pub(crate) group: GroupId,
@@ -55,15 +59,16 @@ pub(crate) struct ShownOf {
     pub(crate) age_ms: Option<u64>,
 }
 
-/// What a zone holds of a key.
+/// The state of one key in one zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
-    /// Grows along the log; the home of mirrors is beyond all of them.
+    /// Orders the states of different zones: it increases with the log position. The home zone
+    /// ranks above all its mirrors.
     pub rank: u64,
-    /// What it holds.
+    /// The key's siblings.
     pub set: SiblingSet,
-    /// What it had received.
+    /// The writes that the zone had received.
     pub seen: VersionVector,
-    /// Of a mirror.
+    /// The generation that was read, if the zone is a mirror.
     pub mirror: Option<MirrorStamp>,
 }

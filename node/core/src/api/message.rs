@@ -1,4 +1,4 @@
-//! The messages that nodes send each other. Links may lose, repeat, delay and reorder any of it.
+//! The messages that nodes send each other. Links may drop, duplicate, delay and reorder them.
 
 use std::collections::BTreeMap;
 
@@ -12,248 +12,275 @@ use crate::api::write::Effect;
 use crate::error::Error;
 use crate::ids::{Generation, GroupId, NodeId, RequestId, ShardId, Side};
 
-/// One message from node to node.
+/// A message from one node to another.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PeerMessage {
-    /// A message of consensus inside a group.
+    /// A Raft message between two replicas of a group.
     Raft {
         /// The group.
         group: GroupId,
         /// The message; `from` and `to` are [`ReplicaId`](crate::ids::ReplicaId)s.
         message: Box<eraftpb::Message>,
     },
-    /// A request whose leader is (thought to be) at the receiver. Never forwarded again.
+    /// A request that is forwarded to the node that the sender believes to be the leader. The
+    /// receiver never forwards it again.
     Forward {
-        /// The sender's number for it.
+        /// The sender's id for the request.
         id: RequestId,
-        /// Milliseconds left to its deadline when it was sent.
+        /// The milliseconds that remained until the request's deadline when it was sent.
         deadline_ms: u64,
         /// The request.
         request: Box<Request>,
     },
-    /// The answer to a [`PeerMessage::Forward`].
+    /// The response to a [`PeerMessage::Forward`].
     Forwarded {
-        /// The number given in the question.
+        /// The id of the forwarded request.
         id: RequestId,
-        /// The answer.
+        /// The result of the request.
         result: Box<Result<Response, Error>>,
     },
-    /// Between the groups of one shard in two zones, or of a keyspace and its successor.
+    /// A replication message between two groups of one shard: those of two zones, or those of a
+    /// keyspace and its successor.
     Replication {
         /// The shard.
         shard: ShardId,
-        /// The end that sends.
+        /// The sending group.
         from: Side,
-        /// The end meant; a node of it that does not lead the group passes it to the leader once.
+        /// The destination group. A node that does not lead this group forwards the message to the
+        /// leader, at most once.
         to: Side,
-        /// The node to answer: the leader that wrote this.
+        /// The node to respond to, which is the leader that created the message.
         reply_to: NodeId,
-        /// It was passed on once.
+        /// Whether the message has already been forwarded once.
         passed: bool,
         /// The message.
         body: Replication,
     },
-    /// Transfer of a Raft snapshot.
+    /// A message that is part of a Raft snapshot transfer.
     RaftSnapshot {
         /// The group.
         group: GroupId,
         /// The message.
         body: RaftSnapshot,
     },
-    /// Who am I to you?
+    /// A message with which a node checks the identity of its store with its peers.
     Admission(Admission),
-    /// A message between two nodes that do not hear one another, by way of one that both hear: see `membership::detours`. Sent from
-    /// [`Level::AGREED_TIME`](crate::catalog::level::Level::AGREED_TIME) on.
+    /// A message between two nodes that cannot reach each other, relayed by a node that both can
+    /// reach (see `membership::relay`). Requires
+    /// [`FeatureLevel::AGREED_TIME`](crate::catalog::feature_level::FeatureLevel::AGREED_TIME).
     Detour(Detour),
 }
 
-/// Replication between zones, driven by the receiver: see `docs/internals/async-replication.md`.
+/// The messages of replication between zones, which the receiver drives. See
+/// `docs/internals/async-replication.md`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Replication {
-    /// From the receiver: what it holds and wants. Opens, acknowledges and rewinds.
+    /// From the receiver: reports the effects that it has and requests further ones. This message
+    /// opens the stream, acknowledges effects and rewinds the stream.
     Subscribe {
-        /// The vector of the receiving shard, gapless and durable.
+        /// The version vector of the receiving shard. It has no gaps and is durable.
         received: VersionVector,
-        /// What the group of each zone is known to have received, by the incarnation of that group (which names the
-        /// zone), so that what a wiped zone once held does not count for its successor.
+        /// The writes that each zone's group is known to have received.
+        ///
+        /// The key is the group's incarnation, which also identifies the zone. The writes that a
+        /// wiped group once had are therefore not attributed to the group that replaces it.
         known: BTreeMap<Incarnation, VersionVector>,
-        /// Incarnations to relay beside the sender's own.
+        /// The incarnations whose effects the sender must relay in addition to its own.
         relay: Vec<Incarnation>,
-        /// Forget what was sent beyond `received`: it did not arrive.
+        /// Whether the sender must resume from `received`, because the effects that it sent beyond
+        /// that did not arrive.
         rewind: bool,
-        /// Identity of the receiving group's data: acknowledgements of another identity do not count.
+        /// The incarnation of the receiving group, which identifies its data. Acknowledgments from
+        /// another incarnation do not count.
         incarnation: Incarnation,
-        /// With all of `received`, nothing is live in the receiving shard that expires by this time, in milliseconds since 1970.
-        /// `None`: it does not say.
+        /// A time, in milliseconds since 1970, by which no live version in the receiving shard
+        /// expires, given all writes in `received`. `None` if the receiver does not report it.
         nothing_ends_by_ms: Option<u64>,
     },
     /// From the sender: effects of `incarnation` with counters `first, first + 1, …`.
     Effects {
-        /// Whose effects.
+        /// The incarnation that wrote the effects.
         incarnation: Incarnation,
-        /// Counter of the first.
+        /// The counter of the first effect.
         first: u64,
         /// The effects.
         effects: Vec<Effect>,
-        /// What the sender's shard has received.
+        /// The writes that the sender's shard has received.
         received: VersionVector,
     },
-    /// From the sender: effects the receiver lacks are no longer kept; compare instead.
+    /// From the sender: it no longer keeps the effects that the receiver is missing, so the
+    /// receiver must use anti-entropy.
     MustCompare,
-    /// From the receiver: open a view to compare with.
+    /// From the receiver: requests that the sender open a view for an anti-entropy round.
     CompareOpen {
-        /// Names the round of anti-entropy.
+        /// The id of the anti-entropy round.
         session: u64,
     },
     /// From the sender: the view is open.
     CompareOpened {
-        /// Names the round of anti-entropy.
+        /// The id of the anti-entropy round.
         session: u64,
-        /// What the view had received.
+        /// The version vector of the view.
         snapshot: VersionVector,
     },
-    /// From the receiver: hashes of ranges, please.
+    /// From the receiver: requests the hashes of key ranges.
     CompareHashes {
-        /// Names the round of anti-entropy.
+        /// The id of the anti-entropy round.
         session: u64,
-        /// First key.
+        /// The first key of the first range.
         from: Bytes,
     },
-    /// From the sender: consecutive ranges from `from` on.
+    /// From the sender: the hashes of consecutive key ranges that start at `from`.
     CompareRanges {
-        /// Names the round of anti-entropy.
+        /// The id of the anti-entropy round.
         session: u64,
-        /// First key of the first range.
+        /// The first key of the first range.
         from: Bytes,
-        /// End of each range (exclusive; the last may be empty: to the end of the shard) and the hash of its live
-        /// content.
+        /// The end of each range (exclusive) and the hash of its live content. The last end may be
+        /// empty, which means the end of the shard.
         ranges: Vec<(Bytes, u128)>,
     },
-    /// From the receiver: this range differs; its states, please.
+    /// From the receiver: requests the key states in a range whose hashes differ.
     CompareFetch {
-        /// Names the round of anti-entropy.
+        /// The id of the anti-entropy round.
         session: u64,
-        /// First key.
+        /// The first key of the range.
         from: Bytes,
-        /// End, exclusive; empty: to the end of the shard.
+        /// The end of the range (exclusive). Empty means the end of the shard.
         to: Bytes,
     },
-    /// From the sender: whole key states of `[from, to)`, where `to` may be before the end asked for.
+    /// From the sender: the complete states of the keys in `[from, to)`. `to` may be before the
+    /// requested end.
     CompareStates {
-        /// Names the round of anti-entropy.
+        /// The id of the anti-entropy round.
         session: u64,
-        /// First key.
+        /// The first key of the range.
         from: Bytes,
-        /// End of what is answered.
+        /// The end of the range that this response covers.
         to: Bytes,
-        /// Keys and encoded sibling sets.
+        /// The keys and their encoded sibling sets.
         states: Vec<(Bytes, Bytes)>,
     },
-    /// From the receiver: operations that the view remembers, please, of those whose effects the receiver lacks. States do not
-    /// tell them all: of a version that was replaced nothing is left there.
+    /// From the receiver: requests the view's op id records for the effects that the receiver is
+    /// missing.
+    ///
+    /// The key states do not contain all op ids, because a replaced version leaves no trace in
+    /// them.
     CompareRecall {
-        /// Names the round of anti-entropy.
+        /// The id of the anti-entropy round.
         session: u64,
-        /// Where to begin, as an answer said, or empty: at the first.
+        /// The cursor that the previous response returned. Empty for the first page.
         from: Bytes,
-        /// What the receiver has.
+        /// The writes that the receiver has.
         received: VersionVector,
     },
-    /// From the sender: operations that the view remembers.
+    /// From the sender: one page of the view's op id records.
     CompareRecalled {
-        /// Names the round of anti-entropy.
+        /// The id of the anti-entropy round.
         session: u64,
-        /// As asked.
+        /// The cursor from the request.
         from: Bytes,
-        /// Where to go on; empty: these were the last.
+        /// The cursor for the next page. Empty if this is the last page.
         next: Bytes,
-        /// Stamps below this are forgotten there.
+        /// The sender's op id floor. It has discarded the op ids with lower stamps.
         floor_ms: u64,
-        /// Op ids and what they did.
+        /// The op ids and their recorded outcomes.
         operations: Vec<(Bytes, Bytes)>,
     },
-    /// From the sender: it does not know the session (any more); open another.
+    /// From the sender: the round is unknown or no longer exists, so the receiver must start a new
+    /// one.
     CompareLost {
-        /// Names the round of anti-entropy.
+        /// The id of the anti-entropy round.
         session: u64,
     },
 }
 
-/// Transfer of a Raft snapshot: the follower pulls pages from a view its leader holds.
+/// The messages of a Raft snapshot transfer, in which the follower pulls pages from a view that its
+/// leader holds.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RaftSnapshot {
-    /// From the follower: the page after `after`.
+    /// From the follower: requests the page that follows the key `after`.
     Fetch {
-        /// Which snapshot.
+        /// The id of the snapshot.
         snapshot: u64,
-        /// Last key received; empty at the start.
+        /// The last key that the follower received. Empty for the first page.
         after: Bytes,
     },
-    /// From the leader: records in key order.
+    /// From the leader: one page of records in key order.
     Page {
-        /// Which snapshot.
+        /// The id of the snapshot.
         snapshot: u64,
-        /// The question this answers.
+        /// The `after` key of the request, which matches this page to it.
         after: Bytes,
-        /// Keys (as stored) and values.
+        /// The storage keys and their values.
         records: Vec<(Bytes, Bytes)>,
-        /// The snapshot is complete with this page.
+        /// Whether this is the last page of the snapshot.
         done: bool,
     },
-    /// From the leader: no such snapshot (any more).
+    /// From the leader: the snapshot is unknown or no longer exists.
     Lost {
-        /// Which snapshot.
+        /// The id of the snapshot.
         snapshot: u64,
     },
 }
 
-/// How a node with an empty store learns whether it may found the cluster or was wiped, and how the control group
-/// learns every node's store. See `admission`.
+/// The messages with which nodes exchange the identities of their stores.
+///
+/// A node with an empty store learns from them whether it may bootstrap the cluster or was wiped,
+/// and the control group learns the store of every node. See `membership::bootstrap`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Admission {
-    /// Who the sender is. The receiver stores it before it answers.
+    /// Announces the sender's identity. The receiver persists the identity before it responds.
     Hello {
-        /// Name of the cluster.
+        /// The name of the cluster.
         cluster: String,
-        /// Random identity of the sender's store.
+        /// The random identity of the sender's store.
         store: u128,
-        /// What the sender takes itself for.
+        /// The sender's own view of its bootstrap state.
         standing: Standing,
-        /// The nodes that do not answer the sender. `None`: it does not say, as before
-        /// [`Level::AGREED_TIME`](crate::catalog::level::Level::AGREED_TIME).
+        /// The nodes that do not respond to the sender. `None` if the sender does not report them,
+        /// as below
+        /// [`FeatureLevel::AGREED_TIME`](crate::catalog::feature_level::FeatureLevel::AGREED_TIME).
         unheard: Option<Vec<NodeId>>,
-        /// For nodes in `unheard` that the sender has reached recently, the age of that contact. Empty below
-        /// [`Level::CONTACT_AGES`](crate::catalog::level::Level::CONTACT_AGES).
+        /// For the nodes in `unreachable` that the sender has reached recently, the age of that
+        /// contact. Empty below
+        /// [`FeatureLevel::CONTACT_AGES`](crate::catalog::feature_level::FeatureLevel::CONTACT_AGES).
         contact_ages_ms: BTreeMap<NodeId, u64>,
-        /// How far the store is: it never goes back, unless it becomes an old copy. 0: not told.
+        /// The store's progress counter, which decreases only if the store is rolled back to an old
+        /// copy. 0 if not reported.
         progress: u64,
-        /// Tells starts of the sender from one another.
+        /// Distinguishes the runs of the sender's process.
         run: u64,
     },
-    /// What the receiver knows of the sender.
+    /// Responds to a `Hello` with the responder's records about the requesting node.
     Known {
-        /// The question's `store`.
+        /// The `store` from the `Hello`.
         store: u128,
-        /// The first store the receiver ever heard of for the sender; the question's own if it had heard of none.
+        /// The first store identity that the responder ever received from the requesting node.
+        /// Equal to `store` if it had received none before.
         on_record: u128,
-        /// The generation of the sender's storage, if the receiver's catalog has the store asked about.
+        /// The requesting node's storage generation, if the responder's catalog has `store` on
+        /// record.
         admitted: Option<Generation>,
-        /// The same of another store, if the receiver's catalog has that on record instead. Nodes of `b61ec86` and before say nothing.
+        /// The storage generation of a different store, if the responder's catalog has that one on
+        /// record instead. Nodes of release `b61ec86` and earlier do not report it.
         instead: Option<Generation>,
-        /// The question's `run`.
+        /// The `run` from the `Hello`.
         run: u64,
-        /// How far the receiver has known that store by other starts of the sender. 0: not told.
+        /// The highest progress that the responder has received for this store from other runs of
+        /// the requesting node. 0 if not reported.
         earlier: u64,
     },
 }
 
-/// What a node takes itself for.
+/// A node's own view of its state in the bootstrap protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Its store is empty, and it asks whether it ever was another.
+    /// The store is empty, and the node is checking whether the cluster knows an earlier store of
+    /// it.
     Asking,
-    /// Its store is empty and the cluster knew it with another one.
+    /// The store is empty, and the cluster knows an earlier store of the node.
     Wiped,
-    /// It is a member.
+    /// The node is a member of the cluster.
     Member,
 }

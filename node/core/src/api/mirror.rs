@@ -1,4 +1,5 @@
-//! What nodes and operators are told of cuts, and of the generations that mirrors hold of them.
+//! Messages and status reports about the cuts of a `snapshot` keyspace and the generations that its
+//! mirrors store.
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
@@ -6,108 +7,113 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::NodeId;
 
-/// A point in time over all shards of a keyspace.
+/// A consistent snapshot of all shards of a keyspace at one point in time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cut {
-    /// The view that it is.
+    /// The id of the view that holds the cut.
     pub view: u64,
-    /// When it began to be taken, by the wall clock of the node that took it. Grows from one cut of a leader to the next.
+    /// The time at which the cut was started, by the wall clock of the node that took it. It
+    /// increases from one cut of a leader to the next.
     pub time_ms: u64,
-    /// Per shard, the node that holds the state.
+    /// For each shard, the node that holds the pinned state.
     pub pins: Vec<NodeId>,
 }
 
-/// What an answer of a mirror says of itself.
+/// Identifies the generation from which a mirror served a read, and gives its age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorStamp {
-    /// The generation it was read from, as the zone numbers them.
+    /// The number of the generation. Each zone numbers its own generations.
     pub generation: u64,
-    /// The view that the cut was.
+    /// The id of the cut's view.
     pub view: u64,
-    /// When the cut was taken, by the wall clock of the home zone.
+    /// The time of the cut, by the wall clock of the home zone.
     pub cut_ms: u64,
-    /// How old the cut is at most.
+    /// An upper bound of the cut's age.
     pub age_ms: u64,
 }
 
-/// What a zone says of itself when it asks for a cut.
+/// The state that a mirror zone reports when it requests a cut.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneReport {
-    /// The generation it shows; 0: none.
+    /// The generation that the zone serves, or 0 if there is none.
     pub generation: u64,
-    /// Cut of that generation; 0: none.
+    /// The time of that generation's cut, or 0 if there is none.
     pub cut_ms: u64,
-    /// Bytes shipped for that generation: of the messages that carried its pages.
+    /// The total size of the messages that carried the pages of that generation.
     pub bytes: u64,
-    /// Keys shipped for that generation.
+    /// The number of keys that were transferred for that generation.
     pub keys: u64,
-    /// The view it is receiving.
+    /// The view of the cut that the zone is receiving.
     pub receiving: Option<u64>,
-    /// Bytes received of it.
+    /// The bytes of that cut that the zone has received so far.
     pub received_bytes: u64,
-    /// A view that its nodes could not read any more.
+    /// A view that the zone's nodes could no longer read.
     pub lost: Option<u64>,
 }
 
-/// What a node says of its part of a shard.
+/// A node's report on its mirror of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartReport {
-    /// The newest generation that is durable here, and its view; 0: none.
+    /// The newest generation that is durable on the node, and the id of its view. 0 if there is
+    /// none.
     pub have: (u64, u64),
-    /// The one that is being received, and its view.
+    /// The generation that the node is receiving, and the id of its view.
     pub receiving: Option<(u64, u64)>,
-    /// Bytes and keys received of the newest of the two.
+    /// The bytes and keys received for the newer of these two generations.
     pub received: (u64, u64),
-    /// The view ordered last cannot be read any more.
+    /// Whether the view that the node was last instructed to receive can no longer be read.
     pub lost: bool,
 }
 
 impl PartReport {
-    /// The greatest number that a generation has there.
+    /// Returns the highest generation number on the node, whether durable or being received.
     pub(crate) fn greatest(&self) -> u64 {
         let receiving = self.receiving.map_or(0, |(generation, _)| generation);
         receiving.max(self.have.0)
     }
 }
 
-/// A generation that the nodes of a zone are to receive.
+/// An instruction to the nodes of a mirror zone to receive a cut as a new generation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
-    /// Its number.
+    /// The number of the new generation.
     pub generation: u64,
     /// The cut.
     pub cut: Cut,
 }
 
-/// A page of what changed in a shard.
+/// One page of the changes to a shard, sent to a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPage {
-    /// Whose log.
+    /// The incarnation of the source group, which identifies its log.
     pub source: Incarnation,
-    /// Where the cut is in that log.
+    /// The index of the cut in that log.
     pub index: u64,
-    /// What the shard had received there.
+    /// The writes that the shard had received at the cut.
     pub received: VersionVector,
-    /// All keys of the range are here, not only those that changed.
+    /// Whether the page contains all keys of the range, rather than only the changed ones.
     pub full: bool,
-    /// First key of the range.
+    /// The first key of the range.
     pub from: Bytes,
-    /// Keys and their records, packed.
+    /// The encoded keys and their records.
     pub records: Bytes,
-    /// Ranges within it that are what the asker said to have: first key and end.
+    /// The subranges, as first key and end, that match the hashes in the request and are therefore
+    /// omitted.
     pub same: Vec<(Bytes, Bytes)>,
-    /// End of the range; `None`: the end of the shard.
+    /// The end of the range. `None` means the end of the shard.
     pub next: Option<Bytes>,
 }
 
-/// Bytes of a page's message beside what it counts: numbers, lengths, and the envelopes around them.
+/// An upper bound of the fixed overhead of a page's message: numbers, length prefixes and
+/// envelopes.
 pub(crate) const PAGE_BYTES: usize = 64;
 
-/// Bytes of an entry of a vector, at most.
+/// The maximum encoded size of one entry of a version vector.
 const VECTOR_ENTRY_BYTES: usize = 20;
 
 impl MirrorPage {
-    /// Bytes of the message that carries it: not less than they are, and fewer than [`PAGE_BYTES`] more.
+    /// Returns an upper bound of the size of the message that carries this page. It exceeds the
+    /// actual size by less than [`PAGE_OVERHEAD_BYTES`].
     pub fn shipped_bytes(&self) -> usize {
         let next = self.next.as_ref().map_or(0, Bytes::len);
         let same = self.same.iter().map(|(from, to)| from.len() + to.len() + 2);
@@ -116,52 +122,55 @@ impl MirrorPage {
     }
 }
 
-/// What is asked about the mirrors of a keyspace.
+/// An operator's or client's request about the mirrors of a keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorWant {
-    /// What the node that is asked would show now. Answered at once, never forwarded.
+    /// Returns the generation that the receiving node would serve now. Handled immediately and
+    /// never forwarded.
     Shown,
-    /// What the home zone knows.
+    /// Returns the status of all mirrors, as known to the home zone.
     Status,
-    /// A cut at once; answered when every mirror zone shows it, or a later one.
+    /// Takes a cut immediately, and responds when every mirror zone serves that cut or a later one.
     Now,
 }
 
-/// The mirrors of a keyspace, as its home zone knows them.
+/// The status of a keyspace's mirrors, as known to its home zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorStatus {
-    /// The zone that takes writes.
+    /// The zone that accepts writes.
     pub home: ZoneId,
-    /// Between two cuts, in milliseconds.
+    /// The interval between two cuts, in milliseconds.
     pub interval_ms: u64,
-    /// The zones that mirror it.
+    /// The status of each mirror zone.
     pub zones: Vec<ZoneMirror>,
 }
 
-/// The mirror in one zone.
+/// The status of the mirror in one zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneMirror {
     /// The zone.
     pub zone: ZoneId,
-    /// What it said last; generation 0: it shows none, as far as home knows.
+    /// The zone's latest report. Generation 0 means that the zone serves none, as far as the home
+    /// zone knows.
     pub report: ZoneReport,
-    /// How old the cut is that it shows, by the wall clock of the home zone.
+    /// The age of the cut that the zone serves, by the wall clock of the home zone.
     pub age_ms: Option<u64>,
-    /// How long ago the zone was last heard of by the present leader; `None`: never.
+    /// The time since the current leader last received a message from the zone, or `None` if it
+    /// never has.
     pub heard_ms: Option<u64>,
 }
 
-/// The generation that a zone shows.
+/// The record of the generation that a mirror zone serves.
 ///
-/// Invariant: every shard's part of it is durable in the zone.
+/// Invariant: all shards of this generation are durable in the zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPointer {
-    /// Its number in this zone.
+    /// The number of the generation in this zone.
     pub generation: u64,
-    /// The cut it is.
+    /// The cut of which the generation is a copy.
     pub cut: Cut,
-    /// Bytes of the messages that were shipped for it.
+    /// The total size of the messages that were transferred for the generation.
     pub bytes: u64,
-    /// Keys that were shipped for it.
+    /// The number of keys that were transferred for the generation.
     pub keys: u64,
 }

@@ -1,4 +1,6 @@
-//! What comes into a core and goes out of it.
+//! The inputs and outputs of a core: requests, responses and the messages between nodes.
+//!
+//! The *driver* is the code that runs a core, which is either the server or the simulator.
 
 pub mod address;
 pub mod backup;

@@ -1,4 +1,4 @@
-//! What an operator asks of the nodes of a cluster.
+//! Operator requests that add, change or remove nodes and zones.
 
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
@@ -6,73 +6,77 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::level::Level;
 use crate::ids::{Generation, NodeId};
 
-/// A change of the nodes or zones. Whoever was not answered may ask again.
+/// A change to the cluster's nodes or zones. A caller that gets no response may safely retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeAsk {
-    /// That a node may come.
+    /// Adds a node to the catalog, which allows it to join.
     Add(NodeAdd),
-    /// That it is reached elsewhere. What is not named stays.
+    /// Changes the addresses of a node. An address that is `None` stays unchanged.
     Address {
-        /// Its name.
+        /// The node's name.
         name: String,
-        /// Where clients reach it.
+        /// The address for clients.
         addr: Option<String>,
-        /// Where nodes reach it.
+        /// The address for other nodes.
         peer_addr: Option<String>,
     },
-    /// That it lead nothing and that what it holds move away.
+    /// Drains a node: it leads no groups, and its replicas and mirrors move to other nodes.
     Drain {
-        /// Its name.
+        /// The node's name.
         name: String,
     },
-    /// That it be as any other again.
+    /// Returns a draining node to normal operation.
     Resume {
-        /// Its name.
+        /// The node's name.
         name: String,
     },
-    /// That the cluster forget it, once it holds nothing.
+    /// Removes a node from the cluster, once it stores no replicas or mirrors.
     Remove {
-        /// Its name.
+        /// The node's name.
         name: String,
     },
-    /// That its store be registered. From core to core: a node that joins knows only those that were there when it asked, and the leader
-    /// of the control group may have come later.
+    /// Registers a node's store in the catalog. Sent only between cores.
+    ///
+    /// A joining node knows only the nodes that existed when it requested to join, and the leader
+    /// of the control group may have joined later. Another node therefore sends this request for
+    /// it.
     Admit {
         /// The node.
         node: NodeId,
-        /// The identity of its store.
+        /// The identity of the node's store.
         store: u128,
-        /// It begins a new generation.
+        /// Whether the store starts a new generation, because the node was wiped.
         wiped: bool,
-        /// The node's generation on record when it said so: once there is another one, the report is out of date.
+        /// The node's generation in the catalog at the time of the report. The report is outdated
+        /// once the catalog has a different one.
         generation: Generation,
     },
-    /// That there be another zone, without nodes for now.
+    /// Adds a zone, initially without nodes.
     ZoneAdd {
-        /// Its name.
+        /// The zone's name.
         name: String,
     },
-    /// That there be no such zone any more, if nothing is in it.
+    /// Removes a zone, provided that it is empty.
     ZoneRemove {
-        /// Its name.
+        /// The zone's name.
         name: String,
     },
-    /// That there be another zone, whose nodes vote on the catalog and keep no keys.
+    /// Adds a witness zone, whose nodes vote in the control group but store no keys.
     WitnessAdd {
-        /// Its name.
+        /// The zone's name.
         name: String,
     },
-    /// That the others go on without a zone that is lost for good.
+    /// Retires a zone that is permanently lost, so that the other zones continue without it.
     ZoneRetire {
-        /// Its name.
+        /// The zone's name.
         name: String,
-        /// Though some node of it is heard.
+        /// Whether to retire the zone even if one of its nodes is reachable.
         force: bool,
     },
 }
 
 impl NodeAsk {
-    /// The feature level of the cluster from which on this may be asked.
+    /// Returns the feature level that this request requires.
     pub(crate) const fn level(&self) -> Level {
         match self {
             Self::ZoneRemove { .. } => Level::ZONES_GO,
@@ -88,17 +92,17 @@ impl NodeAsk {
     }
 }
 
-/// A node that may come.
+/// The description of a node to add to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeAdd {
-    /// Its id, above all that ever were; `None`: the next one.
+    /// The node's id, which must exceed every id ever used. `None` selects the next id.
     pub id: Option<NodeId>,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its zone.
+    /// The node's zone.
     pub zone: ZoneId,
-    /// Where clients will reach it.
+    /// The address for clients.
     pub addr: String,
-    /// Where nodes will reach it.
+    /// The address for other nodes.
     pub peer_addr: String,
 }

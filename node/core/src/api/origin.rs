@@ -1,17 +1,18 @@
-//! Who is answered.
+//! The origin of a request, which determines where its response goes.
 
 use crate::ids::{NodeId, RequestId};
 
-/// Who is answered.
+/// The sender of a request, to which the core delivers the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The driver.
+    /// The driver, with its id for the request.
     Driver(RequestId),
-    /// A node that forwarded it.
+    /// The node that forwarded the request, with that node's id for it.
     Peer(NodeId, RequestId),
-    /// The core itself, which sees by other means whether it was done.
+    /// The core itself. It needs no response, because it detects by other means whether the request
+    /// succeeded.
     Core,
-    /// The core itself, for another request of its own that waits under this number.
+    /// The core itself, on behalf of another request that waits under this id.
     Inner(RequestId),
 }
 

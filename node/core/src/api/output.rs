@@ -1,4 +1,4 @@
-//! What a core hands to its driver.
+//! The inputs that a driver passes to a core, and the outputs that the core returns.
 
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ use crate::catalog::users::Users;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, RequestId};
 
-/// What goes into a core.
+/// An event that the driver passes to a core.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Time has passed; sent every [`tick_ms`](crate::config::Timing::tick_ms).
+    /// Advances the core's timers. Sent every [`tick_ms`](crate::config::Timing::tick_ms).
     Tick,
     /// A message from another node.
     Peer {
@@ -32,80 +32,90 @@ pub enum Input {
         /// The message.
         message: PeerMessage,
     },
-    /// A request of a client or operator.
+    /// A request from a client or an operator.
     Request {
-        /// The driver's number for it.
+        /// The driver's id for the request.
         id: RequestId,
-        /// Monotonic time after which the answer is of no use.
+        /// The monotonic time after which the caller no longer needs the response.
         deadline_ns: u64,
         /// The request.
         request: Request,
     },
-    /// The driver could not serve a released read. The core replies to it, with another replica's response if possible.
+    /// The driver could not serve a released read. The core responds to the read, with another
+    /// replica's result if possible.
     ReadFailed {
         /// The read.
         read: Box<ReleasedRead>,
-        /// Why it failed.
+        /// The reason why the read failed.
         error: Error,
     },
-    /// The catalog as core 0 has it; for the other cores of the node.
+    /// The catalog of core 0, for the other cores of the node.
     Catalog(Arc<Catalog>),
-    /// How a node is: another one, as it says, or this one, as its driver finds.
+    /// The condition of a node. Another node reports its own condition, and the driver determines
+    /// that of this node.
     Fitness {
         /// The node.
         node: NodeId,
-        /// How it is.
+        /// The node's condition.
         fitness: Fitness,
     },
-    /// Whether the node may serve: as core 0 has found out, for the other cores; or that it was removed, for core 0.
+    /// Whether the node may serve from its store. The other cores receive core 0's result, and core
+    /// 0 receives the notification that the node was removed.
     Clearance(Clearance),
-    /// By way of whom nodes are reached that are not heard: as core 0 has found out, for the other cores.
+    /// The relay routes to unreachable nodes, as determined by core 0, for the other cores.
     Detours(Arc<Detours>),
-    /// The node's store is an old copy: as core 0 has found out, for the other cores.
+    /// Notifies the other cores that core 0 has detected that the store was rolled back to an old
+    /// copy.
     OldCopy,
-    /// What another node has announced as its link came to stand; for core 0.
+    /// The version information that another node announced when its link connected. Sent to core 0.
     Announced {
         /// The node.
         node: NodeId,
-        /// `None`: the link is gone.
+        /// The announcement, or `None` if the link has disconnected.
         said: Option<Announcement>,
     },
 }
 
-/// What comes out of a core. The driver takes everything out after each turn.
+/// The outputs of a core. The driver drains all of them after each turn.
 #[derive(Debug, Default)]
 pub struct Outputs {
-    /// To other nodes, in order per node.
+    /// Messages to other nodes, in sending order for each node.
     pub messages: Vec<(NodeId, PeerMessage)>,
-    /// Answers. Those to writes appear only after what they promise is durable (invariant 9).
+    /// Responses to requests. The response to a write appears only after the state that it
+    /// acknowledges is durable (invariant 9).
     pub replies: Vec<(RequestId, Result<Response, Error>)>,
-    /// Reads that may now be served with [`serve`](crate::reads::serve) from the engine as it is now or later.
+    /// Reads that the driver may now serve with [`serve`](crate::reads::serve), from the engine's
+    /// current state or a later one.
     pub reads: Vec<ReleasedRead>,
-    /// The catalog changed; for the other cores and the shell.
+    /// The new catalog, if it changed. For the other cores and the server.
     pub catalog: Option<Arc<Catalog>>,
-    /// Users or roles changed; for the shell.
+    /// The new users and roles, if they changed. For the server.
     pub users: Option<Arc<Users>>,
-    /// Whether the node may serve is decided anew; for the other cores and the shell.
+    /// The new validity of the store, if it changed. For the other cores and the server.
     pub clearance: Option<Clearance>,
-    /// Other nodes are reached by way of others than before; for the other cores.
+    /// The new relay routes, if they changed. For the other cores.
     pub detours: Option<Arc<Detours>>,
-    /// The node's store is an old copy; for the other cores, before they hear that they may serve.
+    /// Whether the store was found to be rolled back to an old copy. The other cores must receive
+    /// this before they learn that the store is valid.
     pub is_old_copy: bool,
-    /// For checkers; empty unless the core was told to observe.
+    /// Events for the simulator's checkers. Empty unless observation is enabled in the core's
+    /// configuration.
     pub observations: Vec<Observation>,
-    /// For the log.
+    /// Events for the server to log.
     pub notices: Vec<Notice>,
-    /// Groups with changes that watchers have not been shown, once the turn is written.
+    /// The groups that have new changes for watchers once the turn's batch is written.
     pub changed: Vec<GroupId>,
 }
 
 impl Outputs {
-    /// Returns the result of a background task's read, or reports its error. The task tries again later.
+    /// Returns the result of a background task's read, or reports its error and returns `None`. The
+    /// task retries later.
     pub(crate) fn reported<T>(&mut self, read: Result<T, Error>) -> Option<T> {
         read.inspect_err(|error| self.unreadable(error)).ok()
     }
 
-    /// Something could not be read: either the bytes make no sense, or the disk has failed.
+    /// Reports a failed read as a notice: either the stored bytes are corrupt, or the disk has
+    /// failed.
     pub(crate) fn unreadable(&mut self, error: &Error) {
         let detail = error.to_string();
         self.notices.push(if *error == Error::Poisoned {
@@ -116,34 +126,36 @@ impl Outputs {
     }
 }
 
-/// A read that may be served from now on.
+/// A read that the core has cleared for the driver to serve, now or later.
 #[derive(Clone, Debug)]
 pub struct ReleasedRead {
-    /// The driver's number for it.
+    /// The driver's id for the request.
     pub id: RequestId,
     /// The keyspace.
     pub keyspace: KeyspaceId,
-    /// What is read.
+    /// The query to run.
     pub query: Query,
-    /// The state to read, where the engine's own of a later time would not do.
+    /// The snapshot to read, if the read must not see a later state of the engine.
     pub pinned: Option<Pinned>,
-    /// What the group had applied of its log when it released the read; 0 for a view's.
+    /// The group's applied index when it released the read. 0 for a read of a view.
     pub(crate) applied: u64,
-    /// What has ended by this time is not shown, whether or not that is logged yet; `None`: the state is shown as it is.
+    /// Versions that expire by this time are hidden, even if their expiry is not logged yet. With
+    /// `None`, the stored state is returned as it is.
     pub(crate) ended_by_ms: Option<u64>,
-    /// What is said of the state beside the answer, if it is to be [`Answer::Shown`].
+    /// The metadata to add to the result, if the result must be a [`ReadResult::Annotated`].
     pub(crate) shown: Option<ShownOf>,
-    /// The generation of a mirror that is read.
+    /// The generation to read, for a read of a mirror.
     pub(crate) mirror: Option<MirrorStamp>,
     /// The level and the session of the request, if another replica can serve it.
     pub(crate) request: Option<(ReadLevel, Option<Box<Session>>)>,
 }
 
-/// A state of the engine that does not change, and records that count instead of its own.
+/// An immutable snapshot of the engine, with records that override those in the snapshot.
 #[derive(Clone)]
 pub struct Pinned {
     pub(crate) view: Arc<dyn View>,
-    /// Of transactions that belong to this state and were resolved after it was taken.
+    /// The records of transactions that belong to this snapshot but were resolved after it was
+    /// taken.
     pub(crate) over: Vec<(Bytes, Option<Bytes>)>,
 }
 
@@ -155,16 +167,17 @@ impl std::fmt::Debug for Pinned {
     }
 }
 
-/// What the driver must write, whole, before it calls [`Core::wrote`](crate::Core::wrote).
+/// The writes of one turn. The driver must write them atomically before it calls
+/// [`Core::on_batch_written`](crate::Core::on_batch_written).
 #[derive(Debug)]
 pub struct Turn {
-    /// The writes of all groups of this turn.
+    /// The writes of all groups in this turn.
     pub batch: Batch,
-    /// Whether it must be on disk before `wrote`.
+    /// Whether the batch must be on disk before the call to `on_batch_written`.
     pub durability: Durability,
 }
 
-/// What a checker may want to know of the inside.
+/// An internal event of the core that the simulator's checkers can observe.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Observation {
     /// An entry was applied on this replica.
@@ -173,51 +186,53 @@ pub enum Observation {
         group: GroupId,
         /// The entry's index.
         index: u64,
-        /// Hash over everything the entry wrote: the same on every replica (invariant 10).
+        /// A hash of all writes of the entry. It is equal on every replica (invariant 10).
         writes_hash: u64,
     },
-    /// A write took effect, here first or received.
+    /// A write took effect, either originally in this group or by replication.
     Effect {
         /// The group.
         group: GroupId,
         /// The entry's index.
         index: u64,
-        /// Its dot.
+        /// The write's dot.
         dot: Dot,
         /// The key.
         key: Bytes,
-        /// Its op id.
+        /// The write's op id.
         op_id: Option<OpId>,
     },
-    /// A transaction that writes has committed in its anchor shard; a retry that finds it committed is not reported.
+    /// A transaction that writes has committed in its anchor shard; a retry that finds it committed
+    /// is not reported.
     Committed {
         /// The anchor's group.
         group: GroupId,
-        /// The transaction.
+        /// The transaction's op id.
         op_id: OpId,
     },
-    /// A version has expired here.
+    /// A version has expired on this replica.
     Ended {
-        /// The operation that wrote it.
+        /// The op id of the write that created the version.
         op_id: OpId,
     },
-    /// A client's write was judged here by what its key held, in an entry that bears the agreed time.
+    /// This replica checked a client's write against the state of its key, in an entry that carries
+    /// the agreed time.
     Judged {
         /// The key.
         key: Bytes,
-        /// That time, in milliseconds since 1970.
+        /// The entry's agreed time, in milliseconds since 1970.
         agreed_ms: u64,
-        /// When the first of its versions ends, of those that the entry found.
+        /// The earliest expiry time among the live versions that the entry found in the key.
         ends_ms: Option<u64>,
     },
-    /// A transaction over several shards, or a view, has come to a stage here.
+    /// A multi-shard transaction or a view has reached a stage on this core.
     Stage {
-        /// The attempt; 0 for a view.
+        /// The id of the transaction attempt, or 0 for a view.
         id: TransactionId,
-        /// Where it stands.
+        /// The stage that was reached.
         stage: Stage,
     },
-    /// An entry is in the log of this replica of a group that spans zones, durably.
+    /// An entry is durable in the log of this replica of a multi-zone group.
     Durable {
         /// The group.
         group: GroupId,
@@ -226,7 +241,7 @@ pub enum Observation {
         /// The entry's term.
         term: u64,
     },
-    /// A key's record was written by an entry on this replica.
+    /// An entry wrote a key's record on this replica.
     Stored {
         /// The group.
         group: GroupId,
@@ -234,16 +249,16 @@ pub enum Observation {
         index: u64,
         /// The key.
         key: Bytes,
-        /// Digest of what it holds live; `None`: nothing.
+        /// The digest of the key's live versions, or `None` if it has none.
         live: Option<[u8; 16]>,
     },
-    /// A group's part of a view was taken here.
+    /// A group's state was pinned for a view on this core.
     Pinned {
-        /// The view.
+        /// The id of the view.
         view: u64,
         /// The group.
         group: GroupId,
-        /// What it had applied.
+        /// The group's applied index.
         index: u64,
     },
     /// This replica became leader.
@@ -255,38 +270,40 @@ pub enum Observation {
     },
 }
 
-/// Points of a transaction over several shards, and of the opening of a view, at which a node may die.
+/// The points in a multi-shard transaction, the opening of a view or a mirror update at which the
+/// simulator may crash a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// The coordinator has begun; no prepare has left.
+    /// The coordinator has started the attempt, but has sent no prepare request yet.
     Began,
-    /// A participant applies a prepare.
+    /// A participant applies a prepare request.
     Prepared,
-    /// The coordinator has a vote, and waits for others.
+    /// The coordinator has received a vote and waits for more.
     Voted,
-    /// The coordinator has all votes; the decision is not in the log.
+    /// The coordinator has all votes, but the decision is not in the log yet.
     Deciding,
-    /// The anchor applies the decision; nobody was told.
+    /// The anchor shard applies the decision, which has not been sent to the client or any
+    /// participant yet.
     Decided,
-    /// The decision is written; the client and the participants are being told.
+    /// The decision is written, and is being sent to the client and the participants.
     Told,
-    /// A participant applies a resolution.
+    /// A participant applies the outcome.
     Resolved,
-    /// Every participant has followed; the decision is not forgotten.
+    /// Every participant has applied the outcome, but the anchor shard still stores the decision.
     Followed,
-    /// The anchor applies the forgetting.
+    /// The anchor shard applies the entry that deletes the decision.
     Forgotten,
-    /// The coordinator gives an attempt up; participants are being told.
+    /// The coordinator aborts an attempt and is notifying the participants.
     Aborted,
-    /// A participant asks what became of a transaction.
+    /// A participant queries the outcome of a transaction.
     Inquired,
-    /// A core has taken its part of a view and holds back what its groups say.
+    /// A core has pinned its shards for a view, and holds back the responses of their groups.
     Pinned,
-    /// All parts of a view are taken, nobody was told.
+    /// All shards of a view are pinned, but no confirmation or response has been sent yet.
     AllPinned,
-    /// Pages of a mirror are written.
+    /// A node writes pages of a mirror.
     MirrorPage,
-    /// The pointer of a mirror is written.
+    /// A node writes the pointer that switches a mirror to a new generation.
     MirrorFlipped,
 }
 
@@ -311,33 +328,34 @@ impl Stage {
     ];
 }
 
-/// Something an operator may want to read in the log.
+/// An event that the server logs for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// A group has a new leader.
     Leader {
         /// The group.
         group: GroupId,
-        /// The leader, `None` when it was lost.
+        /// The new leader, or `None` if the group has lost its leader.
         leader: Option<NodeId>,
         /// The term.
         term: u64,
     },
-    /// This node's store was found to be another one than the cluster knows.
+    /// This node's store differs from the one that the cluster has on record, so the node counts as
+    /// wiped.
     Wiped,
-    /// The node is a member.
+    /// The node has become a member of the cluster.
     Admitted,
-    /// The cluster file differs from the catalog in this.
+    /// The cluster file differs from the catalog.
     SeedDiffers {
-        /// The difference, in words.
+        /// A description of the difference.
         difference: String,
     },
-    /// A shard began to catch up by comparing.
+    /// A shard has started to catch up by anti-entropy.
     Comparing {
         /// The group.
         group: GroupId,
     },
-    /// A shard has caught up by comparing.
+    /// A shard has caught up by anti-entropy.
     Compared {
         /// The group.
         group: GroupId,
@@ -346,14 +364,14 @@ pub enum Notice {
     SnapshotInstalled {
         /// The group.
         group: GroupId,
-        /// Its index.
+        /// The log index of the snapshot.
         index: u64,
     },
-    /// Stored or received bytes made no sense; what was done instead.
+    /// Stored or received bytes were invalid.
     Damaged {
-        /// What and where.
+        /// The data that was invalid, its location, and the action that the core took.
         detail: String,
     },
-    /// The store answers no reads any more: the node is to stop.
+    /// The store can no longer serve reads, so the node must stop.
     StoreFailed,
 }

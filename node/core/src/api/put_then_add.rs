@@ -1,6 +1,7 @@
 //! The one case in which a transaction writes a key twice: it puts a number, and then adds to it.
 //!
-//! Putting the sum instead would lose increments. If two zones each create a counter and increment it, only one of the two sums remains.
+//! Putting the sum instead would lose increments. If two zones each create a counter and increment
+//! it, only one of the two sums remains.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,8 @@ use super::transaction::Action;
 use super::write::WriteIntent;
 use crate::error::Error;
 
-/// Rejects a list that writes a key twice, unless the second write directly follows the first and adds to a number that the first puts.
+/// Rejects a list of actions that writes a key twice, unless the second write directly follows the
+/// first and adds to a number that the first puts.
 pub fn check_repeated_writes(list: &[Action]) -> Result<(), Error> {
     let mut written = BTreeSet::new();
     let mut previous = None;
@@ -28,13 +30,14 @@ pub fn check_repeated_writes(list: &[Action]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether a list puts a number and then adds to it, which nodes of earlier releases cannot apply.
+/// Returns whether a list of actions puts a number and then adds to it, which nodes of earlier
+/// releases cannot apply.
 pub(crate) fn has_put_then_add(list: &[Action]) -> bool {
     let mut pairs = list.iter().zip(list.iter().skip(1));
     pairs.any(|(put, add)| adds_to(add, put))
 }
 
-/// Whether `add` only adds to numbers that `put` stores in the same key, without overflow.
+/// Returns whether `add` only adds to numbers that `put` stores in the same key, without overflow.
 fn adds_to(add: &Action, put: &Action) -> bool {
     let (
         Action::Write {

@@ -1,35 +1,38 @@
-//! What came back to a shard that was made of a promoted mirror.
+//! Types that describe recovered writes: those that a deposed home zone delivers after one of its
+//! mirrors was promoted.
 
 use meridian_causal::Dot;
 use serde::{Deserialize, Serialize};
 
-/// What has come back to a shard.
+/// The totals of the writes that a shard has recovered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReturnedCounts {
-    /// Writes, those included that the deposed home zone had replaced itself before they came.
+    /// The number of recovered writes, including those that the deposed home zone had itself
+    /// replaced before it delivered them.
     pub writes: u64,
-    /// Versions that came.
+    /// The number of versions that were delivered.
     pub versions: u64,
-    /// Keys in the list.
+    /// The number of keys in the list of recovered writes.
     pub keys: u64,
 }
 
-/// A write that came back.
+/// A write that was recovered from a deposed home zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReturnedWrite {
-    /// Its dot.
+    /// The write's dot.
     pub dot: Dot,
-    /// What it was when it came.
+    /// The outcome of merging the write when it arrived.
     pub became: Became,
 }
 
-/// What a write that came back became.
+/// The outcome of merging a recovered write into its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Became {
-    /// The only version: the new home zone had not changed the key.
+    /// The write became the only version, because the new home zone had not changed the key.
     Newest,
-    /// One sibling of several.
+    /// The write became one of several siblings.
     Sibling,
-    /// Nothing that shows: it deleted the key, or had been replaced by a write that was here already.
+    /// The write is not visible: it deleted the key, or a write that the shard already had replaced
+    /// it.
     Unseen,
 }

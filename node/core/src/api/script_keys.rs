@@ -1,20 +1,24 @@
-//! The keys under which nodes below feature level 11 store Redis scripts. They are not user data, so scans and watches omit them.
+//! The keys under which nodes below feature level 11 store Redis scripts. They are not user data,
+//! so scans and watches omit them.
 
 use meridian_storage::prefix_end;
 
 /// The prefix of these keys. The SHA-1 of the script follows, in hexadecimal.
 pub const PREFIX: &[u8] = b"\0redis script ";
 
-/// Length of a SHA-1 in hexadecimal.
+/// The length of a SHA-1 in hexadecimal.
 const NAME_BYTES: usize = 40;
 
-/// Whether a key holds a script.
+/// Returns whether a key stores a script.
 pub fn is_script_key(key: &[u8]) -> bool {
     key.strip_prefix(PREFIX)
         .is_some_and(|name| name.len() == NAME_BYTES)
 }
 
-/// Whether a scan of `[from, to)` omits `key`. Only a scan of the prefix itself returns scripts: that is how a node migrates them.
+/// Returns whether a scan of `[from, to)` omits `key`.
+///
+/// Only a scan of the script prefix itself returns scripts. A node uses such a scan to migrate
+/// them.
 pub(crate) fn is_hidden(key: &[u8], from: &[u8], to: Option<&[u8]>) -> bool {
     let is_of_prefix = || from >= PREFIX && to.is_some_and(|to| *to <= *prefix_end(PREFIX));
     is_script_key(key) && !is_of_prefix()

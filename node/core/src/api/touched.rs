@@ -1,35 +1,36 @@
-//! What a cache asks a shard: which keys may have changed.
+//! The query with which a client-side cache learns which keys of a shard may have changed.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::ShardId;
 
-/// Up to where somebody has seen the changes of a shard.
+/// A position in a shard's sequence of changes, up to which a reader has seen them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
-    /// Lower half of the incarnation of the group whose number it is: a group that takes another one numbers other changes.
+    /// The lower half of the incarnation of the group that numbered the change. Under another
+    /// incarnation, the same numbers refer to different changes.
     pub incarnation: u32,
-    /// Number of the last change seen.
+    /// The sequence number of the last change that the reader has seen.
     pub change: u64,
 }
 
-/// The question.
+/// A query for the keys of a shard that may have changed since a position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Touched {
     /// The shard.
     pub shard: ShardId,
-    /// Of keys that begin so.
+    /// Restricts the query to keys with this prefix.
     pub prefix: Bytes,
-    /// From the answer before, if there was one.
+    /// The position that the previous response returned, if there was one.
     pub after: Option<Position>,
 }
 
-/// The answer.
+/// The keys that a cache must invalidate, in response to an `Invalidation` query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TouchedKeys {
-    /// Where the shard stands.
+    /// The shard's current position.
     pub through: Position,
-    /// Sorted. `None`: any key may have changed.
+    /// The keys that may have changed, sorted. `None` means that any key may have changed.
     pub keys: Option<Vec<Bytes>>,
 }

@@ -1,11 +1,12 @@
-//! What a transaction asks and is answered: the core's own words for it.
+//! The core's types for transaction requests and their results.
 //!
-//! A transaction is a list of comparisons and two lists of actions: if all comparisons hold, the first list is done,
-//! otherwise the second, as one, at one point in time. An interactive transaction is the same with the reads it made as
-//! comparisons and an empty second list.
+//! A transaction consists of a list of comparisons and two lists of actions. If all comparisons
+//! hold, the first list is executed, and otherwise the second, atomically and at one point in time.
+//! An interactive transaction has the same form: its reads become the comparisons, and its second
+//! list is empty.
 //!
-//! What it is not: it reads nothing and decides nothing. `shard::transact` does, in apply; `coordinator` brings shards
-//! together. Read `docs/internals/transactions.md`.
+//! `shard::transact` evaluates a transaction when its entry is applied, and
+//! `transactions::coordinator` coordinates the shards. See `docs/internals/transactions.md`.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet, ZoneId};
@@ -14,23 +15,25 @@ use serde::{Deserialize, Serialize};
 use crate::api::write::WriteIntent;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 
-/// Names one attempt to bring a transaction about; a retry of the same operation is another attempt.
+/// Identifies one attempt to commit a transaction. A retry of the same operation is a new attempt.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct TransactionId(pub u128);
 
 impl TransactionId {
-    /// Upper bits, which name the epoch of the anchor's group: so it knows what it cannot remember.
+    /// The position of the upper bits, which hold the epoch of the anchor shard's group. They let a
+    /// recreated group recognize attempts of which it cannot have a record.
     const EPOCH_SHIFT: u32 = 96;
 
-    /// An attempt that `anchor` is to decide.
+    /// Creates the id of an attempt that the group `anchor` will decide.
     pub(crate) fn new(anchor: GroupId, nonce: u128) -> Self {
         let nonce = nonce & ((1 << Self::EPOCH_SHIFT) - 1);
         Self(u128::from(anchor.epoch) << Self::EPOCH_SHIFT | nonce)
     }
 
-    /// Whether the attempt began before `anchor` was founded anew, its disk lost.
+    /// Returns whether the attempt started before the group `anchor` lost its disk and was
+    /// recreated.
     pub(crate) fn is_older_than(self, anchor: GroupId) -> bool {
         self.0 >> Self::EPOCH_SHIFT < u128::from(anchor.epoch)
     }
@@ -39,41 +42,43 @@ impl TransactionId {
 /// A transaction as a client sends it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// The keyspace of all its keys.
+    /// The keyspace that contains all keys of the transaction.
     pub keyspace: KeyspaceId,
-    /// Makes retries take effect once.
+    /// The idempotency key, which makes retries take effect only once.
     pub op_id: OpId,
-    /// What must hold.
+    /// The comparisons to evaluate.
     pub compare: Vec<Compare>,
-    /// What is done when it does.
+    /// The actions to execute if all comparisons hold.
     pub then: Vec<Action>,
-    /// What is done when it does not. Empty: the transaction is refused with `CONFLICT`.
+    /// The actions to execute if a comparison fails. If this list is empty, the transaction is
+    /// rejected with `CONFLICT` instead.
     pub otherwise: Vec<Action>,
 }
 
-/// Identifies the state of one key as it was read: the log index of its last change in its group, `None` when it has no
-/// record.
+/// Identifies the state in which a key was read: the log index of its last change in its group, or
+/// `None` if the key has no record.
 pub type Stamp = Option<u64>;
 
-/// Something that must hold.
+/// A condition that a transaction checks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compare {
-    /// The key is as it was when it was read.
+    /// The key has not changed since it was read.
     Unchanged {
         /// The key.
         key: Bytes,
-        /// What the read said.
+        /// The stamp that the read returned.
         stamp: Stamp,
     },
-    /// The keys of a range of one shard are those that were read, and as they were.
+    /// A key range of one shard has not changed since it was read: it has the same keys, in the
+    /// same states.
     RangeUnchanged {
         /// The shard.
         shard: ShardId,
-        /// First key.
+        /// The first key of the range.
         from: Bytes,
-        /// End, exclusive; empty: to the end of the shard.
+        /// The end of the range (exclusive). Empty means the end of the shard.
         to: Bytes,
-        /// What the read said: a hash over keys and stamps.
+        /// The stamp that the read returned, which is a hash of the keys and their stamps.
         stamp: u128,
     },
     /// The key has no live version.
@@ -102,70 +107,74 @@ pub enum Compare {
     },
 }
 
-/// Something to be done to one key.
+/// An operation that a transaction executes on one key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Action {
-    /// Reads it. It shows the state before the transaction's own writes.
+    /// Reads the key. The result is the state before the transaction's own writes.
     Get {
         /// The key.
         key: Bytes,
     },
-    /// Writes it. A key is written at most once in a list, except as [`put_then_add`](super::put_then_add) allows.
+    /// Writes the key. A list writes each key at most once, except as
+    /// [`put_then_add`](super::put_then_add) allows.
     Write {
         /// The key.
         key: Bytes,
         /// The value, or a tombstone.
         content: Content,
-        /// What it replaces. A condition counts as a comparison of the list's own: when it does not hold, the
-        /// transaction is refused.
+        /// The versions to replace, and the condition for the write. The condition belongs to this
+        /// list of actions: if it does not hold, the transaction is rejected.
         intent: WriteIntent,
-        /// Absolute wall-clock milliseconds at which the version expires.
+        /// The wall-clock time at which the version expires, in milliseconds since 1970.
         expires_at_ms: Option<u64>,
     },
 }
 
-/// The answer to a transaction.
+/// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Transacted {
-    /// All comparisons held: `then` was done. Otherwise `otherwise` was.
+    /// Whether all comparisons held. If so, `then` was executed, and if not, `otherwise`.
     pub succeeded: bool,
-    /// One per action of the list that was done, in its order. Empty when `repeated`.
+    /// The result of each executed action, in order. Empty if `repeated` is set.
     pub results: Vec<ActionResult>,
-    /// Shards it took part in.
+    /// The number of participating shards.
     pub parts: u16,
-    /// The zones that hold it durably.
+    /// The zones that store the transaction durably.
     pub zones: Vec<ZoneId>,
-    /// The op id it was sent with.
+    /// The op id of the request.
     pub op_id: OpId,
-    /// An earlier attempt with the same op id had already taken effect; what it read is no longer known.
+    /// Whether an earlier attempt with the same op id had already taken effect. The results of its
+    /// reads are no longer known.
     pub repeated: bool,
-    /// `ack = all` was relaxed to a majority when this was said: zones are missing.
+    /// Whether `ack = all` was relaxed to a majority for this response, because zones were
+    /// unavailable.
     pub degraded: bool,
 }
 
-/// What one action did.
+/// The result of one action of a transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ActionResult {
-    /// What was read.
+    /// The siblings that a read returned.
     Got(SiblingSet),
-    /// It was written. The dot and the context to go on with are known where the decision was taken; in other shards
-    /// the write is certain and gets its dot a moment later.
+    /// The write took effect. In the anchor shard, this has the write's dot and the context for the
+    /// next write. In other shards it is `None`: the write is certain, but gets its dot shortly
+    /// afterwards.
     Written(Option<(Dot, CausalContext)>),
 }
 
-/// Where a consistent view of a keyspace is held open.
+/// A handle for an open, consistent view of a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenView {
-    /// Names the view.
+    /// The id of the view.
     pub id: u64,
     /// The keyspace.
     pub keyspace: KeyspaceId,
-    /// Per shard, the node that holds it.
+    /// For each shard, the node that holds the pinned state.
     pub pins: Vec<NodeId>,
 }
 
 impl Compare {
-    /// The key, unless a range is compared.
+    /// Returns the compared key, or `None` for a range comparison.
     pub const fn key(&self) -> Option<&Bytes> {
         match self {
             Self::Unchanged { key, .. }
@@ -179,14 +188,14 @@ impl Compare {
 }
 
 impl Action {
-    /// The key.
+    /// Returns the key that the action reads or writes.
     pub const fn key(&self) -> &Bytes {
         match self {
             Self::Get { key } | Self::Write { key, .. } => key,
         }
     }
 
-    /// Whether it changes anything.
+    /// Returns whether the action is a write.
     pub const fn is_write(&self) -> bool {
         match self {
             Self::Write { .. } => true,
@@ -196,7 +205,10 @@ impl Action {
 }
 
 impl Transaction {
-    /// The shard whose group decides: that of the first key written, else of the first thing compared or read.
+    /// Returns the anchor shard, whose group decides the transaction.
+    ///
+    /// This is the shard of the first written key. Without a write, it is the shard of the first
+    /// comparison or, failing that, of the first read.
     pub fn anchor(&self, shard_of: impl Fn(&[u8]) -> ShardId) -> ShardId {
         let actions = || self.then.iter().chain(&self.otherwise);
         if let Some(write) = actions().find(|action| action.is_write()) {
@@ -216,46 +228,46 @@ impl Transaction {
     }
 }
 
-/// What a transaction asks of one shard.
+/// The comparisons and actions of a transaction that belong to one shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Part {
-    /// What must hold.
+    /// The comparisons to evaluate in this shard.
     pub compare: Vec<Compare>,
-    /// What is done when everything holds in every shard.
+    /// The actions to execute if all comparisons in all shards hold.
     pub then: Vec<Action>,
-    /// What is done when something does not.
+    /// The actions to execute if a comparison in any shard fails.
     pub otherwise: Vec<Action>,
 }
 
 impl Part {
-    /// Every key that it names, some more than once.
+    /// Returns every key that the part compares, reads or writes, possibly with duplicates.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let actions = self.then.iter().chain(&self.otherwise).map(Action::key);
         self.compare.iter().filter_map(Compare::key).chain(actions)
     }
 }
 
-/// What became of a transaction over several shards.
+/// The outcome of a multi-shard transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
-    /// It took effect.
+    /// The transaction took effect.
     Committed {
-        /// All comparisons held.
+        /// Whether all comparisons held.
         succeeded: bool,
-        /// Index of the deciding entry in the anchor's log.
+        /// The index of the decision's entry in the log of the anchor shard.
         at: u64,
     },
-    /// It did not, and never will.
+    /// The transaction did not take effect and never will.
     Aborted,
 }
 
-/// The vote of a prepared part.
+/// The vote of a shard that has prepared its part of a transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Vote {
-    /// All its comparisons hold.
+    /// Whether all comparisons of the part hold.
     pub holds: bool,
-    /// What the reads of the first list found.
+    /// The results of the reads in the `then` list.
     pub then: Vec<SiblingSet>,
-    /// What the reads of the second list found.
+    /// The results of the reads in the `otherwise` list.
     pub otherwise: Vec<SiblingSet>,
 }

@@ -1,4 +1,4 @@
-//! What an operator asks about users and roles.
+//! Operator requests that change users and roles.
 
 use std::collections::BTreeSet;
 
@@ -7,78 +7,79 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::users::Right;
 
-/// What rights are on, by the name of a keyspace.
+/// The scope of a grant as a request specifies it, with the keyspace given by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Where {
-    /// Everything.
+    /// The cluster and all keyspaces.
     Everything,
-    /// A keyspace.
+    /// One keyspace.
     Keyspace(String),
-    /// Keys of it that begin so.
+    /// The keys of one keyspace that start with a prefix.
     Prefix(String, Bytes),
 }
 
-/// Rights of a role.
+/// Permissions to grant to a role or to revoke from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoleRights {
-    /// The role.
+    /// The role's name.
     pub role: String,
-    /// Which.
+    /// The permissions.
     pub rights: BTreeSet<Right>,
-    /// On what.
+    /// The scope to which the permissions apply.
     pub on: Where,
 }
 
-/// A change of users or roles. Whoever was not answered may ask again.
+/// A change to users or roles. A caller that gets no response may safely retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UsersAsk {
-    /// That there be a role, which may do nothing yet.
+    /// Creates a role without permissions.
     RoleCreate {
-        /// Its name.
+        /// The role's name.
         role: String,
     },
-    /// That there be no such role, and that nobody have it.
+    /// Deletes a role and removes it from all users.
     RoleDelete {
-        /// Its name.
+        /// The role's name.
         role: String,
     },
-    /// That a role have rights.
+    /// Grants permissions to a role.
     Grant(RoleRights),
-    /// That it have none of them anywhere within what is named.
+    /// Revokes permissions from a role in the given scope and in every scope that it contains.
     Revoke(RoleRights),
-    /// That there be a user with these roles.
+    /// Creates a user with the given roles.
     UserCreate {
-        /// Their name.
+        /// The user's name.
         user: String,
-        /// Names of roles.
+        /// The names of the user's roles.
         roles: BTreeSet<String>,
     },
-    /// That they have other roles.
+    /// Changes the roles of a user.
     UserRoles {
-        /// Their name.
+        /// The user's name.
         user: String,
-        /// Roles that they get.
+        /// The roles to add.
         add: BTreeSet<String>,
-        /// Roles that they lose.
+        /// The roles to remove.
         remove: BTreeSet<String>,
     },
-    /// That they have this password, or none.
+    /// Sets or removes the password of a user.
     Password {
-        /// Their name.
+        /// The user's name.
         user: String,
-        /// Its hash, as a PHC string.
+        /// The password hash as a PHC string, or `None` to remove the password.
         hash: Option<String>,
     },
-    /// That their certificates of up to this life open nothing any more.
+    /// Revokes a user's certificates that carry the given revocation number or a lower one.
     EndCertificates {
-        /// Their name.
+        /// The user's name.
         user: String,
-        /// The life that ends. It is named so that who asks twice ends one.
+        /// The revocation number that becomes invalid. It is explicit so that a retried request
+        /// does not increase the number a second time.
         life: u32,
     },
-    /// That nobody have the name.
+    /// Deletes a user.
     UserDelete {
-        /// Their name.
+        /// The user's name.
         user: String,
     },
 }

@@ -1,4 +1,4 @@
-//! A write, as it is asked for, logged, and told to other zones.
+//! Types that describe a write in requests, in the log and in replication to other zones.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Hlc, OpId, TransactionTag};
@@ -6,36 +6,38 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{NodeId, RequestId};
 
-/// The request that waits for the outcome of a write.
+/// Identifies the request that waits for the outcome of a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Waiter {
-    /// The node whose core proposed it.
+    /// The node whose core proposed the write.
     pub node: NodeId,
-    /// Random per start of that core, so that a restarted core does not take an old entry for its own.
+    /// A random number that the core chooses at each start, so that a restarted core does not
+    /// mistake an old entry for one that it proposed.
     pub boot: u64,
-    /// The core's own number for the waiting request.
+    /// The core's ticket for the waiting request.
     pub ticket: RequestId,
 }
 
-/// What a write replaces, and on which condition.
+/// Specifies which versions a write replaces, and under which condition it takes effect.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum WriteIntent {
-    /// Without a context (protocol rule 2).
+    /// Writes without a causal context (protocol rule 2).
     Blind,
-    /// Replaces exactly what the context covers.
+    /// Replaces exactly the versions that the context covers.
     Context(CausalContext),
-    /// Replaces every sibling this zone holds.
+    /// Replaces every sibling that this zone stores.
     Overwrite,
-    /// Only if the key has no live version.
+    /// Writes only if the key has no live version.
     IfAbsent,
-    /// Only if the context covers every sibling the zone holds.
+    /// Writes only if the context covers every sibling that the zone stores.
     IfContext(CausalContext),
-    /// Only if the key holds exactly one version, with this value.
+    /// Writes only if the key has exactly one version, with this value.
     IfValue(Bytes),
 }
 
 impl WriteIntent {
-    /// Whether its outcome tells what the key holds.
+    /// Returns whether the write is conditional, so that its outcome reveals information about the
+    /// key's state.
     pub const fn tells(&self) -> bool {
         match self {
             Self::Blind | Self::Context(_) | Self::Overwrite => false,
@@ -44,34 +46,35 @@ impl WriteIntent {
     }
 }
 
-/// What one write did, as other zones apply it: its dot (by position), what it replaced, what it left.
+/// The record of a committed write that other zones apply: the content that it stored and the
+/// versions that it replaced. Its dot follows from its position in the sequence of effects.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Effect {
     /// The key.
     pub key: Bytes,
     /// The value, or a tombstone.
     pub content: Content,
-    /// The context it replaced.
+    /// The context that covers the replaced versions.
     pub replaced: CausalContext,
-    /// Hybrid time of the command that applied it first.
+    /// The hybrid logical time of the command that first applied the write.
     pub written_at: Hlc,
-    /// Absolute wall-clock milliseconds at which the version expires.
+    /// The wall-clock time at which the version expires, in milliseconds since 1970.
     pub expires_at_ms: Option<u64>,
     /// The op id of the write.
     pub op_id: Option<OpId>,
-    /// The transaction it belongs to.
+    /// The transaction to which the write belongs, if any.
     pub transaction: Option<TransactionTag>,
 }
 
-/// What a key would hold too much of.
+/// The per-key limit that a write would exceed, with the offending amount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Crowding {
-    /// It holds so many siblings.
+    /// The key has too many siblings: this number.
     Number(usize),
-    /// The values of its siblings would be of so many bytes.
+    /// The values of the key's siblings would total this many bytes.
     Bytes(usize),
-    /// Its map would have so many fields.
+    /// The key's map would have this many fields.
     Fields(usize),
-    /// Or names and values of so many bytes.
+    /// The field names and values of the key's map would total this many bytes.
     FieldBytes(usize),
 }

@@ -1,19 +1,28 @@
-//! What is said of a write once it has taken effect: at once, or when enough zones hold it durably.
+//! Acknowledges a write that has taken effect, either immediately or once it is durable in enough
+//! zones.
 //!
-//! The write itself is what the keyspace's mode makes of it. Zones are waited for where all of a `sync` keyspace acknowledge
-//! (`ack = all`, protocol rule 20), and where the write itself asks for some (`zones(n)`, `all`). Its leader knows what they hold: in
-//! an async keyspace by the vectors by which they acknowledge what they have received (`replication`), in one that spans zones by what
-//! their voters have acknowledged of the log (`consensus::acks`). When the time is over, or the lead is lost, the write stands, and
-//! the answer says that the level was not reached; of a transaction, which has no one dot to name it by, that its outcome is not
-//! known: a retry with its op id waits for the same decision again.
+//! The keyspace's mode determines how the write itself is committed. Only the response waits for
+//! other zones: in a `sync` keyspace with `ack = all` (protocol rule 20), and if the write has the
+//! level `zones(n)` or `all`. The leader knows which zones have the write. In an `async` keyspace
+//! it uses the version vectors with which zones acknowledge replication (`replication`). In a
+//! multi-zone group it uses the log indexes that each zone's voters have acknowledged
+//! (`consensus::multi_zone::acks`).
 //!
-//! Outcomes pass the holds of views before they come here, so that a view never shows what another, older one still keeps back.
+//! If the deadline passes or leadership is lost, the write stays committed and the response is
+//! `LEVEL_NOT_REACHED`. A transaction has no single dot to report, so its response is
+//! `OUTCOME_UNKNOWN`. A retry with its op id waits for the same decision again.
 //!
-//! Not delayed: what had no effect; leases; the decision of a transaction as far as its other shards are concerned, which would be
-//! locked meanwhile. A keyspace of which fewer zones are heard than are asked for refuses the write before it is proposed
-//! (`ZONES_SHORT`). Zones that mirror a snapshot keyspace have writes with its next cut only: no more than the home is offered there.
+//! Outcomes pass the view barrier before they arrive here, so that a view never exposes a write
+//! that an older view still delays.
 //!
-//! Invariant: whatever waits here has a ticket, hence a deadline and a bound.
+//! Operations without an effect and lease operations do not wait. Neither does sending a
+//! transaction's decision to its other shards, which would stay locked meanwhile. If fewer zones
+//! are reachable than the write requires, it is rejected before it is proposed (`ZONES_SHORT`). The
+//! mirrors of a `snapshot` keyspace receive writes only with the next cut, so such a keyspace
+//! supports no level beyond the home zone.
+//!
+//! Invariant: every request that waits here has a ticket, so it has a deadline and counts toward
+//! the limit on waiters.
 
 use meridian_causal::ZoneId;
 
@@ -33,7 +42,8 @@ use crate::lead::zone_progress::ZoneProgress;
 use crate::node::Node;
 
 impl Core {
-    /// An outcome that views have let go: said now, or once enough zones hold it.
+    /// Responds with an outcome that has passed the view barrier, either now or once the write is
+    /// durable in enough zones.
     pub(crate) fn said(&mut self, id: GroupId, said: Outcome) {
         let (proposer, result) = match said {
             Outcome::Control(proposer, result) => (proposer, result),
@@ -54,7 +64,8 @@ impl Core {
             return;
         };
         match result {
-            // Who decides goes on at once.
+            // Internal waiters, such as a transaction's coordinator, continue without waiting for
+            // zones.
             Ok(response) if took_effect(&response) && !matches!(waiter.what, What::Own(_)) => {
                 let zones = if let What::Write(_, _, zones) = waiter.what {
                     zones
@@ -72,14 +83,15 @@ impl Core {
         }
     }
 
-    /// Who waits for what this core has proposed.
+    /// Removes and returns the waiter for a proposal, if this core made the proposal since its last
+    /// start.
     fn proposed_by(&mut self, proposer: ProposalWaiter) -> Option<Waiter> {
         let is_own = self.node.proposer(proposer.ticket) == proposer;
         is_own.then(|| self.desk.waiting.take(proposer.ticket))?
     }
 }
 
-/// A write that so many zones are to hold.
+/// Proposes a write that must be durable in `zones` zones before it is acknowledged, or rejects it.
 pub(super) fn write_at(
     proposer: &mut Proposer<'_>,
     node: &Node,
@@ -96,7 +108,8 @@ pub(super) fn write_at(
     }
 }
 
-/// Whether a keyspace can give what a write asks for.
+/// Checks that the keyspace supports the write level `zones` and, for a multi-zone group, that
+/// enough zones are reachable.
 fn check_reach(group: &Group, node: &Node, zones: u16) -> Result<(), Error> {
     let keyspace = node.catalog.keyspaces.get(&group.id.keyspace);
     let policy = &keyspace.ok_or(Error::KeyspaceNotFound)?.policy;
@@ -126,7 +139,8 @@ fn check_reach(group: &Group, node: &Node, zones: u16) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether a response says that something took effect, and is one that zones are waited for.
+/// Returns whether `response` reports a write or transaction that took effect, and may therefore
+/// have to wait for other zones.
 fn took_effect(response: &Response) -> bool {
     if let Response::Inner(inner) = response {
         return matches!(**inner, InnerResponse::Voted(_));

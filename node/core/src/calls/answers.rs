@@ -1,6 +1,8 @@
-//! What becomes of requests under way: reads are released and served, refused proposals and outcomes are answered.
+//! Completes in-flight requests: serves reads whose read index is confirmed, and responds to
+//! rejected proposals and applied writes.
 //!
-//! What it is not: it decides nothing. Where a request goes is in `route`, who waits for what in `waiting`.
+//! Routing decisions are made in `route`, and the waiting requests are stored in
+//! `tracker::waiters`.
 
 use meridian_causal::OpId;
 
@@ -20,7 +22,7 @@ use crate::log::command::WriteOutcome;
 use crate::store::record_cache::Recent;
 
 impl Core {
-    /// A proposal did not enter the log.
+    /// Fails the request whose proposal Raft did not append to the log.
     pub(crate) fn refused(&mut self, proposer: ProposalWaiter) {
         if let Some(waiter) = self.desk.waiting.take(proposer.ticket) {
             let what = "the buffer of uncommitted Raft entries".to_owned();
@@ -28,7 +30,8 @@ impl Core {
         }
     }
 
-    /// A linearizable read may be served.
+    /// Serves the linearizable read, or other request, that waited under `ticket` for a read index
+    /// of `group`.
     pub(crate) fn release(&mut self, ticket: RequestId, group: GroupId) {
         let Some(waiter) = self.desk.waiting.take(ticket) else {
             return;
@@ -78,20 +81,22 @@ impl Core {
         self.desk.answer(origin, answer);
     }
 
-    /// Serves a read that this core has released: from memory, where the record was written lately, else from the engine.
+    /// Serves a read that this core has released. Recently written records come from the record
+    /// cache, and all others from the engine.
     pub fn read_released(&self, released: &ReleasedRead, shards: u16) -> Result<Answer, Error> {
         let engine = &*self.node.engine;
         if self.writing.is_empty() {
             return released.serve(&Recent::of(engine, &self.records), shards);
         }
-        // The records in memory are those of a batch that may not stand yet.
+        // The cache already contains the current turn's batch, which may not be written yet.
         released.serve(engine, shards)
     }
 
-    /// Lets the driver serve a read of its own; serves one of another node.
+    /// Executes a read that is ready. A read from the local driver is released to the driver, which
+    /// serves it. A read from another node or from the core itself is served here.
     pub(crate) fn serve(&mut self, (origin, read, (pinned, applied)): Ready) {
         let shown = self.shown(&read);
-        // A view shows one point in time.
+        // A view reflects one point in time, so later expiries do not apply to it.
         let is_view = pinned.is_some() && applied == 0;
         let ended_by_ms = self.node.certain_ms().filter(|_| !is_view);
         let released = |id| ReleasedRead {
@@ -119,14 +124,16 @@ impl Core {
         }
     }
 
-    /// The nodes in the group's zone that a client may try, the leader first; for the shell's topology.
+    /// Returns the leader of the group that serves a shard, if this core has a replica of the group
+    /// and knows its leader. The server uses it for the topology that it sends to clients.
     pub fn leader_of(&self, keyspace: KeyspaceId, shard: ShardId) -> Option<NodeId> {
         let group = self.node.group_at(keyspace, shard).ok()?;
         self.groups.group(group)?.leader()
     }
 }
 
-/// The answer to a write whose outcome apply has decided; which zones hold it is said later.
+/// Converts the outcome of an applied write into its response. The receipt's list of zones is
+/// filled in later.
 pub(crate) fn written(op_id: OpId, outcome: WriteOutcome) -> Result<Response, Error> {
     match outcome {
         WriteOutcome::Written {

@@ -1,5 +1,8 @@
-//! Questions of the core itself to groups wherever they are led: to one of its own, or to another core by way of the
-//! node that leads. Every question has a deadline and is answered once, at worst by its deadline.
+//! Sends and serves internal requests, which a core makes on its own behalf.
+//!
+//! A request goes to a group that this core leads, or through the leader's node to another core.
+//! Every request that expects a response has a deadline and completes exactly once, at the deadline
+//! at the latest.
 
 use meridian_causal::OpId;
 
@@ -25,11 +28,11 @@ use crate::log::command::Op;
 use crate::log::two_phase::{PrepareOp, ResolveOp};
 use crate::node::Node;
 
-/// How long a group's own request to the control group may wait.
+/// The timeout of a request that a data group sends to the control group.
 const ASK_CONTROL_MS: u64 = 1_000;
 
 impl Core {
-    /// Asks for the core's own sake.
+    /// Sends an internal request to its target, which may be this core.
     pub(crate) fn ask(&mut self, question: Question) {
         let Question { to, request, own } = question;
         let node = match to {
@@ -85,8 +88,9 @@ impl Core {
         }
     }
 
-    /// Sends a request of a group's own to the control group; nobody waits for the answer, what comes of it is in the
-    /// catalog. Core 0 knows who leads, the others ask the nodes in turn.
+    /// Sends a data group's request to the control group. The response is ignored, because the
+    /// result appears in the catalog. Core 0 knows the control group's leader. The other cores try
+    /// the other nodes round-robin, selected by `attempt`.
     pub(crate) fn ask_control(&mut self, attempt: usize, request: Request) {
         let routed = Routed {
             origin: Origin::Core,
@@ -107,7 +111,8 @@ impl Core {
         }
     }
 
-    /// Asks the control group for a new incarnation, if a group in quarantine is due to.
+    /// Requests a new incarnation from the control group, if group `id` is quarantined and a
+    /// request is due.
     pub(crate) fn seek_incarnation(&mut self, id: GroupId) {
         let Some((incarnation, attempt)) = self
             .groups
@@ -124,7 +129,8 @@ impl Core {
         self.ask_control(attempt, request);
     }
 
-    /// A question for mirrors or replicas that is for this node, whoever leads; anything else is handed back.
+    /// Serves an internal request for this node's mirrors or replicas, which needs no leader.
+    /// Returns any other request unchanged.
     pub(super) fn inner_to_node(&mut self, from: Requester, request: Request) -> Option<Request> {
         let Request::Inner(inner) = request else {
             return Some(request);
@@ -165,7 +171,7 @@ impl Core {
         None
     }
 
-    /// A question of another core, or of this one, to a group that is led here.
+    /// Serves an internal request, from this or another core, for a group that this core leads.
     pub(super) fn inner(&mut self, routed: &Routed, request: InnerRequest) {
         let of = routed.group;
         let waits_for = match request {
@@ -213,7 +219,7 @@ impl Core {
                     .hear_zone(&self.node, &mut self.desk, routed, zone, report);
                 return self.ask_all(said);
             }
-            // These are answered before a group is looked for.
+            // `handle_internal_on_node` serves these before a group is looked up.
             InnerRequest::MirrorFetch(_)
             | InnerRequest::MirrorReceive { .. }
             | InnerRequest::MirrorPointer { .. }
@@ -222,11 +228,13 @@ impl Core {
         self.await_index(routed, waits_for);
     }
 
-    /// Hands a result to whoever waits for it.
+    /// Delivers `result` to a waiter: as the response to its request, or to the component of the
+    /// core that is waiting.
     pub(crate) fn conclude(&mut self, waiter: Waiter, result: Result<Response, Error>) {
         match waiter.what {
             What::Own(own) => self.own(own, result),
-            // Nobody who could serve it is reached: it is this replica's age that the caller wants to know.
+            // No replica that could serve the read was reachable, so report the staleness of this
+            // one.
             What::Level(_) if matches!(result, Err(Error::DeadlineExceeded { .. })) => {
                 let stale = self.unseen(&waiter);
                 self.desk.answer(waiter.origin, Err(stale));
@@ -253,7 +261,7 @@ impl Core {
         }
     }
 
-    /// Takes the answers that the core has given itself.
+    /// Delivers the responses to requests that the core sent to itself, until none are left.
     pub(crate) fn take_inner(&mut self) {
         loop {
             let answers = self.desk.take_inner();
@@ -339,7 +347,7 @@ impl Core {
     }
 }
 
-/// A shard's part of a transaction that is decided elsewhere.
+/// Proposes to prepare this shard's part of a transaction that another shard decides.
 fn prepare(
     proposer: &mut Proposer<'_>,
     node: &Node,
@@ -366,7 +374,7 @@ fn prepare(
     }
 }
 
-/// What became of a transaction, for a part of it.
+/// Proposes to commit or abort this shard's prepared part of a transaction, according to `verdict`.
 fn resolve(
     proposer: &mut Proposer<'_>,
     node: &Node,

@@ -1,9 +1,12 @@
-//! What backups and restores ask of a leader.
+//! Serves the requests that backups and restores send to a leader.
 //!
-//! A restore brings versions as another zone would bring its effects: under an incarnation of their own, numbered without gaps,
-//! so that what comes twice counts once, and each keeps the zone and the time of its writing. Other zones get them by replication.
+//! A restore delivers versions in the same way as another zone delivers its effects. They have
+//! their own incarnation and are numbered without gaps, so a duplicate is applied only once. Each
+//! version keeps the zone and the time of its original write. Other zones receive the versions by
+//! replication.
 //!
-//! What it is not: it reads no view (`reads::changed`), and gives no names (`control::restore`).
+//! Backup pages are read from a view in `reads::backup_delta`. A restored keyspace gets its name in
+//! `control::restore`.
 
 use crate::api::backup::{BackupAsk, Received, Restored};
 use crate::api::request::Response;
@@ -18,7 +21,7 @@ use crate::node::Node;
 use crate::replication::Replicator;
 
 impl Core {
-    /// Something for a backup or a restore, at the leader.
+    /// Serves a backup or restore request at the leader.
     pub(super) fn backup_asked(&mut self, routed: &Routed, ask: BackupAsk) {
         let op = match ask {
             BackupAsk::Begins { .. } | BackupAsk::Whole { .. } | BackupAsk::RestoreWrite(_) => {
@@ -31,7 +34,8 @@ impl Core {
                     is_done
                 });
                 if restores && is_done {
-                    // Its followers soon hear of the last commit, though this has brought nothing.
+                    // Activate the group so that followers soon learn the last commit, even if this
+                    // request added nothing.
                     self.groups.active.insert(routed.group);
                 }
                 return;
@@ -57,13 +61,14 @@ fn back_up(
         BackupAsk::Begins { .. } => note_backup(proposer, node, BackupNote::Begins),
         BackupAsk::Whole { place, cut_ms, .. } => {
             let log = proposer.shard().map(|shard| shard.meta().incarnation);
-            // Of another log it says nothing but the time.
+            // An index into another incarnation's log is meaningless here, so only the time is
+            // recorded.
             let same = log == Some(place.log);
             let through = if same { place.index } else { 0 };
             note_backup(proposer, node, BackupNote::Whole { through, cut_ms })
         }
         BackupAsk::RestoreWrite(restored) => take_restored(proposer, replication, node, *restored),
-        // These are of the catalog.
+        // These change the catalog, and are proposed to the control group.
         BackupAsk::RestoreBegin(_) | BackupAsk::RestoreEnd { .. } => Ok(Received::default()),
     }
 }

@@ -1,8 +1,9 @@
-//! Requests that need a value which is damaged on this replica are served by another one.
+//! Redirects requests that need a value that is damaged on this replica to another replica.
 //!
-//! A read is always tried locally first, so damage to one key does not affect the others. If it fails, a follower forwards it to the
-//! leader. A leader transfers leadership, holds the read meanwhile, and then forwards it. `CORRUPTION` is returned only if the group has
-//! no other replica that can lead.
+//! A read is always tried locally first, so damage to one key does not affect the others. If it
+//! fails, a follower forwards it to the leader. A leader transfers leadership, holds the read
+//! meanwhile, and then forwards it. `CORRUPTION` is returned only if the group has no other replica
+//! that can lead.
 
 use bytes::Bytes;
 use meridian_storage::Read as _;
@@ -25,14 +26,15 @@ use crate::shard::whole::Whole;
 use crate::store::keys::VersionKey;
 use crate::store::record_cache::Recent;
 
-/// Maximum time that a failed read waits for the next leader and for its response. A transfer takes at most two election timeouts.
+/// Maximum time that a failed read waits for the next leader and for its response. A transfer takes
+/// at most two election timeouts.
 const REROUTE_MS_MAX: u64 = 4_000;
 
 /// The values that an operation reads when it is applied.
 enum Needed<'a> {
-    /// Those of the key itself, but not of its fields.
+    /// The values of the key itself, but not those of its fields.
     Own(&'a Bytes),
-    /// Those of the key and of its fields.
+    /// The values of the key and of its fields.
     All(&'a Bytes),
 }
 
@@ -73,7 +75,8 @@ impl<'a> Needed<'a> {
         {
             vec![Self::by_write(&write.key, &write.intent)]
         } else if let Request::Transact(whole) = request {
-            // Redis' DEL has this shape. The key is read only if it has no value, so damage must not prevent the delete.
+            // Redis' DEL has this shape. The key is read only if it has no value, so damage must
+            // not prevent the delete.
             let otherwise = match (&*whole.compare, &*whole.otherwise) {
                 ([Compare::Exists { key }], [Action::Get { key: read }]) if key == read => &[],
                 (_, otherwise) => otherwise,
@@ -91,8 +94,9 @@ impl<'a> Needed<'a> {
 }
 
 impl Core {
-    /// Rejects a write before it is proposed if this leader cannot read a value that it needs. So at least one replica can apply every
-    /// entry. Puts, deletes and adds need no value, and read nothing here.
+    /// Rejects a write before it is proposed if this leader cannot read a value that the write
+    /// needs. This ensures that at least one replica can apply every entry. Puts, deletes and
+    /// increments need no value, so nothing is read for them.
     pub(super) fn check_needed_values(
         &mut self,
         id: GroupId,
@@ -126,7 +130,8 @@ impl Core {
         Ok(())
     }
 
-    /// Handles a released read that the store could not serve: sends it to another replica, or returns the error.
+    /// Handles a released read that the store could not serve: sends it to another replica, or
+    /// returns the error.
     pub(crate) fn read_failed(&mut self, origin: Origin, released: ReleasedRead, error: Error) {
         self.desk.out.unreadable(&error);
         let is_damage = matches!(error, Error::Corruption { .. });
@@ -189,7 +194,7 @@ impl Core {
     }
 }
 
-/// Whether another replica leads, or is about to.
+/// Returns whether another replica leads the group, or is about to.
 fn has_other_reader(group: &Group) -> bool {
     !group.alone() && (!group.leads() || group.gives_way_to().is_some())
 }

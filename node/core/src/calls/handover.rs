@@ -1,6 +1,8 @@
-//! The requests of the handover: an old group's leader serves the pages that a successor group's leader fetches (`lead::handover`).
+//! Serves the handover requests of an alter: an old group's leader returns the pages that a
+//! successor group's leader fetches (`leader::handover`).
 //!
-//! `shard::handover` reads and applies the pages. `replica::alter_progress` delays a successor's reports until it has them.
+//! `shard::handover` reads and applies the pages. `replica::alter_progress` delays a successor's
+//! reports until it has them.
 
 use crate::api::handover::HandoverRequest;
 use crate::api::inner::InnerResponse;
@@ -12,8 +14,8 @@ use crate::error::Error;
 use crate::node::Node;
 use crate::shard::handover::read_page;
 
-/// Serves a page of this old group. It needs no read index: any applied state is a prefix of the log, and a state that is sealed
-/// in the requested round is final for that round.
+/// Serves a page of this old group. It needs no read index: any applied state is a prefix of the
+/// log, and a state that is sealed in the requested round is final for that round.
 pub(super) fn serve_handover_page(
     group: &Group,
     node: &Node,

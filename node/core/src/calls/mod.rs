@@ -1,4 +1,7 @@
-//! A request's way: where it goes, and what is answered.
+//! Request handling: routes each request to its group, validates it, and builds the response.
+//!
+//! `route` is the entry point, and `put` is its fast path. `respond` and `zone_acks` complete the
+//! requests.
 
 pub(crate) mod acks;
 pub(crate) mod answers;

@@ -1,7 +1,8 @@
-//! The fast path of the most common request: a plain put to a group that this core leads.
+//! The fast path for the most common request: a plain put to a group that this core leads.
 //!
-//! It skips the steps of `route` that cannot apply to such a put, and shares the remaining ones with it, so both give the same result.
-//! It has no effect until it has decided to take the request.
+//! It skips the steps of `route` that cannot apply to such a put, and shares the remaining steps,
+//! so both paths give the same result. It changes no state until it has decided to handle the
+//! request.
 
 use meridian_causal::Content;
 
@@ -15,7 +16,8 @@ use crate::replica::Replica;
 use crate::shard::damaged_values::needs_value;
 
 impl Core {
-    /// Queues or rejects a plain put if this core leads its group. Returns any other request unchanged, for the general route.
+    /// Queues or rejects a plain put if this core leads its group. Returns any other request
+    /// unchanged, for the general route.
     pub(super) fn try_local_put(
         &mut self,
         origin: Origin,
@@ -26,7 +28,8 @@ impl Core {
             return Some(request);
         };
         let node = &self.node;
-        // Every feature level has plain values, and only a comparison with the stored value can meet damaged data.
+        // Every feature level supports plain values, and only a comparison with the stored value
+        // can encounter damaged data.
         let is_plain = matches!(write.content, Content::Value(_))
             && !needs_value(&write.intent, &write.content);
         if !is_plain || node.mirrors(write.keyspace) {

@@ -1,5 +1,6 @@
-//! Where a request goes: to a group this core leads, once to the node that leads it, or back with an error that says
-//! so. Nothing is proposed that is known to be refused.
+//! Routes each request: to a group that this core leads, or to the leader's node, at most once. A
+//! request that cannot be routed gets an error. A request that is certain to be rejected is never
+//! proposed.
 
 use meridian_causal::Incarnation;
 use rand::Rng;
@@ -25,7 +26,7 @@ use crate::node::Node;
 use crate::replica::Replica;
 
 impl Core {
-    /// A request: of a client, of another node, or of the core itself.
+    /// Handles a request from a client, from another node, or from the core itself.
     pub(crate) fn request(
         &mut self,
         Requester {
@@ -65,8 +66,8 @@ impl Core {
         self.dispatch(routed, request);
     }
 
-    /// What is for this node itself, or for a mirror, is answered; anything else is handed back, without the permission to
-    /// forward it.
+    /// Serves a request that is addressed to this node or to one of its mirrors. Returns any other
+    /// request for routing to its group, with an `AtHome` wrapper removed.
     fn own_affair(&mut self, from: Requester, request: Request) -> Option<Request> {
         let request = if let Request::AtHome(inner) = request {
             *inner
@@ -100,7 +101,8 @@ impl Core {
         replicas.map(|replica| replica.status(&self.node)).collect()
     }
 
-    /// Has a group do something, lent what it needs.
+    /// Runs `action` on the replica of group `id`, with the node context and the request tracker.
+    /// Returns the default value if this core has no such replica.
     pub(crate) fn in_group<T: Default>(
         &mut self,
         id: GroupId,
@@ -110,7 +112,8 @@ impl Core {
             .at(id, |replica| act(replica, &self.node, &mut self.desk))
     }
 
-    /// Like [`Core::in_group`], for code that needs no component of the replica and only queues work for its group.
+    /// Like [`Core::with_group`], for code that needs no component of the replica and only queues
+    /// work for its group.
     pub(crate) fn with_proposer<T: Default>(
         &mut self,
         id: GroupId,
@@ -121,7 +124,8 @@ impl Core {
         })
     }
 
-    /// A request whose group is known: to its leader, here or elsewhere, or to a replica that can answer.
+    /// Dispatches a request whose group is known: to the leader on this or another node, or, for a
+    /// read, to a replica that can serve it.
     pub(crate) fn dispatch(&mut self, routed: Routed, request: Request) {
         let local = self.groups.group(routed.group);
         if let Request::Read(read) = &request {
@@ -165,7 +169,8 @@ impl Core {
         }
     }
 
-    /// A read of a view that this core holds a part of. Where room gets short, one for a backup goes, as it keeps old versions on disk.
+    /// Serves a read from a view of which this core has pinned a shard. If disk space is low, a
+    /// backup's view is dropped, because it keeps old versions on disk.
     fn read_view(&mut self, routed: &Routed, read: Read, id: u64) {
         if matches!(read.query, Query::Changed(_)) {
             if self.members.has_little_room(&self.node) {
@@ -178,7 +183,7 @@ impl Core {
         }
     }
 
-    /// A request at the leader of its group, which nothing holds back.
+    /// Executes a request at the leader of its group, after it has passed backpressure.
     pub(crate) fn dispatch_now(&mut self, routed: Routed, request: Request) {
         let id = routed.group;
         if let Err(error) = self.check_needed_values(id, &request) {
@@ -244,7 +249,7 @@ impl Core {
         }
     }
 
-    /// A linearizable read, at the leader.
+    /// Starts a linearizable read at the leader.
     pub(super) fn read_at_leader(&mut self, routed: &Routed, read: Read) {
         let Some(read) = self.heed_session(routed, read) else {
             return;
@@ -298,7 +303,7 @@ impl Core {
         self.control(routed, ControlOp::Conflicts { ask, nonce });
     }
 
-    /// Proposes a change of the catalog, at the leader of the control group.
+    /// Proposes a catalog change at the leader of the control group.
     pub(crate) fn control(&mut self, routed: &Routed, op: ControlOp) {
         self.with_proposer(GroupId::CONTROL, |proposer, node, desk| {
             if let Some(ticket) = desk.ticket(routed, What::Control) {
@@ -310,7 +315,7 @@ impl Core {
 }
 
 impl Node {
-    /// The group that a request is for.
+    /// Returns the group that must serve `request`.
     fn group_of(&self, request: &Request) -> Result<GroupId, Error> {
         match request {
             Request::Write(write)
@@ -349,7 +354,7 @@ impl Node {
             | Request::Users(_)
             | Request::Conflicts(_)
             | Request::Reincarnate { .. } => Ok(GroupId::CONTROL),
-            // These are a node's own affair, and what is to be forwarded is forwarded once.
+            // A node serves these itself, and no request is forwarded more than once.
             Request::AtHome(_)
             | Request::Groups
             | Request::Copies

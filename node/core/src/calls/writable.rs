@@ -1,4 +1,5 @@
-//! Whether the write of a key may be proposed: it makes sense, and its group takes it.
+//! Validates and proposes single-key writes. A write is proposed only if it is well formed and its
+//! group currently accepts it.
 
 use meridian_causal::{Content, MapChange};
 
@@ -41,7 +42,7 @@ pub(super) fn write(
     true
 }
 
-/// A put that vanishes with a lease.
+/// Validates and queues a put whose key is deleted when `lease` ends.
 pub(super) fn leased_write(
     proposer: &mut Proposer<'_>,
     node: &Node,
@@ -64,7 +65,7 @@ pub(super) fn leased_write(
     }
 }
 
-/// Whether a write may be proposed.
+/// Checks that a write is valid and that its group accepts it.
 pub(crate) fn check_writable(group: &Group, node: &Node, write: &Write) -> Result<(), Error> {
     Node::check_write(write)?;
     let heeds_past = node.heeds_past(write);
@@ -82,7 +83,8 @@ pub(crate) fn check_writable(group: &Group, node: &Node, write: &Write) -> Resul
     }
 }
 
-/// Whether a transaction, or a part of one, may be proposed. If not, that is answered.
+/// Returns whether a transaction, or one part of it, may be proposed. If not, sends the error
+/// response.
 pub(crate) fn may_begin(
     group: &Group,
     node: &Node,
@@ -103,8 +105,11 @@ pub(crate) fn may_begin(
 }
 
 impl Node {
-    /// Whether a write needs what its group had. One that asks for nothing of that becomes a sibling of it, once it has come back from
-    /// another zone; to a home zone it does not come.
+    /// Returns whether a write depends on data that its group may have lost.
+    ///
+    /// An unconditional write does not: it becomes a sibling of the lost data once that is
+    /// recovered from another zone. The home zone of a `snapshot` keyspace never recovers data in
+    /// that way, so all of its writes depend on prior state.
     fn heeds_past(&self, write: &Write) -> bool {
         let keyspace = self.catalog.keyspaces.get(&write.keyspace);
         let is_home = keyspace.is_some_and(|keyspace| keyspace.policy.mode == Mode::Snapshot);
@@ -115,7 +120,8 @@ impl Node {
         is_home || of_fields || write.intent.is_conditional()
     }
 
-    /// Whether a put replaces several versions by less than they hold: it frees room like a delete.
+    /// Returns whether a put replaces several versions with a value that is smaller than their
+    /// total size. Such a put frees disk space, as a delete does.
     fn resolves_with_less(&self, group: GroupId, write: &Write) -> bool {
         let (WriteIntent::Context(context) | WriteIntent::IfContext(context)) = &write.intent
         else {

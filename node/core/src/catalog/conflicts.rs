@@ -1,7 +1,9 @@
-//! What readers and writers of a keyspace are shown where versions were written without knowledge of one another.
+//! The conflict policy of a keyspace, which determines the versions that reads and conditions see
+//! after concurrent writes.
 //!
-//! It goes with the lineage of a keyspace, whatever its mode becomes, and may change while the keyspace is in use: the catalog says what
-//! is wanted, and each shard's log from where on `apply` goes by it.
+//! The policy belongs to the keyspace's lineage, so it survives mode changes, and it may change
+//! while the keyspace is in use. The catalog stores the requested policy. Each shard's log records
+//! the index from which `apply` uses it.
 
 use std::borrow::Cow;
 
@@ -13,32 +15,37 @@ use super::{Catalog, Keyspace};
 use crate::error::Error;
 use crate::limits::KEEP_LOSERS_MS_MAX;
 
-/// See the module.
+/// Specifies which of a key's concurrent versions are visible to clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Conflicts {
-    /// All of them.
+    /// All siblings are visible.
     #[default]
     Siblings,
-    /// The one that was written last. The others are kept aside for so long.
+    /// Last-writer-wins: only the version with the latest timestamp is visible. The others, the LWW
+    /// losers, are retained for `keep_ms`.
     Newest {
-        /// Milliseconds.
+        /// The retention time of LWW losers, in milliseconds.
         keep_ms: u64,
     },
 }
 
 impl Conflicts {
-    /// What is shown of a set.
+    /// Returns the set without its LWW losers. With `Siblings`, the set is unchanged.
     pub fn shown(self, set: &SiblingSet) -> Cow<'_, SiblingSet> {
         self.shown_by(set, Sameness::Value)
     }
 
-    /// Returns the versions that a client reads. With `Newest` this is never a conflict, so every read path must go through it.
+    /// Returns the versions that a client reads. With `Newest` this is never a conflict, so every
+    /// read path must go through it.
     pub fn read(self, set: &SiblingSet) -> Cow<'_, SiblingSet> {
         self.read_by(set, Sameness::Value)
     }
 
-    /// What a write or a transaction is compared with: what a client reads. Groups at earlier feature levels see a delete beside it,
-    /// or equal values with other expiry times, because every replica must apply an entry in the same way.
+    /// Returns the versions against which the condition of a write or a transaction is checked.
+    /// These are the versions that a client reads.
+    ///
+    /// Groups at earlier feature levels also see a concurrent delete, or equal values with
+    /// different expiry times, because every replica must apply an entry in the same way.
     pub(crate) fn compared(self, set: &SiblingSet, level: Level) -> Cow<'_, SiblingSet> {
         if level < Level::AGREED_TIME {
             self.shown(set)
@@ -49,7 +56,8 @@ impl Conflicts {
         }
     }
 
-    /// The same for sets without values.
+    /// Like `read`, but with the given rule for identifying duplicate siblings. Used for sets that
+    /// were loaded without their values.
     pub fn read_by(self, set: &SiblingSet, sameness: Sameness) -> Cow<'_, SiblingSet> {
         match self {
             Self::Siblings => Cow::Borrowed(set),
@@ -57,7 +65,8 @@ impl Conflicts {
         }
     }
 
-    /// The same for sets without values, whose versions are told by their operations.
+    /// Like `without_losers`, but with the given rule for identifying duplicate siblings. Used for
+    /// sets that were loaded without their values, whose versions are distinguished by op id.
     pub fn shown_by(self, set: &SiblingSet, sameness: Sameness) -> Cow<'_, SiblingSet> {
         match self {
             Self::Siblings => Cow::Borrowed(set),
@@ -73,12 +82,12 @@ impl Conflicts {
         }
     }
 
-    /// Whether the newest version counts.
+    /// Returns whether the policy is last-writer-wins.
     pub const fn shows_newest(self) -> bool {
         matches!(self, Self::Newest { .. })
     }
 
-    /// Refuses what cannot be.
+    /// Rejects a retention time above the limit.
     pub(crate) fn check(self) -> Result<(), Error> {
         match self {
             Self::Newest { keep_ms } if keep_ms > KEEP_LOSERS_MS_MAX => {
@@ -95,7 +104,7 @@ impl Conflicts {
 }
 
 impl Catalog {
-    /// What is shown of conflicts in a keyspace.
+    /// Returns the conflict policy of a keyspace.
     pub fn conflicts_of(&self, keyspace: &Keyspace) -> Conflicts {
         self.conflicts
             .get(&keyspace.lineage)

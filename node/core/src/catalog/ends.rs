@@ -1,22 +1,25 @@
-//! Which groups of a shard have something for one another.
+//! Determines which groups of a shard replicate to each other.
 
 use crate::catalog::{Catalog, GroupRecord, Keyspace};
 use crate::ids::{GroupId, KeyspaceId, Side};
 
-/// The groups of this shard in the keyspace's other zones.
+/// Returns the groups of the same shard in the keyspace's other zones.
 pub(crate) fn others(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupRecord> {
     groups_of(catalog, Some(id.keyspace), id).filter(move |group| group.id.zone != id.zone)
 }
 
-/// The groups that this one replicates with: those of the other zones, and, while the keyspace is altered, those on the other
-/// side of that. An old group hears of its successor only what that has: nobody writes there yet. Where a mirror is promoted,
-/// the two sides know each other only once the new one is open: it opens with one cut and nothing else.
+/// Returns the replication peers of group `id`: the groups of the same shard in other zones and,
+/// during an alter, those of the predecessor or successor keyspace.
+///
+/// An old group receives only progress reports from its successor, because the successor accepts no
+/// writes yet. In a promotion, the two keyspaces become peers only once the new one is open,
+/// because it must open with exactly the data of one cut.
 pub(crate) fn ends(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupRecord> {
     let before = before(catalog, id.keyspace);
     takers(catalog, id).chain(groups_of(catalog, before, id))
 }
 
-/// Those of the ends that are to have what this group has.
+/// Returns the peers that must receive the writes of group `id`.
 pub(crate) fn takers(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupRecord> {
     let own = catalog.keyspaces.get(&id.keyspace);
     let alter = own.and_then(|own| {
@@ -28,15 +31,18 @@ pub(crate) fn takers(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &Gr
     others(catalog, id).chain(groups_of(catalog, after, id))
 }
 
-/// The groups that have something for this one. Those of a keyspace that took over from this one's have not: a deposed home is to
-/// hand over what it wrote, and no more than that.
+/// Returns the peers from which group `id` receives writes.
+///
+/// For a deposed keyspace this excludes the groups of its successor: a deposed home zone only
+/// delivers its own writes.
 pub(crate) fn givers(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupRecord> {
     let own = catalog.keyspaces.get(&id.keyspace);
     let is_deposed = own.is_some_and(Keyspace::is_deposed);
     ends(catalog, id).filter(move |group| !is_deposed || group.id.keyspace <= id.keyspace)
 }
 
-/// The keyspace whose groups have something for those of this one.
+/// Returns the predecessor keyspace whose groups replicate to the groups of `keyspace`, if there is
+/// one.
 pub(crate) fn before(catalog: &Catalog, keyspace: KeyspaceId) -> Option<KeyspaceId> {
     let own = catalog.keyspaces.get(&keyspace)?;
     let before = own.before?;
@@ -45,12 +51,12 @@ pub(crate) fn before(catalog: &Catalog, keyspace: KeyspaceId) -> Option<Keyspace
     (has_opened || old.promotion().is_none()).then_some(before)
 }
 
-/// The group of this shard at another end.
+/// Returns the peer of group `id` that `side` identifies.
 pub(crate) fn peer(catalog: &Catalog, id: GroupId, side: Side) -> Option<&GroupRecord> {
     ends(catalog, id).find(|group| Side::from(group.id) == side)
 }
 
-/// A keyspace's groups of the shard of `id`.
+/// Returns the groups of `keyspace` for the same shard as group `id`.
 pub(crate) fn groups_of(
     catalog: &Catalog,
     keyspace: Option<KeyspaceId>,

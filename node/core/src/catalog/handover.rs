@@ -1,6 +1,7 @@
 //! The rules that decide which leases a successor group adopts when its keyspace is altered.
 //!
-//! The *scope* of a lease is the set of zones in which it excludes other holders: one zone in an `async` keyspace, all zones otherwise.
+//! The *scope* of a lease is the set of zones in which it excludes other holders: one zone in an
+//! `async` keyspace, all zones otherwise.
 
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
@@ -14,17 +15,20 @@ use crate::ids::KeyspaceId;
 pub enum LeaseTransfer {
     /// The scope is unchanged. Holders keep their tokens and attached keys, and continue to renew.
     Keep,
-    /// The scope changes. Holders cannot renew, and each name stays unavailable for one TTL, by which time its holders have stopped.
+    /// The scope changes. Holders cannot renew, and each name stays unavailable for one TTL, by
+    /// which time its holders have stopped.
     Block,
     /// The leases belong to another zone, whose own successor keeps them.
     Skip,
 }
 
 impl LeaseTransfer {
-    /// The transfer from the old group in zone `from` to the successor group in zone `to`.
+    /// Returns the kind of transfer from the old group in zone `from` to the successor group in
+    /// zone `to`.
     ///
-    /// A zone that joins or leaves an `async` keyspace blocks too. Otherwise a second alter within one TTL could widen the scope
-    /// again and grant a lease whose holder the first alter had dropped.
+    /// A zone that joins or leaves an `async` keyspace blocks too. Otherwise a second alter within
+    /// one TTL could widen the scope again and grant a lease whose holder the first alter had
+    /// dropped.
     pub fn between(old: &Policy, from: ZoneId, new: &Policy, to: ZoneId) -> Self {
         match (old.mode == Mode::Async, new.mode == Mode::Async) {
             (false, false) => Self::Keep,
@@ -36,7 +40,8 @@ impl LeaseTransfer {
 }
 
 impl Catalog {
-    /// The keyspace that is handing over to `successor` now, if any. A promotion has no handover: its old groups are unreachable.
+    /// Returns the keyspace that is currently handing over to `successor`, if any. A promotion has
+    /// no handover, because its old groups are unreachable.
     pub(crate) fn handover_source(&self, successor: KeyspaceId) -> Option<&Keyspace> {
         let before = self.keyspaces.get(&successor)?.before?;
         let old = self.keyspaces.get(&before)?;
@@ -47,7 +52,8 @@ impl Catalog {
         is_handing_over.then_some(old)
     }
 
-    /// Whether the leases of the group of `old` in `zone` stay valid in the successor keyspace.
+    /// Returns whether the leases of the group of `old` in `zone` stay valid in the successor
+    /// keyspace.
     pub(crate) fn keeps_leases(&self, old: &Keyspace, zone: ZoneId) -> bool {
         let successor = old.alter.as_ref().map(|alter| alter.successor);
         let successor = successor.filter(|id| self.handover_source(*id).is_some());

@@ -1,10 +1,14 @@
-//! Leases that nobody remembers: a group that has lost its disks, or runs on an old copy of its store, may have granted some whose
-//! holders go on. It grants none until the last of these is surely over, or an operator says that nobody holds one.
+//! Tracks the groups that must observe a grace period because they have lost their lease records.
 //!
-//! When that is, its leader counts (`lead::forgotten`); here stands which groups these are, and where there is nothing to wait
-//! for, since nobody has ever taken a lease.
+//! A group that has lost its disks, or runs on an old copy of its store, may have granted leases
+//! that clients still hold. It grants no lease until all of those must have expired, or until an
+//! operator asserts that no client holds one.
 //!
-//! Read `docs/internals/leases.md`, "Leases that nobody remembers".
+//! The group's leader times the grace period (`leader::lease_grace`). The catalog records the
+//! affected groups, and the keyspaces that need no grace period because no lease was ever acquired
+//! in them.
+//!
+//! See `docs/internals/leases.md`.
 
 use std::collections::BTreeSet;
 
@@ -15,42 +19,45 @@ use super::{Catalog, Keyspace, Mode};
 use crate::catalog::level::Level;
 use crate::ids::{GroupId, KeyspaceId};
 
-/// See the module. Stored from [`Level::AGREED_TIME`] on.
+/// The catalog's state for lease grace periods. Stored from [`FeatureLevel::AGREED_TIME`] on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leases {
-    /// Lineages of keyspaces in which nobody has taken a lease yet. Of those from before that level nobody knows.
+    /// The keyspace lineages in which no lease has ever been acquired. Keyspaces that were created
+    /// below `FeatureLevel::AGREED_TIME` are never listed, because their history is unknown.
     pub unused: BTreeSet<KeyspaceId>,
-    /// Groups that may have granted leases of which they know nothing.
+    /// The groups that may have granted leases of which they have no record.
     pub forgotten: BTreeSet<GroupId>,
 }
 
 impl Catalog {
-    /// Whether a group may have granted leases of which it knows nothing.
+    /// Returns whether a group may have granted leases of which it has no record.
     pub fn forgot_leases(&self, group: GroupId) -> bool {
         self.leases.forgotten.contains(&group)
     }
 
-    /// Whether nobody has ever taken a lease in a keyspace.
+    /// Returns whether it is known that no lease has ever been acquired in a keyspace.
     pub fn knows_no_leases(&self, keyspace: KeyspaceId) -> bool {
         let keyspace = self.keyspaces.get(&keyspace);
         keyspace.is_some_and(|keyspace| self.leases.unused.contains(&keyspace.lineage))
     }
 
-    /// The zones of a keyspace whose groups grant no leases on that account; all of them together are [`ZoneId::GLOBAL`].
+    /// Returns the zones in which groups of the keyspace are in a lease grace period. Groups that
+    /// span all zones appear as [`ZoneId::GLOBAL`].
     pub fn zones_without_leases(&self, keyspace: KeyspaceId) -> BTreeSet<ZoneId> {
         self.forgotten_in(keyspace)
             .map(|group| group.zone)
             .collect()
     }
 
-    /// A keyspace begins in which nobody has taken a lease.
+    /// Records that no lease has been acquired in a new keyspace.
     pub(crate) fn begin_without_leases(&mut self, keyspace: KeyspaceId) {
         if self.level >= Level::AGREED_TIME {
             self.leases.unused.insert(keyspace);
         }
     }
 
-    /// A group does not know any more which leases it has granted, if it can have granted any.
+    /// Starts the grace period of a group that has lost its lease records, unless the group cannot
+    /// have granted any lease.
     pub(crate) fn forget_leases(&mut self, group: GroupId) {
         let keyspace = self.keyspaces.get(&group.keyspace);
         let is_open = keyspace.is_some_and(Keyspace::is_open);
@@ -59,8 +66,11 @@ impl Catalog {
         }
     }
 
-    /// A keyspace has the name and the data of another one. The handover covers the leases that the old groups know. Those that
-    /// such a group has forgotten, or that a home zone has granted which was not there to agree, may still be held.
+    /// Starts grace periods in a successor keyspace that has taken over the name and the data of
+    /// `old`.
+    ///
+    /// The handover covers only the leases that the old groups have on record. Clients may still
+    /// hold leases whose records an old group has lost, or that a deposed home zone has granted.
     pub(crate) fn inherit_leases(&mut self, old: KeyspaceId, new: KeyspaceId, is_promoted: bool) {
         let Some((before, after)) = self.keyspaces.get(&old).zip(self.keyspaces.get(&new)) else {
             return;
@@ -86,7 +96,7 @@ impl Catalog {
         forgotten.filter(move |group| group.keyspace == keyspace)
     }
 
-    /// Nothing is kept of groups and keyspaces that are gone.
+    /// Removes the entries for groups and keyspaces that no longer exist.
     pub(crate) fn tidy_leases(&mut self) {
         let keyspaces = self.keyspaces.values();
         let lineages: BTreeSet<KeyspaceId> = keyspaces.clone().map(|found| found.lineage).collect();

@@ -1,12 +1,16 @@
-//! Feature levels: what nodes write and say while their releases differ (`docs/internals/storage-format.md`).
+//! Feature levels, which determine the formats that nodes write and send while they run different
+//! releases. See `docs/internals/storage-format.md`.
 //!
-//! A release knows every level up to its newest. What is new in logs, records, results of `apply` and messages belongs to a level,
-//! and waits until the cluster has risen to it.
+//! A release supports every level up to its newest. Each change to log entries, stored records, the
+//! results of `apply` or messages belongs to a level, and is not used until the cluster has been
+//! raised to that level.
 //!
 //! Invariants:
-//! * a log rises by an entry, never goes back, and `apply` goes by the level of its own log alone: else two replicas of one group
-//!   would apply one entry differently;
-//! * the catalog rises before any data group, and only while every node of the cluster is there and knows the level.
+//! * the level of a log is raised by an entry and never decreases, and `apply` depends only on the
+//!   level of its own log. Without this, two replicas of one group could apply the same entry
+//!   differently;
+//! * the level of the catalog is raised before that of any data group, and only while every node of
+//!   the cluster is reachable and supports the level.
 
 use std::fmt;
 
@@ -14,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 
-/// A feature level.
+/// A cluster-wide version number that enables new stored formats and messages.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -24,73 +28,78 @@ impl Level {
     /// The formats of commit `bbf6d31`.
     pub const FIRST: Self = Self(0);
 
-    /// The siblings of a key are bounded in bytes.
+    /// The total size of a key's siblings is limited.
     pub const SIBLING_BYTES: Self = Self(1);
 
-    /// Writes and conditions take siblings that say the same for one version, as readers do.
+    /// Writes and conditions treat siblings with equal content as one version, as reads do.
     pub const EQUAL_SIBLINGS: Self = Self(2);
 
-    /// Nodes come and go, and a group replaces its members in one joint step.
+    /// Nodes can be added and removed, and a group changes its members in one joint consensus step.
     pub const MEMBERS: Self = Self(3);
 
-    /// A group that has lost the disks of all its replicas is founded anew.
+    /// A group that has lost the disks of all its replicas is recreated.
     pub const LOST_GROUPS: Self = Self(4);
 
-    /// A zone that holds nothing is removed.
+    /// An empty zone can be removed.
     pub const ZONES_GO: Self = Self(5);
 
-    /// Versions that one zone has expired too early come back from another one.
+    /// Versions that one zone expired too early are repaired from another zone.
     pub const EARLY_ENDS: Self = Self(6);
 
-    /// Shards remember for backups which keys have gone, and keyspaces are restored.
+    /// Shards record removed keys for incremental backups, and keyspaces can be restored.
     pub const BACKUPS: Self = Self(7);
 
-    /// The control group keeps users and roles, and every node heeds them.
+    /// The control group stores users and roles, and every node enforces them.
     pub const USERS: Self = Self(8);
 
-    /// Zones add to numbers, and keyspaces may show the newest version alone.
+    /// Counters and the last-writer-wins conflict policy are available.
     pub const COUNTS: Self = Self(9);
 
-    /// Entries bear the agreed time, and what has ended by it is over for whoever writes.
+    /// Log entries carry the agreed time, and writes treat versions that expire by that time as
+    /// expired.
     pub const AGREED_TIME: Self = Self(10);
 
-    /// Nodes keep large values in files of their own. Of the same release.
+    /// Nodes store large values in a value log. Same level as `AGREED_TIME`.
     pub const VALUES_APART: Self = Self::AGREED_TIME;
 
-    /// Shards are asked for their counts, and for their folders. Of the same release.
+    /// Shards support key counts and directory listings. Same level as `AGREED_TIME`.
     pub const SURVEYS: Self = Self::AGREED_TIME;
 
-    /// Nodes pass on what clients publish. Of the same release.
+    /// Nodes forward Pub/Sub messages to each other. Same level as `AGREED_TIME`.
     pub const CHANNELS: Self = Self::AGREED_TIME;
 
-    /// Keys have parts. Of the same release.
+    /// Keys can have subkeys, which store the fields of maps. Same level as `AGREED_TIME`.
     pub const MAPS: Self = Self::AGREED_TIME;
 
-    /// Shards tell caches which keys have changed. Of the same release.
+    /// Shards report changed keys to client-side caches. Same level as `AGREED_TIME`.
     pub const CACHES: Self = Self::AGREED_TIME;
 
     /// An alter hands leases and transaction op ids over to the successor keyspace.
     pub const HANDOVER: Self = Self(11);
 
-    /// Hellos carry the age of recent contacts with nodes that count as unreachable. Of the same release.
+    /// Hellos carry the age of recent contacts with nodes that count as unreachable. Same level as
+    /// `HANDOVER`.
     pub const CONTACT_AGES: Self = Self::HANDOVER;
 
-    /// With `--conflicts newest`, conditions see equal values with different expiry times as one version. Of the same release.
+    /// With `--conflicts newest`, conditions see equal values with different expiry times as one
+    /// version. Same level as `HANDOVER`.
     pub const SINGLE_VERSION: Self = Self::HANDOVER;
 
-    /// A read may return a key's metadata without its value. Of the same release.
+    /// A read may return a key's metadata without its value. Same level as `HANDOVER`.
     pub const METADATA_READS: Self = Self::HANDOVER;
 
-    /// A transaction may add to a number that it has just put. Of the same release.
+    /// A transaction may add to a number that it has just put. Same level as `HANDOVER`.
     pub const PUT_THEN_ADD: Self = Self::HANDOVER;
 
-    /// Nodes keep Redis scripts in their own files and exchange them, instead of storing them as keys. Of the same release.
+    /// Nodes keep Redis scripts in their own files and exchange them, instead of storing them as
+    /// keys. Same level as `HANDOVER`.
     pub const SCRIPT_FILES: Self = Self::HANDOVER;
 
-    /// The newest that this release knows.
+    /// The newest level that this release supports.
     pub const NEWEST: Self = Self::HANDOVER;
 
-    /// Refuses what a later release has written.
+    /// Returns the level if this release supports it, or an error if the data was written by a
+    /// newer release.
     pub fn check_known(self) -> Result<Self, Error> {
         if self <= Self::NEWEST {
             return Ok(self);
@@ -111,12 +120,13 @@ impl fmt::Display for Level {
     }
 }
 
-/// What a node tells the others of its release.
+/// The version information that a node announces to the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Announcement {
-    /// The newest level it knows.
+    /// The newest feature level that the node supports.
     pub level: Level,
-    /// The cluster is not to rise by itself.
+    /// Whether only an operator may raise the cluster's feature level, which disables the automatic
+    /// upgrade.
     pub by_hand: bool,
 }
 

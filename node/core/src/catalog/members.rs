@@ -1,11 +1,14 @@
-//! Which nodes come and go, and which groups are changing their members on that account.
+//! The catalog's state for adding, draining and removing nodes, and for the group reconfigurations
+//! that follow from it.
 //!
-//! The catalog says who should be a member. Who is, the group's own log says; its leader tells the control group when both agree
-//! ([`AlterReport::Settled`](super::AlterReport::Settled)). Until then every replica that was a member stays.
+//! The catalog has the target members of each group, and the group's own log has the actual
+//! members. The group's leader reports to the control group when the two match
+//! ([`AlterReport::Settled`](super::AlterReport::Settled)). Until then, every former member keeps
+//! its replica.
 //!
 //! Invariants:
-//! * a node's id is never given to another one, and no group meets one replica id twice;
-//! * a replica that is neither wanted nor on its way out is a member of no group, and may be erased.
+//! * a node id is never reused, and no replica id joins the same group twice;
+//! * a replica that is neither a target member nor leaving belongs to no group, and may be erased.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,44 +20,49 @@ use crate::catalog::level::Level;
 use crate::catalog::mirrors::Mirror;
 use crate::ids::{Generation, GroupId, KeyspaceId, NodeId, ReplicaId};
 
-/// See the module. Stored from [`Level::MEMBERS`] on.
+/// The state of membership changes and the placement of mirrors. Stored from
+/// [`FeatureLevel::MEMBERS`] on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
-    /// No node has, or ever had, a greater id than this or the greatest there is.
+    /// The high-water mark of node ids. No node has ever had an id above the maximum of this value
+    /// and the ids of the current nodes.
     pub last_node: NodeId,
-    /// Nodes that lead nothing and get nothing, and whose replicas move away.
+    /// The nodes that are being drained. They lead no groups and get no new replicas, and their
+    /// replicas move to other nodes.
     pub draining: BTreeSet<NodeId>,
-    /// The newest generation under which a node was given a replica.
+    /// For each node, the newest generation that was used in the id of a replica placed on it.
     pub placed: BTreeMap<NodeId, Generation>,
-    /// Groups that are not known to have the members they should have.
+    /// The groups that have not yet reported that they have their target members.
     pub moving: BTreeMap<GroupId, Moving>,
-    /// Of each keyspace and each zone that mirrors it, or will: which nodes do.
+    /// The mirror placement for each keyspace and each zone that mirrors it or will mirror it.
     pub mirrors: BTreeMap<(KeyspaceId, ZoneId), Mirror>,
 }
 
-/// A group on its way to other members.
+/// A change of a group's members that is in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moving {
-    /// The replicas that are to leave it.
+    /// The replicas that must leave the group.
     pub leaving: BTreeSet<ReplicaId>,
-    /// The revision of the catalog that wanted the members it is to have.
+    /// The catalog revision that set the target members.
     pub since: u64,
 }
 
 impl Catalog {
-    /// Whether the cluster is at the level from which on members come and go.
+    /// Returns whether the cluster's feature level allows adding and removing nodes.
     pub fn has_members(&self) -> bool {
         self.level >= Level::MEMBERS
     }
 
-    /// Whether a node was of the cluster and is no more: ids are given in ascending order, and none twice.
+    /// Returns whether a node has been removed from the cluster. This follows from its id, because
+    /// ids are assigned in ascending order and never reused.
     pub fn has_removed(&self, node: NodeId) -> bool {
         let greatest = self.nodes.keys().next_back().copied();
         let last = greatest.unwrap_or_default().max(self.members.last_node);
         self.revision > 0 && !self.nodes.contains_key(&node) && node <= last
     }
 
-    /// The nodes of a zone that may be given something to hold.
+    /// Returns the nodes of a zone on which replicas and mirrors may be placed: those that have
+    /// joined and are not draining.
     pub fn takers(&self, zone: ZoneId) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
         let nodes = self.nodes.iter().map(|(id, record)| (*id, record));
         nodes.filter(move |(id, record)| {
@@ -62,33 +70,36 @@ impl Catalog {
         })
     }
 
-    /// The zones in which something can be held.
+    /// Returns the zones that can store data: those that are not witnesses and have an eligible
+    /// node.
     pub fn peopled_zones(&self) -> impl Iterator<Item = ZoneId> {
         let zones = self.zones.keys().copied();
         let zones = zones.filter(|zone| !self.zone_states.witnesses.contains(zone));
         zones.filter(|zone| self.nodes.is_empty() || self.takers(*zone).next().is_some())
     }
 
-    /// How many groups and mirrors are not where they should be yet.
+    /// Returns the number of groups and mirrors that have not reached their target placement yet.
     pub fn on_the_move(&self) -> usize {
         let mirrors = self.members.mirrors.values();
         let moving = mirrors.filter(|mirror| mirror.next.is_some()).count();
         self.members.moving.len().saturating_add(moving)
     }
 
-    /// Whether the disk on which a replica was is lost. Of a node that this catalog does not have nothing is known: it may be new.
+    /// Returns whether the replica was on a disk that its node has since lost. Returns `false` for
+    /// a node that is not in this catalog, because that node may be new.
     pub(crate) fn is_of_former_disk(&self, replica: ReplicaId) -> bool {
         let record = self.nodes.get(&replica.node());
         record.is_some_and(|record| replica.generation() < record.generation)
     }
 
-    /// The replicas that are to leave a group, as far as is known.
+    /// Returns the replicas that must leave a group, according to this catalog.
     pub fn leaving(&self, group: GroupId) -> impl Iterator<Item = ReplicaId> {
         let moving = self.members.moving.get(&group).into_iter();
         moving.flat_map(|moving| &moving.leaving).copied()
     }
 
-    /// The replica that a node has in a group, of this generation of its storage or a later one.
+    /// Returns the newest replica that `node` has in a group, as a target voter or as a leaving
+    /// member, with the storage generation `generation` or a later one.
     pub fn member_on(
         &self,
         group: &GroupRecord,
@@ -101,7 +112,7 @@ impl Catalog {
         own.max()
     }
 
-    /// A replica id for something new on a node: no group has met it.
+    /// Allocates the id for a new replica on `node`. No group has seen this id before.
     pub(crate) fn next_replica(&mut self, node: NodeId) -> Option<ReplicaId> {
         let generation = self.nodes.get(&node)?.generation;
         let placed = self.members.placed.entry(node).or_default();
@@ -111,7 +122,7 @@ impl Catalog {
 }
 
 impl NodeRecord {
-    /// It was added to a cluster that was there, and has not come yet.
+    /// Returns whether the node was added to an existing cluster and has not joined yet.
     pub const fn is_awaited(&self) -> bool {
         self.generation > 0 && self.store.is_none()
     }

@@ -1,4 +1,4 @@
-//! Where a keyspace is mirrored.
+//! The placement of a `snapshot` keyspace's mirrors on zones and nodes.
 
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
@@ -7,43 +7,49 @@ use crate::catalog::policy::Mode;
 use crate::catalog::{Catalog, Keyspace};
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 
-/// The mirror of a keyspace in a zone.
+/// The nodes that store the mirror of a keyspace in one zone.
 ///
-/// Which nodes hold it is on record, and does not follow from which nodes there are. *Else:* a node comes, half of the mirrors are to be
-/// on other nodes than they are, the home zone is lost, and no zone has a whole one.
+/// The placement is recorded rather than derived from the zone's current nodes. Without this,
+/// adding a node would reassign half of the shards to nodes that do not have them. If the home zone
+/// were lost at that time, no zone would have a complete mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mirror {
-    /// The node of each shard.
+    /// The node that stores each shard.
     pub nodes: Vec<NodeId>,
-    /// Where it is moving to.
+    /// The move to other nodes, if one is in progress.
     pub next: Option<MirrorMove>,
 }
 
-/// A mirror on its way to other nodes. The present ones show it until the others have what they show.
+/// The move of a mirror to other nodes. The current nodes serve the mirror until the target nodes
+/// have the same generation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorMove {
-    /// The node of each shard, also of those that stay.
+    /// The target node of each shard, including the shards that do not move.
     pub nodes: Vec<NodeId>,
-    /// The revision of the catalog that began it, or took it up again. What is told of an earlier one counts for nothing.
+    /// The catalog revision that started or restarted the move. Reports for an earlier round are
+    /// ignored.
     pub round: u64,
-    /// The next nodes have what is shown: until they show it, no other cut is taken.
+    /// Whether the target nodes have the generation that is being served. The zone then accepts no
+    /// other cut until they serve it.
     pub is_sealed: bool,
 }
 
 impl Mirror {
-    /// Where it is to be.
+    /// Returns the target node of each shard, which is the current node unless the mirror is
+    /// moving.
     pub fn wanted(&self) -> &[NodeId] {
         self.next.as_ref().map_or(&self.nodes, |next| &next.nodes)
     }
 
-    /// How many shards a node has of it, or is to have.
+    /// Returns the number of the mirror's shards for which `node` is the current or the target
+    /// node.
     pub fn shards_on(&self, node: NodeId) -> usize {
         let both = self.nodes.iter().zip(self.wanted());
         both.filter(|(now, next)| [*now, *next].contains(&&node))
             .count()
     }
 
-    /// The shards that move, each with the node that is to have it.
+    /// Returns the shards that are moving, each with its target node.
     pub fn moving(&self) -> impl Iterator<Item = (ShardId, NodeId)> {
         let next = self.next.iter().flat_map(|next| &next.nodes);
         let places = (0..).map(ShardId).zip(self.nodes.iter().zip(next));
@@ -52,7 +58,8 @@ impl Mirror {
     }
 }
 
-/// The node that mirrors a shard in a zone. Where that is not on record yet, the zone's nodes take turns over the shards.
+/// Returns the node that mirrors a shard in a zone. If no placement is recorded yet, the shards are
+/// assigned to the zone's nodes round-robin.
 pub fn mirror_node(
     catalog: &Catalog,
     (keyspace, shard): (KeyspaceId, ShardId),
@@ -68,7 +75,7 @@ pub fn mirror_node(
     of(&nodes, usize::from(shard.0).checked_rem(nodes.len())?)
 }
 
-/// Whether a node holds a shard's mirror, or is being given it.
+/// Returns whether a node stores the mirror of a shard, or is the target of its move.
 pub(crate) fn has_mirror(
     catalog: &Catalog,
     place: (KeyspaceId, ShardId),
@@ -80,7 +87,8 @@ pub(crate) fn has_mirror(
     mirror_node(catalog, place, zone) == Some(node) || next == Some(&node)
 }
 
-/// The zones that are not home to a keyspace of mode `snapshot`, whether or not they show it yet.
+/// Returns the zones of a `snapshot` keyspace other than its home zone, whether or not they serve a
+/// mirror yet. Empty for other modes.
 pub(crate) fn zones_to_mirror(keyspace: &Keyspace) -> impl Iterator<Item = ZoneId> {
     let policy = &keyspace.policy;
     let is_mirrored = policy.mode == Mode::Snapshot;
@@ -88,9 +96,9 @@ pub(crate) fn zones_to_mirror(keyspace: &Keyspace) -> impl Iterator<Item = ZoneI
     zones.filter(move |zone| is_mirrored && Some(*zone) != policy.home)
 }
 
-/// The zones that mirror a keyspace.
+/// Returns the zones that mirror a keyspace. Empty unless the keyspace is open.
 pub(crate) fn mirror_zones(catalog: &Catalog, keyspace: KeyspaceId) -> Vec<ZoneId> {
-    // Of one that is not open yet there is no cut worth having: it is being filled.
+    // A keyspace that is not open yet is still being filled, so it has no useful cut.
     let found = catalog.keyspaces.get(&keyspace);
     let open = found.filter(|found| found.is_open());
     open.into_iter().flat_map(zones_to_mirror).collect()

@@ -1,6 +1,8 @@
-//! The catalog: zones, nodes, keyspaces and placement, as the control group has agreed on them.
+//! The catalog: the zones, nodes, keyspaces and replica placement that the control group has
+//! committed.
 //!
-//! Every node holds it, most of them as learners; the data plane reads it and never waits for it.
+//! Every node has a copy, and most nodes receive it as Raft learners. The data plane reads the
+//! catalog but never waits for it.
 
 pub mod conflicts;
 pub(crate) mod ends;
@@ -34,127 +36,139 @@ pub use crate::catalog::policy::{
     Ack, DefaultLevel, Mode, OnBreach, OnZoneLoss, Policy, PolicyChange,
 };
 
-/// Zones, nodes, keyspaces and placement.
+/// The cluster's metadata: zones, nodes, keyspaces and replica placement.
 ///
 /// Invariants:
-/// * a keyspace id is never used again;
-/// * the incarnations of all groups that ever were are distinct;
-/// * `revision` grows with each change.
+/// * a keyspace id is never reused;
+/// * the incarnations of all past and present groups are distinct;
+/// * `revision` increases with each change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
-    /// Grows with each change; 0 before the cluster is founded.
+    /// Increases with each change. 0 before the cluster is bootstrapped.
     pub revision: u64,
-    /// Random identity of the cluster.
+    /// The random identity of the cluster.
     pub cluster_id: u128,
-    /// Name of the cluster.
+    /// The name of the cluster.
     pub cluster: String,
-    /// Key that authenticates context tokens.
+    /// The key that authenticates context tokens.
     pub token_key: [u8; 32],
-    /// Zones and their names.
+    /// The name of each zone.
     pub zones: BTreeMap<ZoneId, String>,
-    /// Nodes.
+    /// The record of each node.
     pub nodes: BTreeMap<NodeId, NodeRecord>,
-    /// Keyspaces.
+    /// The record of each keyspace.
     pub keyspaces: BTreeMap<KeyspaceId, Keyspace>,
-    /// The id the next keyspace gets.
+    /// The id for the next new keyspace.
     pub next_keyspace: KeyspaceId,
-    /// Replicas the control group should have as voters; other nodes follow as learners.
+    /// The target voters of the control group. All other nodes are learners.
     pub control_voters: Vec<ReplicaId>,
-    /// The feature level. Not part of the first form (`store::keys::catalog`).
+    /// The cluster's feature level. Not part of the first stored format (see
+    /// `store::keys::catalog`).
     #[serde(skip)]
     pub level: Level,
-    /// Nodes that come and go. Not part of the first forms, either.
+    /// The state of membership changes and the placement of mirrors. Not part of the earliest
+    /// stored formats.
     #[serde(skip)]
     pub members: Members,
-    /// What is shown of conflicts, by lineage, where it is not every sibling. Not part of the forms before [`Level::COUNTS`].
+    /// The conflict policy of each keyspace lineage that does not use the default of returning all
+    /// siblings. Not part of the stored formats below [`FeatureLevel::COUNTERS`].
     #[serde(skip)]
     pub conflicts: BTreeMap<KeyspaceId, Conflicts>,
-    /// Leases that nobody remembers. Not part of the forms before [`Level::AGREED_TIME`].
+    /// Tracks the groups that have lost their lease records. Not part of the stored formats below
+    /// [`FeatureLevel::AGREED_TIME`].
     #[serde(skip)]
     pub leases: Leases,
-    /// Zones that keep no keys, and that are given up. Not part of those forms, either.
+    /// The witness zones and the zones that are being retired. Not part of the stored formats below
+    /// `FeatureLevel::AGREED_TIME`.
     #[serde(skip)]
     pub zone_states: Zones,
 }
 
-/// A node.
+/// The catalog's record of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its zone.
+    /// The node's zone.
     pub zone: ZoneId,
-    /// Where clients reach it.
+    /// The address for clients.
     pub addr: String,
-    /// Where nodes reach it.
+    /// The address for other nodes.
     pub peer_addr: String,
-    /// Identity of its store; `None` until the node has told it.
+    /// The identity of the node's store. `None` until the node has reported it.
     pub store: Option<u128>,
-    /// Counts its stores: one more after every wipe.
+    /// The generation of the node's storage, which increases by one after every wipe.
     pub generation: Generation,
 }
 
-/// A keyspace.
+/// The catalog's record of a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Keyspace {
-    /// Its id.
+    /// The keyspace's id.
     pub id: KeyspaceId,
-    /// Its name, unique among those that exist.
+    /// The keyspace's name, which is unique among existing keyspaces.
     pub name: String,
-    /// How it is replicated.
+    /// The replication policy.
     pub policy: Policy,
-    /// Number of shards, fixed at creation.
+    /// The number of shards, which is fixed at creation.
     pub shards: u16,
-    /// Async: a group per shard and zone. Sync: one per shard. Snapshot: one per shard, in the home zone. They lie zone by zone, in each
-    /// shard by shard.
+    /// The keyspace's Raft groups, ordered by zone and then by shard.
+    ///
+    /// An `async` keyspace has one group per shard and zone, a `sync` keyspace one per shard, and a
+    /// `snapshot` keyspace one per shard in the home zone.
     pub groups: Vec<GroupRecord>,
-    /// The id that contexts and tokens of it are bound to: that of the first of the keyspaces that became this one.
+    /// The id of the first keyspace in the chain of alters that led to this one. Contexts and
+    /// tokens are bound to this id.
     pub lineage: KeyspaceId,
-    /// It takes over from this one, and has not got everything yet.
+    /// The keyspace from which this one is taking over, as long as this one has not received all
+    /// its data.
     pub before: Option<KeyspaceId>,
-    /// It is being altered; or it has been deposed, and its last writes are still to be handed over.
+    /// The progress of the alter. Set while the keyspace is being altered, and while it is deposed
+    /// and still has to deliver its last writes.
     pub alter: Option<Alter>,
-    /// Another keyspace has its name and its data.
+    /// Whether a successor has taken over the name and the data of this keyspace.
     pub moved: bool,
-    /// A mirror was promoted to make this keyspace: what that one lacked.
+    /// If this keyspace was created by promoting a mirror, a description of the writes that the
+    /// mirror was missing.
     pub divergence: Option<Divergence>,
 }
 
-/// A group as the control group has placed it.
+/// The placement that the control group has assigned to a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRecord {
     /// The group.
     pub id: GroupId,
-    /// The actor of its dots.
+    /// The group's incarnation, which is the actor in its dots.
     pub incarnation: Incarnation,
-    /// The replicas that found it: each starts with them as voters.
+    /// The initial members of the group. Each of them starts with this list as its voters.
     pub founders: Vec<ReplicaId>,
-    /// The replicas it should have now.
+    /// The group's current target voters.
     pub voters: Vec<ReplicaId>,
-    /// Founded anew after its only replica had lost its disk: what its keyspace had acknowledged before is not here, as far as
-    /// other zones have it still. Such a group shows nobody anything (`docs/internals/membership.md`).
+    /// Whether the group was recreated after its only replica lost its disk, and is still missing
+    /// acknowledged writes that other zones have. Such a group serves no reads (see
+    /// `docs/internals/membership.md`).
     pub disk_lost: bool,
 }
 
-/// What the name of a keyspace begins with while it is restored.
+/// The first byte of a keyspace's name while the keyspace is being restored.
 const RESTORES: u8 = b'~';
 
 impl Catalog {
-    /// The keyspace of that name.
+    /// Returns the open keyspace with the given name.
     pub fn keyspace_named(&self, name: &str) -> Option<&Keyspace> {
         self.keyspaces
             .values()
             .find(|keyspace| keyspace.is_open() && keyspace.name == name)
     }
 
-    /// The keyspaces that clients know of.
+    /// Returns the keyspaces that are visible to clients.
     pub fn open_keyspaces(&self) -> impl Iterator<Item = &Keyspace> {
         self.keyspaces
             .values()
             .filter(|keyspace| keyspace.is_open())
     }
 
-    /// The group of a shard in a zone.
+    /// Returns the group of a shard in a zone.
     pub fn group_of(
         &self,
         keyspace: KeyspaceId,
@@ -165,7 +179,8 @@ impl Catalog {
         groups.find(|group| group.id.zone == zone)
     }
 
-    /// The group that serves clients of `zone`: where the keyspace's mode has put it.
+    /// Returns the group that serves a shard to the clients in `zone`. Its location depends on the
+    /// keyspace's mode.
     pub fn serving(
         &self,
         keyspace: KeyspaceId,
@@ -176,7 +191,7 @@ impl Catalog {
         self.group_of(keyspace, shard, policy.serving_zone(zone))
     }
 
-    /// The replica that `node` is now.
+    /// Returns the replica id of `node` for its current storage generation.
     pub fn replica_of(&self, node: NodeId) -> Option<ReplicaId> {
         self.nodes
             .get(&node)
@@ -185,7 +200,7 @@ impl Catalog {
 }
 
 impl Keyspace {
-    /// A keyspace that became of no other, without groups yet.
+    /// Creates a keyspace record that has no predecessor and no groups yet.
     pub fn new(id: KeyspaceId, name: &str, shards: u16, policy: Policy) -> Self {
         Self {
             id,
@@ -201,7 +216,7 @@ impl Keyspace {
         }
     }
 
-    /// The groups of a shard, one for each zone that has its own.
+    /// Returns the groups of a shard: one for each zone that has its own group.
     pub fn groups_of(&self, shard: ShardId) -> impl Iterator<Item = &GroupRecord> {
         let groups = self.groups.iter().skip(usize::from(shard.0));
         let groups = groups.step_by(usize::from(self.shards).max(1));
@@ -213,12 +228,14 @@ impl Keyspace {
         })
     }
 
-    /// It has a name, and serves or soon will.
+    /// Returns whether the keyspace is visible to clients: it has a name, and serves requests or
+    /// soon will.
     pub const fn is_open(&self) -> bool {
         !self.name.is_empty() && !self.moved && self.restores().is_none()
     }
 
-    /// It is being filled from a backup, and gets this name when all is there. Names of keyspaces have no `~`.
+    /// If the keyspace is being restored from a backup, returns the name that it gets when the
+    /// restore completes. Regular keyspace names contain no `~`.
     pub const fn restores(&self) -> Option<&str> {
         match self.name.as_bytes() {
             [RESTORES, name @ ..] => match std::str::from_utf8(name) {
@@ -229,17 +246,19 @@ impl Keyspace {
         }
     }
 
-    /// Its home zone was deposed while it was not there to agree: it serves nobody, and hands over what it wrote last.
+    /// Returns whether a mirror was promoted without the cooperation of this keyspace's home zone.
+    /// A deposed keyspace serves no clients, and only delivers its last writes to its successor.
     pub const fn is_deposed(&self) -> bool {
         self.moved && self.alter.is_some()
     }
 
-    /// The promotion of one of its mirrors, while it is under way.
+    /// Returns the promotion of one of the keyspace's mirrors, if one is in progress.
     pub fn promotion(&self) -> Option<&Promotion> {
         self.alter.as_ref()?.promotion.as_ref()
     }
 
-    /// The shard of a key: 64-bit FNV-1a of the key, modulo the number of shards. Clients compute the same.
+    /// Returns the shard of a key: the key's 64-bit FNV-1a hash, modulo the number of shards.
+    /// Clients compute the same function.
     ///
     /// Source: Fowler, Noll, Vo, "FNV hash", parameters for 64 bits.
     pub fn shard_of(&self, key: &[u8]) -> ShardId {
@@ -247,13 +266,13 @@ impl Keyspace {
     }
 }
 
-/// See [`Keyspace::shard_of`].
+/// Returns the shard of a key in a keyspace with `shards` shards. See [`Keyspace::shard_of`].
 pub fn shard_of(key: &[u8], shards: u16) -> ShardId {
     let shard = key_hash(key).checked_rem(u64::from(shards)).unwrap_or(0);
     ShardId(u16::try_from(shard).unwrap_or(0))
 }
 
-/// The hash that spreads keys over shards.
+/// Returns the 64-bit FNV-1a hash that distributes keys over shards.
 pub fn key_hash(key: &[u8]) -> u64 {
     key.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)

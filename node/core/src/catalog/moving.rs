@@ -1,4 +1,5 @@
-//! A keyspace on its way to becoming another one.
+//! The catalog's state for alters and mirror promotions, and the progress reports that groups send
+//! to the control group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,158 +8,172 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{GroupId, KeyspaceId, ReplicaId};
 
-/// How far a keyspace has got on its way to becoming another one.
+/// The progress of an alter that replaces a keyspace with a successor.
 ///
-/// A change of where groups stand makes a *successor*: a keyspace with groups of its own, which take over everything by
-/// replication while the old ones go on serving. Then the old groups are sealed, the successor's take over the rest, and the
-/// name moves to it (protocol rule 26).
+/// A change to the placement of groups creates a *successor*: a keyspace with its own groups, which
+/// receive all data by replication while the old groups continue to serve. The old groups are then
+/// sealed, the successor's groups receive the remaining writes, and the name moves to the successor
+/// (protocol rule 26).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alter {
     /// The keyspace that takes over.
     pub successor: KeyspaceId,
-    /// Groups of the successor that have nearly everything.
+    /// The successor's groups that have nearly caught up.
     pub filled: BTreeSet<GroupId>,
-    /// The old groups are to be sealed: the revision of the catalog that said so, 0 while none has. It names the round, as
-    /// sealing that takes too long is given up and begun anew.
+    /// The catalog revision that ordered the old groups to seal, or 0 if sealing has not started.
+    /// It identifies the sealing round, because a round that takes too long is aborted and
+    /// restarted.
     pub sealing: u64,
-    /// Old groups that are sealed and have no transaction open: what they had received by then. Whatever any of them
-    /// receives later, another one wrote before.
+    /// The final version vector of each old group that is sealed and has no open transaction. Any
+    /// write that such a group receives later was made earlier by another old group.
     pub finals: BTreeMap<GroupId, VersionVector>,
-    /// Groups of the successor that have everything.
+    /// The successor's groups that have received all writes.
     pub ready: BTreeSet<GroupId>,
-    /// The successor is made of a mirror, and opens without the old groups.
+    /// Set if the successor is created from a mirror, and therefore opens without the old groups.
     pub promotion: Option<Promotion>,
 }
 
-/// A mirror that becomes the home zone while the old one is not there to agree (`control::promote`).
+/// The promotion of a mirror to be the home zone, without the cooperation of the old home zone. See
+/// `control::promote`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Promotion {
     /// The mirror's zone.
     pub zone: ZoneId,
-    /// The generation that becomes the new keyspace; `None` until the zone has said which, and that it stays at it.
+    /// The generation that becomes the new keyspace. `None` until the zone has reported the
+    /// generation and has frozen its mirror at it.
     pub shown: Option<Shown>,
 }
 
-/// The generation at which a mirror that is promoted stands still, and what its zone knows to have come after.
+/// The generation at which a promoted mirror is frozen, with the zone's information about later
+/// writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shown {
-    /// Its number in the zone.
+    /// The number of the generation in the zone.
     pub generation: u64,
-    /// The view that its cut was.
+    /// The id of the cut's view.
     pub view: u64,
-    /// When the cut was taken, by the wall clock of the old home zone.
+    /// The time of the cut, by the wall clock of the old home zone.
     pub cut_ms: u64,
-    /// When the old home zone last answered, by the wall clock of the zone: it may have acknowledged writes at least until
-    /// then. 0: not since the zone's node has started.
+    /// The time of the old home zone's last response, by the wall clock of the mirror's zone. The
+    /// old home zone may have acknowledged writes at least until then. 0 if it has not responded
+    /// since the zone's node started.
     pub heard_ms: u64,
-    /// When the zone stopped at this generation, by its wall clock.
+    /// The time at which the zone froze its mirror at this generation, by its own wall clock.
     pub stopped_ms: u64,
-    /// Changed keys that had come of a later cut, which was not whole: writes known to be lacking.
+    /// The number of changed keys that the zone had received of a later, incomplete cut. These
+    /// writes are known to be missing.
     pub lacking_keys: u64,
 }
 
-/// What a promoted mirror lacked of what its keyspace had acknowledged, as far as it is known, and what has become of that.
+/// The known information about acknowledged writes that a promoted mirror was missing, and the
+/// status of their recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Divergence {
-    /// The zone that was home.
+    /// The former home zone.
     pub old_home: ZoneId,
-    /// What the mirror had.
+    /// The generation that the mirror had.
     pub shown: Shown,
-    /// Whether the rest has come.
+    /// Whether the missing writes have been recovered.
     pub returned: Returned,
 }
 
-/// Whether the last writes of a deposed home zone have come back.
+/// The status of recovering the last writes of a deposed home zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Returned {
-    /// Not all of them.
+    /// Some writes have not been recovered yet.
     Awaited,
-    /// All of them.
+    /// All writes have been recovered.
     Whole,
-    /// Nobody waits for them any more: what has not come is lost.
+    /// The recovery was abandoned. Writes that had not been recovered are lost.
     GivenUp,
 }
 
-/// How far the move of a mirror is.
+/// The progress of a mirror's move to other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorStep {
-    /// The next nodes have what the zone shows.
+    /// The target nodes have the generation that the zone serves.
     Filled,
-    /// They still have it, and nothing newer will be shown before they do.
+    /// The target nodes still have that generation, and the zone will serve no newer one until they
+    /// take over.
     HandedOver,
-    /// They do not have it any more.
+    /// The target nodes no longer have the generation that the zone serves.
     Behind,
 }
 
-/// What a group tells the control group: of its part in an alter, that it has got back what it had lost, or who its members are.
+/// A report from a group to the control group: on its progress in an alter, its recovery from data
+/// loss, its members, its leases or a zone's retirement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AlterReport {
-    /// A group of the successor has nearly everything.
+    /// A group of the successor has nearly caught up.
     Filled,
     /// An old group has made its last write.
     Final {
-        /// The round of sealing, as in [`Alter::sealing`]. A report of another one counts for nothing: since then the group
-        /// may have written again.
+        /// The sealing round, as in [`Alter::sealing`]. A report for another round is ignored,
+        /// because the group may have written again since.
         round: u64,
-        /// All it has received, its own last write included.
+        /// All writes that the group has received, including its own last write.
         received: VersionVector,
     },
-    /// A group of the successor has everything.
+    /// A group of the successor has received all writes.
     Ready {
-        /// The round of sealing.
+        /// The sealing round.
         round: u64,
     },
-    /// The zone that was home mirrors the successor, of which this is the first shard's group: what the old groups have is not
-    /// needed any more.
+    /// The former home zone now mirrors the successor, so the data of the old groups is no longer
+    /// needed. Sent for the group of the successor's first shard.
     Mirrored,
-    /// A mirror that is promoted stands still, and has nothing in writing. Told by the zone's holder in the name of a group of
-    /// the successor.
+    /// A mirror that is being promoted is frozen and has no write in progress. The zone's mirror
+    /// coordinator sends this report on behalf of a group of the successor.
     Shown(Shown),
-    /// The zone of the mirror that is promoted shows nothing of the keyspace, and will not as long as that is so. Told as the
-    /// other.
+    /// The zone that is being promoted has no generation of the keyspace, and will not get one
+    /// during the promotion. Sent in the same way as `MirrorFrozen`.
     NothingShown,
-    /// A group that was founded anew, its disk being lost, has what another zone has.
+    /// A group that was recreated after losing its disk has recovered the data of another zone.
     Refilled,
-    /// These are its voters, and it has no other members: as its log says. Told of a group whose members change.
+    /// According to its own log, a group that is being reconfigured has these voters and no other
+    /// members.
     Settled {
-        /// Its voters.
+        /// The group's voters.
         voters: Vec<ReplicaId>,
-        /// The revision of the catalog that wanted them. What was told by an earlier one says nothing of who has come since.
+        /// The catalog revision that set these voters as the target. A report for an earlier
+        /// revision does not account for members that were added since.
         revision: u64,
     },
-    /// The holder of a mirror that moves says how far that is, in the name of the first shard's group.
+    /// The progress of a mirror's move. The mirror coordinator sends this report on behalf of the
+    /// first shard's group.
     Mirror {
         /// The mirror's zone.
         zone: ZoneId,
-        /// As in [`MirrorMove::round`](super::mirrors::MirrorMove::round).
+        /// The round of the move, as in [`MirrorMove::round`](super::mirrors::MirrorMove::round).
         round: u64,
-        /// How far.
+        /// The step that the move has reached.
         step: MirrorStep,
     },
-    /// A replica has nothing, and is a member in no log. Heard by the leader of the control group, and never logged.
+    /// A replica has no data and is not a member according to any log. The leader of the control
+    /// group handles this report and never logs it.
     Empty {
         /// The replica.
         replica: ReplicaId,
-        /// The revision of the catalog that it went by.
+        /// The catalog revision on which the report is based.
         revision: u64,
     },
-    /// Something of leases that the catalog is to know.
+    /// A change to the catalog's state for lease grace periods.
     Leases(LeaseReport),
-    /// Of a zone that is retired, the group has done what the stage asks for. Heard by the leader of the control group, which logs it once
-    /// for each zone.
+    /// The group has completed the current stage of a zone's retirement. The leader of the control
+    /// group collects these reports, and logs one entry for each reporting zone.
     Retired {
-        /// The zone that is lost.
+        /// The zone that is being retired.
         zone: ZoneId,
-        /// The revision of the catalog with which the stage began.
+        /// The catalog revision at which the stage started.
         since: u64,
     },
 }
 
-/// What a group tells of leases ([`Leases`](super::leases::Leases)).
+/// A group's report that updates [`LeaseGrace`](super::lease_grace::LeaseGrace).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseReport {
-    /// Somebody wants the first one of its keyspace.
+    /// A client has requested the first lease in the group's keyspace.
     Wanted,
-    /// Those that it has forgotten are over.
+    /// All leases whose records the group lost have expired.
     Over,
 }

@@ -1,10 +1,12 @@
-//! How a keyspace is replicated, and what it promises: the part of its record that operators choose and may alter.
+//! The replication policy of a keyspace: the part of its record that operators choose and may
+//! alter, and that determines its guarantees.
 //!
-//! A mode only decides where the walls of the shards' groups are: one group over all zones (`Sync`), one
-//! per zone (`Async`), one in the home zone with mirrors elsewhere (`Snapshot`).
+//! The mode only determines the scope of each shard's groups: one group across all zones (`Sync`),
+//! one group per zone (`Async`), or one group in the home zone with mirrors in the others
+//! (`Snapshot`).
 //!
-//! Invariant: a policy in the catalog has passed [`Policy::settle`] when it was logged: its zones exist and are distinct,
-//! and it says nothing that its mode does not know.
+//! Invariant: a policy in the catalog passed [`Policy::resolve`] when it was logged. Its zones
+//! exist and are distinct, and it sets no option that does not apply to its mode.
 
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
@@ -13,27 +15,27 @@ use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::limits::{MAX_LAG_MS_MIN, MIRROR_INTERVAL_MS_MAX, MIRROR_INTERVAL_MS_MIN};
 
-/// Zones a sync keyspace needs: with fewer, one zone has half of the voters or more, and some majority lies in one zone
-/// (protocol rule 19).
+/// The minimum number of zones of a `sync` keyspace. With fewer, one zone would have at least half
+/// of the voters, and some majority would lie within one zone (protocol rule 19).
 pub(crate) const SYNC_ZONES_MIN: usize = 3;
 
-/// Between two cuts, where nobody says otherwise.
+/// The default interval between two cuts of a `snapshot` keyspace.
 const INTERVAL_MS_DEFAULT: u64 = 5_000;
 
-/// How a keyspace is replicated.
+/// Specifies how a keyspace is replicated between zones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mode {
-    /// Write locally, ship later; every zone stays writable.
+    /// Each zone commits writes locally and replicates them later. Every zone stays writable.
     #[default]
     Async,
     /// A write is acknowledged when a majority of replicas in at least two zones has it.
     Sync,
-    /// Write in the home zone; other zones mirror consistent cuts.
+    /// Only the home zone accepts writes. The other zones mirror consistent cuts.
     Snapshot,
 }
 
 impl Mode {
-    /// Its name on the wire.
+    /// Returns the mode's name in the API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Async => "async",
@@ -42,7 +44,7 @@ impl Mode {
         }
     }
 
-    /// The mode of that name.
+    /// Returns the mode with the given name, if there is one.
     pub fn named(name: &str) -> Option<Self> {
         [Self::Async, Self::Sync, Self::Snapshot]
             .into_iter()
@@ -50,85 +52,96 @@ impl Mode {
     }
 }
 
-/// Which replicas a sync write waits for, beyond the majority that commits it.
+/// Specifies which replicas a `sync` write waits for, in addition to the majority that commits it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ack {
-    /// A majority, in at least two zones.
+    /// Only a majority, which spans at least two zones.
     #[default]
     Majority,
-    /// Every zone of the keyspace as well. It delays the reply, never the commit (protocol rule 20).
+    /// Every zone of the keyspace. This delays the response, but never the commit (protocol rule
+    /// 20).
     All,
 }
 
-/// What becomes of writes with [`Ack::All`] when a zone is missing.
+/// Specifies how writes with [`Ack::All`] are handled while a zone is unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnZoneLoss {
-    /// They are refused with `ZONES_SHORT`.
+    /// Writes are rejected with `ZONES_SHORT`.
     #[default]
     Refuse,
-    /// A majority is enough until the zone is back; each receipt says so.
+    /// A majority is sufficient until the zone is available again. Each receipt is marked as
+    /// degraded.
     Degrade,
 }
 
-/// What becomes of writes to an async keyspace when another zone is too far behind.
+/// Specifies how writes to an `async` keyspace are handled while another zone exceeds the maximum
+/// lag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnBreach {
-    /// They are slowed down to what that zone takes in.
+    /// Writes are throttled according to the rate at which that zone receives them.
     #[default]
     Throttle,
-    /// They are refused with `RATE_LIMITED`.
+    /// Writes are rejected with `RATE_LIMITED`.
     Reject,
 }
 
-/// How fresh a read must be that does not say: one of the levels that a client may ask for.
+/// The read level for reads that do not specify one. It is limited to the levels that a client may
+/// request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DefaultLevel {
-    /// [`ReadLevel::Linearizable`].
+    /// Selects [`ReadLevel::Linearizable`].
     #[default]
     Linearizable,
-    /// [`ReadLevel::Session`].
+    /// Selects [`ReadLevel::Session`].
     Session,
-    /// [`ReadLevel::Bounded`].
+    /// Selects [`ReadLevel::Bounded`].
     Bounded {
-        /// Milliseconds, more than 0.
+        /// The maximum staleness in milliseconds. Must be greater than 0.
         max_age_ms: u64,
     },
-    /// [`ReadLevel::Eventual`].
+    /// Selects [`ReadLevel::Eventual`].
     Eventual,
-    /// [`ReadLevel::Zones`].
+    /// Selects [`ReadLevel::Zones`].
     Zones {
-        /// How many, of those of the keyspace.
+        /// The number of the keyspace's zones to read from.
         count: u16,
     },
 }
 
-/// What an operator has chosen for a keyspace.
+/// The replication settings that an operator has chosen for a keyspace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// The mode.
+    /// The replication mode.
     pub mode: Mode,
-    /// The zones that hold the keyspace, ascending. Empty in a request: all of the cluster.
+    /// The zones that store the keyspace, in ascending order. In a request, an empty list selects
+    /// all zones of the cluster that can store data.
     pub zones: Vec<ZoneId>,
-    /// Sync only.
+    /// The replicas that a write waits for. Applies only to `sync` keyspaces.
     pub ack: Ack,
-    /// Sync with [`Ack::All`] only.
+    /// The behavior while a zone is unavailable. Applies only to `sync` keyspaces with
+    /// [`Ack::All`].
     pub on_zone_loss: OnZoneLoss,
-    /// Snapshot: the zone that takes writes. Sync: where leaders should sit, if anywhere in particular.
+    /// In a `snapshot` keyspace, the zone that accepts writes. In a `sync` keyspace, the preferred
+    /// zone for leaders, if any.
     pub home: Option<ZoneId>,
-    /// Snapshot only: between two cuts, in milliseconds.
+    /// The interval between two cuts, in milliseconds. Applies only to `snapshot` keyspaces.
     pub interval_ms: u64,
-    /// Async only: how old an effect may get that another zone lacks before `on_breach` happens. `None`: no bound.
+    /// The maximum age of an effect that another zone is missing, beyond which `on_breach` takes
+    /// effect. `None` means no limit. Applies only to `async` keyspaces.
     pub max_lag_ms: Option<u64>,
-    /// Async with `max_lag_ms` only.
+    /// The behavior while `max_lag_ms` is exceeded. Applies only to `async` keyspaces with that
+    /// limit.
     pub on_breach: OnBreach,
-    /// For reads that name no level. No group has anything to do with it.
+    /// The level for reads that do not specify one. It does not affect the groups.
     pub read_level: DefaultLevel,
-    /// Grows with each alter, failover and promotion: receipts, tokens and revisions compare by it first.
+    /// Increases with each alter, failover and promotion. Receipts, tokens and revisions are
+    /// compared by epoch first.
     pub epoch: u64,
 }
 
 impl Policy {
-    /// Fills in what a request leaves open and refuses what cannot be. `near`: the zone of the node that was asked.
+    /// Fills in the defaults for unspecified options and rejects an invalid policy. `local_zone` is
+    /// the zone of the node that received the request.
     pub(crate) fn settle(mut self, catalog: &Catalog, near: ZoneId) -> Result<Self, Error> {
         if self.zones.is_empty() {
             self.zones = catalog.peopled_zones().collect();
@@ -280,13 +293,15 @@ impl Policy {
         Ok(())
     }
 
-    /// Whether the groups of a keyspace stand where the other policy wants them too.
+    /// Returns whether both policies place their groups in the same zones, so that changing from
+    /// one to the other moves no group.
     pub(crate) fn same_walls(&self, other: &Self) -> bool {
         let home = |policy: &Self| policy.home.filter(|_| policy.mode == Mode::Snapshot);
         self.mode == other.mode && self.zones == other.zones && home(self) == home(other)
     }
 
-    /// Zones that take writes by themselves: without each of them the groups of a keyspace can neither be left nor be filled.
+    /// Returns the zones that accept writes independently. An alter needs each of them, both to
+    /// move away from a keyspace's groups and to fill new ones.
     pub(crate) fn writers(&self) -> impl Iterator<Item = ZoneId> + '_ {
         let writes = |zone: &ZoneId| match self.mode {
             Mode::Async => true,
@@ -296,7 +311,7 @@ impl Policy {
         self.zones.iter().copied().filter(writes)
     }
 
-    /// The zone whose groups serve the clients of `zone`.
+    /// Returns the zone whose groups serve the clients in `zone`.
     pub const fn serving_zone(&self, zone: ZoneId) -> ZoneId {
         match (self.mode, self.home) {
             (Mode::Sync, _) => ZoneId::GLOBAL,
@@ -306,31 +321,31 @@ impl Policy {
     }
 }
 
-/// What an alter asks for; what it does not name stays.
+/// The policy changes that an alter requests. An option that is `None` stays unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyChange {
-    /// Another mode; what only the old one knew is forgotten.
+    /// The new mode. Options that apply only to the old mode are reset.
     pub mode: Option<Mode>,
-    /// Other zones.
+    /// The new set of zones.
     pub zones: Option<Vec<ZoneId>>,
-    /// See [`Policy::ack`].
+    /// The new [`Policy::ack`].
     pub ack: Option<Ack>,
-    /// See [`Policy::on_zone_loss`].
+    /// The new [`Policy::on_zone_loss`].
     pub on_zone_loss: Option<OnZoneLoss>,
-    /// See [`Policy::home`].
+    /// The new [`Policy::home`].
     pub home: Option<ZoneId>,
-    /// See [`Policy::interval_ms`].
+    /// The new [`Policy::interval_ms`].
     pub interval_ms: Option<u64>,
-    /// See [`Policy::max_lag_ms`]; `Some(None)` takes the bound away.
+    /// The new [`Policy::max_lag_ms`]. `Some(None)` removes the limit.
     pub max_lag_ms: Option<Option<u64>>,
-    /// See [`Policy::on_breach`].
+    /// The new [`Policy::on_breach`].
     pub on_breach: Option<OnBreach>,
-    /// See [`Policy::read_level`].
+    /// The new [`Policy::read_level`].
     pub read_level: Option<DefaultLevel>,
 }
 
 impl PolicyChange {
-    /// The policy that comes of `old`: settled, and an epoch later.
+    /// Applies the changes to `old`, and returns the resolved policy with the next epoch.
     pub(crate) fn apply(
         self,
         old: &Policy,

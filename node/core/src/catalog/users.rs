@@ -1,12 +1,15 @@
-//! Users, roles, and what roles may do, as the control group has agreed on them.
+//! The users, roles and permissions that the control group has committed.
 //!
-//! A record and a revision of their own: who changes a grant moves no shard, and an alter rewrites no grants. Who asks for something is
-//! judged by the nodes' shell; the core keeps what it goes by.
+//! They are stored in a separate record with its own revision, so changing a grant moves no shard,
+//! and an alter rewrites no grants. The core only stores this data. The server uses it to authorize
+//! requests.
 //!
 //! Invariants:
-//! * a name that was once given stays on record, deleted or not: else its certificate would open what that of a stranger does;
-//! * a user's life only grows;
-//! * a grant belongs to a keyspace's lineage: it outlives an alter and a failover, and ends with the keyspace.
+//! * a user name stays on record even after the user is deleted. Without this, a deleted user's
+//!   certificate would get the same access as that of any unregistered user;
+//! * a user's revocation number only increases;
+//! * a grant belongs to a keyspace's lineage: it survives an alter and a failover, and is removed
+//!   with the keyspace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,24 +19,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::KeyspaceId;
 
-/// What one may do with what a grant is on.
+/// An operation that a grant allows within its scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Right {
-    /// To read keys, and to learn anything about them.
+    /// Allows reading keys and any information about them.
     Read,
-    /// To write keys.
+    /// Allows writing keys.
     Write,
-    /// To change how keyspaces are replicated, and on everything the cluster itself.
+    /// Allows changing how keyspaces are replicated. With the scope `Everything`, it also allows
+    /// changing the cluster.
     Admin,
-    /// To read the nodes' metrics.
+    /// Allows reading the metrics of nodes.
     Metrics,
 }
 
 impl Right {
-    /// All of them.
+    /// All permissions.
     pub const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Admin, Self::Metrics];
 
-    /// As people write it.
+    /// Returns the permission's name as users write it.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -43,7 +47,7 @@ impl Right {
         }
     }
 
-    /// The right of that word.
+    /// Returns the permission with the given name, if there is one.
     pub fn of_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|right| right.word() == word)
     }
@@ -55,19 +59,19 @@ impl fmt::Display for Right {
     }
 }
 
-/// What a grant is on.
+/// The resources to which a grant applies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum On {
-    /// The cluster, and all keyspaces that there are or will be.
+    /// The cluster and all present and future keyspaces.
     Everything,
-    /// The keyspaces of a lineage.
+    /// The keyspaces of one lineage.
     Keyspace(KeyspaceId),
-    /// Keys of them that begin so.
+    /// The keys with a given prefix in the keyspaces of one lineage.
     Prefix(KeyspaceId, Bytes),
 }
 
 impl On {
-    /// Whether it has all that `other` has.
+    /// Returns whether this scope includes all of `other`.
     pub fn has(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Everything, _) => true,
@@ -79,7 +83,7 @@ impl On {
         }
     }
 
-    /// The lineage, unless it is on everything.
+    /// Returns the keyspace lineage, or `None` for `Everything`.
     pub const fn lineage(&self) -> Option<KeyspaceId> {
         match self {
             Self::Everything => None,
@@ -88,34 +92,36 @@ impl On {
     }
 }
 
-/// What a role may do, by what that is on. No set of rights is empty.
+/// The permissions of a role, by scope. No set of permissions is empty.
 pub type Grants = BTreeMap<On, BTreeSet<Right>>;
 
-/// Somebody who has, or had, a name.
+/// The record of a current or deleted user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// Certificates of another life open nothing.
+    /// The number that a valid certificate of this user must carry (`--life` in `kv certs user`).
+    /// Certificates with any other number grant no access.
     pub life: u32,
-    /// Nobody has the name now.
+    /// Whether the user is deleted, so that the name is currently unused.
     pub deleted: bool,
-    /// What they are: names of roles.
+    /// The names of the user's roles.
     pub roles: BTreeSet<String>,
-    /// The hash of their password, as a PHC string.
+    /// The hash of the user's password, as a PHC string.
     pub password: Option<String>,
 }
 
-/// See the module.
+/// All users and custom roles of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Users {
-    /// Grows with each change; 0: nobody was ever given a name.
+    /// Increases with each change. 0 if no user or role was ever created.
     pub revision: u64,
-    /// By their names.
+    /// The users, by name.
     pub users: BTreeMap<String, User>,
-    /// The roles that were made, by their names.
+    /// The roles that operators have created, by name.
     pub roles: BTreeMap<String, Grants>,
 }
 
-/// The roles that are there from the start, and stay as they are: what each may do with everything.
+/// The built-in roles, each with its permissions on the scope `Everything`. They always exist and
+/// cannot be changed.
 pub const BUILT_IN: [(&str, &[Right]); 4] = [
     ("reader", &[Right::Read]),
     ("writer", &[Right::Read, Right::Write]),
@@ -123,19 +129,19 @@ pub const BUILT_IN: [(&str, &[Right]); 4] = [
     ("monitor", &[Right::Metrics]),
 ];
 
-/// What a role that is there from the start may do.
+/// Returns the grants of a built-in role, or `None` if `role` is not built in.
 pub fn built_in(role: &str) -> Option<Grants> {
     let (_, rights) = BUILT_IN.iter().find(|(name, _)| *name == role)?;
     Some([(On::Everything, rights.iter().copied().collect())].into())
 }
 
 impl Users {
-    /// What a role may do; `None`: there is no such role.
+    /// Returns the grants of a role, or `None` if the role does not exist.
     pub fn grants_of(&self, role: &str) -> Option<Grants> {
         built_in(role).or_else(|| self.roles.get(role).cloned())
     }
 
-    /// Whether somebody may change everything.
+    /// Returns whether any current user has the `Admin` permission on the scope `Everything`.
     pub fn have_admin(&self) -> bool {
         let may = |role: &String| {
             let grants = self.grants_of(role).unwrap_or_default();
@@ -146,7 +152,8 @@ impl Users {
         users.flat_map(|user| &user.roles).any(may)
     }
 
-    /// Ends what was granted on keyspaces that are gone. True if there was anything.
+    /// Removes the grants on keyspace lineages for which `exists` returns `false`. Returns whether
+    /// any grant was removed.
     pub(crate) fn forget_lineages(&mut self, stands: impl Fn(KeyspaceId) -> bool) -> bool {
         let mut changed = false;
         for grants in self.roles.values_mut() {

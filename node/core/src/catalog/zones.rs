@@ -1,9 +1,11 @@
-//! What is known of zones beside their names: which keep no keys, which are given up, and the last number that was given.
+//! The catalog's state for zones other than their names: the witnesses, the retirements in progress
+//! and the last assigned zone id.
 //!
 //! Invariants:
-//! * a zone's number is never given to another one: writes and contexts name it;
-//! * the groups of a zone that is retired stay on record until every other zone has fenced its late writes and has compared with all
-//!   others since: until then all of them keep what they kept for it (protocol rules 14 and 15).
+//! * a zone id is never reused, because dots and contexts contain it;
+//! * the groups of a retired zone stay on record until every other zone has fenced its late writes
+//!   and has then completed anti-entropy with all remaining zones. Until then, they all retain the
+//!   data that they kept for the retired zone (protocol rules 14 and 15).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,40 +15,43 @@ use serde::{Deserialize, Serialize};
 use super::{Catalog, GroupRecord, Keyspace};
 use crate::ids::GroupId;
 
-/// See the module. Stored from [`Level::AGREED_TIME`](crate::catalog::level::Level::AGREED_TIME) on.
+/// The witness zones, the retirements in progress and the last assigned zone id. Stored from
+/// [`FeatureLevel::AGREED_TIME`](crate::catalog::feature_level::FeatureLevel::AGREED_TIME) on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Zones {
-    /// No zone has, or ever had, a greater number than this or the greatest there is.
+    /// The high-water mark of zone ids. No zone has ever had an id above the maximum of this value
+    /// and the ids of the current zones.
     pub last: ZoneId,
-    /// Zones whose nodes vote on the catalog and keep no keys.
+    /// The witness zones, whose nodes vote in the control group but store no keys.
     pub witnesses: BTreeSet<ZoneId>,
-    /// Zones that are lost for good, and how far the others are.
+    /// The permanently lost zones that are being retired, each with the progress of its retirement.
     pub retiring: BTreeMap<ZoneId, Retiring>,
 }
 
-/// How far the other zones are without one that is lost for good.
+/// The progress of the remaining zones in retiring a permanently lost zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retiring {
-    /// The revision of the catalog with which the stage began.
+    /// The catalog revision at which the current stage started.
     pub since: u64,
-    /// What the stage is.
+    /// The current stage.
     pub stage: Stage,
-    /// Zones that are through with it.
+    /// The zones that have completed the current stage.
     pub ready: BTreeSet<ZoneId>,
 }
 
-/// What the other zones do.
+/// A stage of a zone's retirement, which each remaining zone must complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
-    /// Each logs that it takes no more writes of the lost zone.
+    /// Each remaining zone logs that it accepts no more writes of the retired zone.
     #[default]
     Fencing,
-    /// Each compares with all others, so that all have the same of them.
+    /// Each remaining zone runs anti-entropy with all others, so that all have the same writes of
+    /// the retired zone.
     Comparing,
 }
 
 impl Stage {
-    /// Its name on the wire.
+    /// Returns the stage's name in the API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Fencing => "fencing",
@@ -56,14 +61,14 @@ impl Stage {
 }
 
 impl Keyspace {
-    /// Whether a zone has groups of its own in it.
+    /// Returns whether a zone has its own groups in this keyspace.
     pub(crate) fn has_groups_in(&self, zone: ZoneId) -> bool {
         self.groups.iter().any(|group| group.id.zone == zone)
     }
 }
 
 impl Catalog {
-    /// The zones that have to do something before `zone` is gone.
+    /// Returns the zones that must complete the retirement stages before `zone` can be removed.
     pub fn survivors(&self, zone: ZoneId) -> BTreeSet<ZoneId> {
         let keyspaces = self.keyspaces.values();
         let shared = keyspaces.filter(|keyspace| keyspace.has_groups_in(zone));
@@ -72,7 +77,8 @@ impl Catalog {
         zones.filter(|zone| !self.is_retiring(*zone)).collect()
     }
 
-    /// Returns the command that promotes the first mirror of a snapshot keyspace, for use in error messages.
+    /// Returns the command that promotes the first mirror of a snapshot keyspace, for use in error
+    /// messages.
     pub(crate) fn promote_hint(&self, keyspace: &Keyspace) -> String {
         let policy = &keyspace.policy;
         let mirror = policy.zones.iter().find(|zone| policy.home != Some(**zone));
@@ -81,19 +87,22 @@ impl Catalog {
         format!("kv promote {} --zone {mirror} --force", keyspace.name)
     }
 
-    /// Whether a zone is lost for good, and some other has not finished with it.
+    /// Returns whether a zone is being retired, and some remaining zone has not completed the
+    /// retirement yet.
     pub fn is_retiring(&self, zone: ZoneId) -> bool {
         self.zone_states.retiring.contains_key(&zone)
     }
 
-    /// Whether a zone was retired or removed. A zone that is newer than this catalog was not: numbers are assigned in ascending order.
+    /// Returns whether a zone was retired or removed. A zone that is newer than this catalog does
+    /// not count as removed, because ids are assigned in ascending order.
     pub fn has_removed_zone(&self, zone: ZoneId) -> bool {
         let greatest = self.zones.keys().next_back().copied();
         let last = greatest.unwrap_or_default().max(self.zone_states.last);
         zone != ZoneId::GLOBAL && zone <= last && !self.zones.contains_key(&zone)
     }
 
-    /// The groups of a shard in zones that are retired, and how far that is.
+    /// Returns the groups of the same shard as `id` in zones that are being retired, each with the
+    /// progress of the retirement.
     pub(crate) fn retiring_beside(
         &self,
         id: GroupId,

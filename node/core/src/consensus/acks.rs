@@ -1,9 +1,11 @@
-//! `ack = all`: which zones hold the log up to an entry, and whether all of the keyspace's are to (protocol rule 20).
+//! Implements `ack = all`: determines whether every zone has a log entry, and whether responses
+//! must wait for that (protocol rule 20).
 //!
-//! The group is *degraded* while a log entry says that a majority is enough because zones are missing (`--on-zone-loss
-//! degrade`); another takes that back once they have caught up.
+//! With `--on-zone-loss degrade`, the leader logs an entry that makes a quorum sufficient while
+//! zones are unreachable. The group is then *degraded*. Another entry restores `ack = all` once
+//! those zones have caught up.
 //!
-//! What it is not: who waits for that (`calls::acks`).
+//! The requests that wait for zones are tracked in `requests::zone_acks`.
 
 use meridian_causal::ZoneId;
 
@@ -11,12 +13,15 @@ use super::Group;
 use crate::catalog::{Ack, OnZoneLoss};
 use crate::log::command::Op;
 
-/// Entries a zone may be behind and count as caught up: what arrives within a moment.
+/// Maximum number of entries by which a zone may trail and still count as caught up. So few entries
+/// arrive almost immediately.
 const CAUGHT_UP_ENTRIES: u64 = 64;
 
 impl Group {
-    /// Whether a write must be refused: all zones are to have it, and some are known to be missing. Only the leader can know:
-    /// followers exchange no messages with one another.
+    /// Returns the unreachable zones if they force the group to reject writes, because the keyspace
+    /// requires all zones and may not degrade.
+    ///
+    /// Only the leader can detect this, because followers do not exchange messages with each other.
     pub(crate) fn short_of_zones(&self) -> Option<Vec<ZoneId>> {
         let spanning = self.spanning.as_ref().filter(|_| self.leads())?;
         if spanning.ack != Ack::All || spanning.on_zone_loss == OnZoneLoss::Degrade {
@@ -25,14 +30,14 @@ impl Group {
         Some(self.missing_zones()).filter(|missing| !missing.is_empty())
     }
 
-    /// The zones for which `ack = all` is relaxed, as the log says.
+    /// Returns the zones for which the log has relaxed `ack = all`.
     pub(crate) fn degraded(&self) -> Vec<ZoneId> {
         let short = self.shard().map(|shard| &shard.meta().short);
         short.map_or_else(Vec::new, |short| short.iter().copied().collect())
     }
 
-    /// Proposes that a majority is enough while zones are missing, and takes it back when they have caught up. Called by
-    /// ticks.
+    /// Proposes to relax `ack = all` while zones are unreachable, and to restore it once they have
+    /// caught up. Called on each tick.
     pub(crate) fn tend_acks(&mut self) {
         let Some(spanning) = &mut self.spanning else {
             return;
@@ -52,7 +57,8 @@ impl Group {
         self.enqueue(Op::Degrade { short: wanted });
     }
 
-    /// The zones for which `ack = all` should be relaxed: the missing, and those that have not caught up since.
+    /// Returns the zones for which `ack = all` should be relaxed: the unreachable zones, and the
+    /// degraded zones that have not caught up yet.
     fn zones_to_miss(&self) -> Vec<ZoneId> {
         let relaxes = self.spanning.as_ref().is_some_and(|spanning| {
             spanning.ack == Ack::All && spanning.on_zone_loss == OnZoneLoss::Degrade
@@ -70,7 +76,8 @@ impl Group {
         zones
     }
 
-    /// Whether replies wait for all zones now.
+    /// Whether responses currently wait for all zones: the policy is `ack = all` and the group is
+    /// not degraded.
     pub(crate) fn waits_for_all(&self) -> bool {
         let all = self
             .spanning
@@ -79,7 +86,8 @@ impl Group {
         all && self.degraded().is_empty()
     }
 
-    /// Whether every zone of the keyspace holds the log durably up to `index`. At the leader only.
+    /// Whether every zone of the keyspace has durably stored the log up to `index`. Valid only at
+    /// the leader.
     pub(crate) fn all_hold(&self, index: u64) -> bool {
         let holders = self.holders(index);
         self.spanning.as_ref().is_none_or(|spanning| {
@@ -88,7 +96,7 @@ impl Group {
         })
     }
 
-    /// How many zones the keyspace is in.
+    /// Returns the number of zones of the keyspace, or 1 for a zone-local group.
     pub(crate) fn zones_of_keyspace(&self) -> u16 {
         let spanning = self.spanning.as_ref();
         let count = spanning.map_or(1, |spanning| spanning.of_keyspace.len());

@@ -1,25 +1,31 @@
-//! Election timeouts of voters that are far apart, and of those that should not lead.
+//! Adjusts election timeouts to stagger voters in different zones, and to delay voters that should
+//! not lead.
 //!
-//! Votes take a round trip. Two voters that stand for election within it may each vote for itself, and both wait for another
-//! timeout; with timeouts drawn evenly from one to two of them, a round trip of a fifth of that splits every third vote. So
-//! in a group that spans zones each voter has its own time, in the order of their ids, as far from the others' as it can be: the
-//! first stands early, the next when the first must have won or cannot.
+//! An election takes a round trip. If two voters become candidates within one round trip, each may
+//! vote for itself, and both must wait for another timeout. With timeouts drawn uniformly between
+//! one and two election timeouts, a round trip of a fifth of an election timeout splits every third
+//! election. In a group that spans zones, each voter therefore has a fixed timeout. These are
+//! ordered by replica id and spread as widely as possible: the first voter campaigns early, and the
+//! next one when the first must have won or cannot win.
 //!
-//! But not as early as one election timeout after it last heard the leader: raft-rs ignores whoever asks for a vote while it has
-//! heard the leader within that time itself, and then all wait for the next voter.
+//! The first voter waits slightly longer than one election timeout after the leader's last message.
+//! In raft-rs, a voter ignores vote requests within one election timeout of its own last message
+//! from the leader, and the group would then have to wait for the next candidate.
 //!
-//! A voter whose node should lead nothing stands after those that can; it still does, as somebody has to.
+//! A voter whose node is ineligible to lead campaigns after the eligible voters. It still
+//! campaigns, because the group needs a leader.
 //!
-//! Invariant: a timeout is at least one election timeout, and less than two, as raft-rs wants it.
+//! Invariant: a timeout is at least one election timeout and less than two, as raft-rs requires.
 
 use super::Group;
 use crate::ids::ReplicaId;
 
-/// Ticks after an election timeout before anybody stands: ticks of two nodes do not fall together, and one of them may be late.
+/// Ticks that the first candidate waits in addition to the election timeout. The ticks of two nodes
+/// are not aligned, and a tick may be late.
 const HEARD_TICKS: usize = 2;
 
 impl Group {
-    /// The timeout in force, of what was drawn.
+    /// Returns this replica's effective election timeout in ticks, given the randomly `drawn` one.
     pub(super) fn timeout_of(&self, drawn: usize) -> usize {
         let own = self.replica;
         if !self.id.spans_zones() {
@@ -41,13 +47,13 @@ impl Group {
     }
 }
 
-/// Of a timeout drawn from one to two election timeouts one from the later half of that: it is still drawn, since several may
-/// stand late.
+/// Maps a timeout between one and two election timeouts to the later half of that range. The result
+/// stays random, because several voters may be delayed.
 const fn late(drawn: usize, election_ticks: usize) -> usize {
     usize::midpoint(drawn, 2 * election_ticks)
 }
 
-/// The timeout of the voter at a place, of so many that may stand.
+/// Returns the timeout of the voter at position `rank` among `count` possible candidates.
 fn apart(place: usize, count: usize, election_ticks: usize) -> usize {
     let last = election_ticks.saturating_mul(2).saturating_sub(1);
     let first = election_ticks.saturating_add(HEARD_TICKS).min(last);
@@ -69,7 +75,8 @@ mod tests {
         assert_eq!([0, 1].map(|place| apart(place, 2, 10)), [12, 19]);
     }
 
-    /// The last word of the leader reaches both; then one of them stands, and the other has counted so many ticks.
+    /// Both voters receive the leader's last message at the same time. When one of them campaigns,
+    /// the other must have counted a full election timeout.
     #[test]
     fn the_first_that_stands_after_a_cut_is_heard_wherever_ticks_fall() {
         const TICK: usize = 50;
@@ -77,7 +84,8 @@ mod tests {
         let timeout = apart(0, 2, election_ticks);
         for (own, other) in (0..TICK).flat_map(|own| (0..TICK).map(move |other| (own, other))) {
             for late in 0..TICK {
-                // Own ticks fall at `own`, `own + TICK`, ...; the other's likewise, the last of them `late`.
+                // The candidate ticks at `own`, `own + TICK`, and so on. The other voter ticks
+                // likewise from `other`, but its last tick is late by `delay`.
                 let stands_at = own + (timeout - 1) * TICK;
                 let counted = (stands_at + TICK).saturating_sub(other + late) / TICK;
                 assert!(

@@ -1,7 +1,8 @@
-//! Applying: what is committed becomes state, entry by entry, in the turn's writes.
+//! Applies committed entries to the state machine, and adds the resulting writes to the turn's
+//! batch.
 //!
-//! Entries come from the log in order, each once. What an entry has brought (outcomes, effects, resolved parts) is kept in the
-//! group until `settle`, when it is written.
+//! Entries are applied in log order, each exactly once. Their results (outcomes, effects and
+//! resolved transaction parts) are held back until `finish_turn`, when the batch has been written.
 
 use bytes::Bytes;
 use meridian_causal::{Dot, key_of};
@@ -25,23 +26,25 @@ use crate::shard::whole::Whole;
 use crate::store::keys::{Kind, VersionKey};
 use crate::store::workspace::Workspace;
 
-/// What stands in an entry of the log.
+/// The decoded content of a log entry.
 enum Content {
-    /// An entry of Raft's own.
+    /// An entry without a command, such as the one that Raft appends after an election.
     Nothing,
     Data(Command),
     Control(ControlCommand),
-    /// And the revision of the catalog that it follows.
+    /// A membership change, and the catalog revision on which it is based.
     Members(ConfChangeV2, u64),
 }
 
 impl Group {
-    /// No Raft snapshot is under way: what is stored here is the state that entries follow. Such a replica may lead meanwhile.
+    /// Whether entries can be applied: no Raft snapshot is needed or being installed, so the stored
+    /// state is the state that the next entry follows. A replica may be the leader even while this
+    /// is false.
     pub(super) fn may_apply(&self) -> bool {
         !self.needs_snapshot() && !self.download.installed()
     }
 
-    /// Applies entries from the log, in order, up to what Raft handed out.
+    /// Applies entries in log order, up to the last one that Raft has released as committed.
     pub(super) fn apply_committed(
         &mut self,
         context: &mut TurnContext<'_, '_>,
@@ -53,7 +56,8 @@ impl Group {
         while self.machine.applied() < self.apply_to {
             let index = self.machine.applied().saturating_add(1);
             let Some(content) = self.read_entry(index)? else {
-                // Behind the log: a snapshot is on its way.
+                // The state machine is behind the start of the log. A Raft snapshot will bring it
+                // up to date.
                 break;
             };
             if context.observe {
@@ -73,7 +77,7 @@ impl Group {
         Ok(())
     }
 
-    /// What stands in the log at an index; `None` where it does not reach that far.
+    /// Returns the decoded entry at `index`, or `None` if the log does not contain it.
     fn read_entry(&mut self, index: u64) -> Result<Option<Content>, Error> {
         let unwritten = self.take_unwritten(index);
         let Some(entry) = self.raft.raft.raft_log.store.entry(index) else {
@@ -141,8 +145,10 @@ impl Group {
             .any(|voters| voters.contains(&self.replica.0));
         self.raft.mut_store().set_conf(conf);
         if self.leads() && !is_voter {
-            // It came to lead amid a joint step, and the leader before had ended that already. raft-rs would have it lead on. What it
-            // has to say as a leader is lost, as messages may be: in the ready of a follower raft-rs takes it for damage and panics.
+            // This replica was elected during joint consensus, after the previous leader had
+            // already logged the end of it. raft-rs would let it remain leader although it is no
+            // longer a voter. Its pending leader messages are dropped, which Raft tolerates.
+            // raft-rs would panic if it found them in a follower's `Ready`.
             let term = self.term();
             self.raft.raft.msgs.clear();
             self.raft.raft.become_follower(term, raft::INVALID_ID);
@@ -153,7 +159,8 @@ impl Group {
             shard.members_changed(revision);
         }
         if self.alone() && !was_alone {
-            // Until now others may have led, and offered all that stands here.
+            // Until now other replicas may have been leader, and may have sent every write in this
+            // log to other zones.
             self.history = History::begin(index, &self.machine);
         }
         Ok(())
@@ -231,7 +238,7 @@ impl Group {
     }
 }
 
-/// Tells checkers which effects an entry had.
+/// Reports an entry's effects to the checkers.
 fn observe_effects(group: GroupId, index: u64, effects: &[(Dot, Effect)], out: &mut Outputs) {
     out.observations
         .extend(effects.iter().map(|(dot, effect)| Observation::Effect {
@@ -243,7 +250,7 @@ fn observe_effects(group: GroupId, index: u64, effects: &[(Dot, Effect)], out: &
         }));
 }
 
-/// Tells checkers what the keys hold whose records an entry has written.
+/// Reports to the checkers a digest of each key whose version record the entry wrote.
 fn observe_stored(
     group: GroupId,
     index: u64,
@@ -273,7 +280,8 @@ fn observe_stored(
     Ok(())
 }
 
-/// Tells checkers what clients' writes have found on their keys that ends.
+/// Reports to the checkers the earliest expiry time among the live versions that each client write
+/// found on its key.
 fn observe_judged(
     group: GroupId,
     command: &Command,
@@ -321,7 +329,7 @@ fn observe_commits(group: GroupId, applied: &shard::Applied, out: &mut Outputs) 
     }
 }
 
-/// Tells checkers which stages of transactions an entry brings.
+/// Reports to the checkers the two-phase commit stages that an entry contains.
 fn observe_stages(command: &Command, out: &mut Outputs) {
     for op in &command.ops {
         let (id, stage) = match op {

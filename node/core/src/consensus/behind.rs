@@ -1,8 +1,10 @@
-//! How far the zones of a group that spans zones are behind its leader: what `kv lag` shows of a sync keyspace.
+//! Computes how far each zone trails the leader of a group that spans zones. `kv lag` reports this
+//! for `sync` keyspaces.
 //!
-//! Two zones have everything that is committed; the others get it a moment later, or when they are back. What is counted is
-//! what is committed and not acknowledged by the zone's replica; what the log no longer holds counts by its index only. A leader that is
-//! new knows of no zone what it has until its replica answers.
+//! Two zones have every committed entry. The others receive it shortly afterwards, or when they
+//! become reachable again. A zone's lag consists of the committed entries that its replica has not
+//! acknowledged. Compacted entries count toward the number of entries only, not toward bytes or
+//! age. A new leader does not know a zone's position until that zone's replica responds.
 
 use meridian_causal::ZoneId;
 use raft::eraftpb::Entry;
@@ -13,7 +15,7 @@ use crate::log::command::Command;
 use crate::time::Now;
 
 impl Group {
-    /// The lag of each zone but the leader's own; `None` in a group whose walls are a zone.
+    /// Returns the lag of every zone except the leader's own, or `None` in a zone-local group.
     pub(crate) fn behind(&self, now: Now) -> Option<Vec<ZoneLag>> {
         let zones = &self.spanning.as_ref()?.of_keyspace;
         let own = self.zone_of(self.replica);
@@ -39,7 +41,8 @@ impl Group {
     }
 }
 
-/// When an entry was proposed, by its leader's clock; entries of Raft's own say nothing.
+/// Returns the time at which an entry was proposed, by its leader's clock. Returns `None` for
+/// Raft's internal entries, which have no timestamp.
 fn wall_ms(entry: &Entry) -> Option<u64> {
     let command = Command::decode(&entry.data).ok()?;
     Some(command.hlc.wall_ms())

@@ -1,10 +1,13 @@
-//! A group's part in a turn: `collect` before the write, `settle` after it.
+//! A group's part of a turn: `begin_turn` runs before the batch is written, and `finish_turn` after
+//! it.
 //!
-//! Merges wait aside (`merges`): each turn proposes some of them, behind what clients have asked for.
+//! Merges wait in a separate queue (`proposals::merge_queue`). Each turn proposes some of them,
+//! after the clients' operations.
 //!
-//! Order inside `collect`: propose, take Raft's ready, store entries and hard state, apply what is committed and
-//! persisted, cut the log, save. raft 0.7.0 hands out only entries up to min(committed, persisted), so applying in the
-//! batch that appends later entries is safe (protocol rule 31).
+//! `begin_turn` performs these steps in order: propose, take Raft's `Ready`, store the entries and
+//! the hard state, apply the entries that are committed and persisted, compact the log, and save.
+//! raft 0.7.0 releases only entries up to min(committed, persisted), so it is safe to apply them in
+//! the same batch that appends later entries (protocol rule 31).
 
 use meridian_causal::Hlc;
 use raft::eraftpb::Entry;
@@ -23,57 +26,60 @@ use crate::shard::{Resolved, Shard};
 use crate::store::workspace::Workspace;
 use crate::time::Now;
 
-/// Entries that are gathered before a log is cut: a cut is one more record in a batch.
+/// Minimum number of entries that one log compaction removes. Each compaction adds a record to the
+/// batch.
 const CUT_ENTRIES_MIN: u64 = 128;
-/// Bytes of log for which it is cut before: what is deleted while it is in a write buffer never reaches the disk, nor leaves the
-/// processor's caches.
+/// Log size in bytes from which the log is compacted earlier. Entries that are deleted while they
+/// are still in a write buffer never reach the disk, and never leave the CPU caches.
 const CUT_BYTES_MIN: u64 = 128 << 10;
-/// Entries that are gathered even so.
+/// Minimum number of entries that an early compaction removes.
 const CUT_LARGE_ENTRIES_MIN: u64 = 8;
 
-/// What a group put into a turn.
+/// The result of `begin_turn`: a summary of the group's part of a turn that is not written yet.
 #[derive(Debug, Default)]
 pub(crate) struct Collected {
-    /// It must be on disk before `settle`.
+    /// Whether the batch must be synced to disk before `finish_turn`.
     pub(crate) sync: bool,
-    /// The group takes part in this turn.
+    /// Whether the group takes part in this turn.
     pub(crate) active: bool,
-    /// Writes that could not be proposed.
+    /// The waiters of the operations that could not be proposed.
     pub(crate) refused: Vec<Waiter>,
-    /// The catalog changed.
+    /// Whether a catalog command was applied.
     pub(crate) catalog_changed: bool,
     /// The events that the components above the group must handle, in order.
     pub(crate) events: Vec<GroupEvent>,
 }
 
-/// What `settle` lets go.
+/// The results that `finish_turn` releases once the batch is written.
 #[derive(Debug, Default)]
 pub(crate) struct Settled {
     pub(crate) outcomes: Vec<Outcome>,
     pub(crate) reads: Vec<RequestId>,
-    /// Prepared parts that were resolved.
+    /// The prepared transaction parts that were resolved.
     pub(crate) resolved: Vec<Resolved>,
-    /// The group has more to do in the next turn.
+    /// Whether the group needs another turn.
     pub(crate) again: bool,
 }
 
-/// What all groups of a turn need.
+/// The inputs and outputs that all groups of a turn share.
 pub(crate) struct TurnContext<'a, 'w> {
     pub(crate) now: Now,
-    /// Most nodes have agreed on the wall clock.
+    /// Whether a majority of the nodes has agreed on the wall-clock time.
     pub(crate) is_certain: bool,
     pub(crate) bounds: &'a Bounds,
     pub(crate) observe: bool,
     pub(crate) work: &'a mut Workspace<'w>,
     pub(crate) out: &'a mut Outputs,
-    /// Bytes of merges that each group may propose, when its clients bring less.
+    /// Bytes of merges that each group may propose. A group with many client writes may propose
+    /// more.
     pub(crate) merge_bytes: usize,
-    /// The turn answers what is committed, and proposes nothing.
+    /// Whether this turn only responds to committed operations, and proposes nothing.
     pub(crate) only_answers: bool,
 }
 
 impl Group {
-    /// The group's writes of this turn. `settle` must follow once they are written, before anything else is called.
+    /// Adds the group's writes to the turn's batch. Once the batch is written, `finish_turn` must
+    /// be called before any other method.
     pub(crate) fn collect(
         &mut self,
         context: &mut TurnContext<'_, '_>,
@@ -84,7 +90,7 @@ impl Group {
             let agreed_ms = context.is_certain.then_some(context.now.wall_ms);
             self.propose_queue(context.now, agreed_ms, &mut collected);
         }
-        // A leader that has not committed in its term yet lets reads wait.
+        // Reads stay queued until the leader has committed an entry of its own term.
         if !self.reads.waiting.is_empty() && self.established() {
             let is_alone = self.alone();
             self.reads.ask_read_index(&mut self.raft, is_alone);
@@ -114,7 +120,8 @@ impl Group {
         Ok(collected)
     }
 
-    /// It leads, and can apply what a majority has on its disks without writing anything to its log.
+    /// Whether this replica is the leader and can apply committed entries without writing to its
+    /// log, so that it can respond without an fsync.
     pub(crate) fn may_answer(&self) -> bool {
         let log = &self.raft.raft.raft_log;
         let next = self.machine.applied().saturating_add(1);
@@ -126,7 +133,7 @@ impl Group {
             && self.log().entry(next).is_some()
     }
 
-    /// Changes that a watcher may have seen.
+    /// Returns the shard's count of changes that are visible to watchers.
     fn changes(&self) -> u64 {
         self.shard().map_or(0, |shard| shard.meta().changes)
     }
@@ -170,10 +177,11 @@ impl Group {
         }
     }
 
-    /// Queues merges behind what clients and this group itself have asked for.
+    /// Moves some merges to the proposal queue, behind the operations of clients and of the group
+    /// itself.
     fn queue_merges(&mut self, merge_bytes: usize) {
         if !self.leads() {
-            // Nothing is merged here any more: the next leader is sent all of it.
+            // Only a leader merges. The other zones will send these effects to the next leader.
             self.merges.clear();
         }
         if self.merges.is_empty() {
@@ -184,9 +192,12 @@ impl Group {
         self.queue.extend(self.merges.take(bytes_max));
     }
 
-    /// Proposes one entry, or hands its operations back. Once one is refused, so are those queued behind it: the end of
-    /// anti-entropy must not enter the log without its joins. A replica that no longer leads proposes nothing (raft-rs
-    /// would pass it on).
+    /// Proposes `ops` as one entry. Returns the operations if they were rejected, and an empty list
+    /// otherwise.
+    ///
+    /// After a rejection, the caller must also reject all later operations in the queue: the end of
+    /// an anti-entropy round must not enter the log without its joins. A replica that is no longer
+    /// the leader proposes nothing, because raft-rs would forward the proposal.
     fn propose(&mut self, now: Now, agreed_ms: Option<u64>, ops: Vec<Op>) -> Vec<Op> {
         if !self.leads() {
             return ops;
@@ -219,7 +230,7 @@ impl Group {
         }
     }
 
-    /// Takes what Raft has ready; true when the Raft state must be saved.
+    /// Processes Raft's `Ready`. Returns true if the Raft state must be saved.
     fn take_ready(&mut self, context: &mut TurnContext<'_, '_>, collected: &mut Collected) -> bool {
         let mut ready = self.raft.ready();
         self.telling
@@ -253,7 +264,8 @@ impl Group {
         save
     }
 
-    /// Raft says these are committed and persisted here.
+    /// Allows the state machine to apply `entries`, which Raft reports as committed and locally
+    /// persisted.
     pub(super) fn hand_out(&mut self, entries: &[Entry]) {
         if let Some(last) = entries.last() {
             self.apply_to = self.apply_to.max(last.index);
@@ -267,10 +279,11 @@ impl Group {
         }
     }
 
-    /// Cuts what every member has, or, past the bounds, what lags.
+    /// Removes the applied entries that every member has. If the log exceeds its bounds, also
+    /// removes entries that lagging members still need.
     fn cut_log(&mut self, bounds: &Bounds, work: &mut Workspace<'_>) {
         if self.log().is_unlogged(self.machine.applied()) {
-            // All of it counts as cut.
+            // Unlogged entries already count as compacted.
             return;
         }
         let applied = self.machine.applied();
@@ -287,7 +300,8 @@ impl Group {
         } else if self.alone() {
             applied
         } else {
-            // A follower that keeps as much as its bounds allow can serve as leader without sending snapshots.
+            // A follower keeps as many entries as the bounds allow, so that it can become leader
+            // without having to send snapshots.
             first
         };
         let over = log.len() > bounds.log_entries_max || log.bytes() > bounds.log_bytes_max;
@@ -310,7 +324,8 @@ impl Group {
         }
     }
 
-    /// The turn's batch is written: everything that depended on it may go.
+    /// Releases the messages, outcomes and reads that depended on the turn's batch. Must be called
+    /// once the batch is written.
     pub(crate) fn settle(&mut self, out: &mut Outputs) -> Settled {
         if let Some(mut ready) = self.ready.take() {
             self.telling
@@ -324,7 +339,8 @@ impl Group {
         if let Some(spanning) = &mut self.spanning {
             spanning.tell_durable(self.id, out);
         }
-        // Right after a Raft snapshot is installed the machine is ahead of what Raft has seen persisted: the next turn tells it.
+        // Right after a Raft snapshot is installed, the state machine is ahead of Raft's persisted
+        // index. The next turn reports the rest to Raft.
         let log = &self.raft.raft.raft_log;
         let applied = self.machine.applied().min(log.committed).min(log.persisted);
         if applied > self.raft.raft.raft_log.applied {
@@ -339,7 +355,7 @@ impl Group {
         }
     }
 
-    /// Something would happen in a turn.
+    /// Whether the group has anything to do in a turn.
     pub(crate) fn has_work(&self) -> bool {
         self.has_applicable()
             || self.queued() > 0
@@ -347,7 +363,7 @@ impl Group {
             || self.raft.has_ready()
     }
 
-    /// An entry would be applied in a turn.
+    /// Whether the next turn would apply an entry.
     pub(crate) fn has_applicable(&self) -> bool {
         let next = self.machine.applied().saturating_add(1);
         !self.needs_snapshot()

@@ -1,25 +1,29 @@
-//! When a change of the members is done for good, so that those who have left may be erased.
+//! Determines when a membership change is irreversible, so that the removed replicas may be erased.
 //!
-//! A step counts once it is applied, and that it is committed stands in no entry: a voter that restarts may not know. So the leader
-//! writes one more entry after it has applied the last step. Whoever has that entry has on its disk, in the same batch, that the step is
-//! committed; and nobody without it is elected.
+//! A change takes effect when it is applied, but no entry records that it is committed, so a voter
+//! that restarts may not know. The leader therefore appends one more entry, the *barrier*, after it
+//! has applied the last change. A replica that stores the barrier also stores, in the same batch, a
+//! commit index that covers the change. Once the barrier is committed, no replica without it can be
+//! elected.
 //!
-//! *Else:* {A, B, C} become {A}, and B and C are erased. A loses power before its disk knows, is back as one of three, and nobody leads
-//! ever after.
+//! Without the barrier, this could happen: {A, B, C} becomes {A}, and B and C are erased. A loses
+//! power before its commit index is on disk, and restarts as one of three voters. The group can
+//! never elect a leader again.
 
 use super::Group;
 use super::members::Wanted;
 
-/// The entry after the last step.
+/// The position of the empty entry that the leader appends after the last membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Confirming {
-    /// The term in which this replica leads.
+    /// The term in which this replica proposed the barrier.
     term: u64,
     index: u64,
 }
 
 impl Group {
-    /// Whether the members are those wanted, whoever fails next. Called by ticks; writes the entry that tells.
+    /// Returns whether the group has the `target` members, and will keep them after any failure.
+    /// Proposes the barrier if this term has none yet. Called on each tick.
     pub(crate) fn has_settled(&mut self, wanted: &Wanted) -> bool {
         if !self.established() || !self.has_members(wanted) {
             self.confirming = None;
@@ -29,7 +33,7 @@ impl Group {
         if self.confirming.is_some_and(|entry| entry.term == term) {
             return self.is_confirmed();
         }
-        // Refused while the lead is handed over: the next tick tries again.
+        // Raft rejects proposals during a leadership transfer. The next tick retries.
         if self.raft.propose(Vec::new(), Vec::new()).is_ok() {
             let index = self.raft.raft.raft_log.last_index();
             self.confirming = Some(Confirming { term, index });
@@ -37,7 +41,8 @@ impl Group {
         false
     }
 
-    /// Whether that was so at the last tick, and still is.
+    /// Whether the group has the `target` members and the barrier is committed. Unlike
+    /// `confirm_members`, this proposes nothing.
     pub(crate) fn is_settled(&self, wanted: &Wanted) -> bool {
         self.established() && self.has_members(wanted) && self.is_confirmed()
     }

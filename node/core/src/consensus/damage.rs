@@ -1,11 +1,15 @@
-//! What a replica does about damage in its own store: it transfers leadership, and it stops applying if an entry needs a damaged value.
+//! Handles damage in a replica's own store: the replica transfers leadership, and stops applying if
+//! an entry needs a damaged value.
 //!
-//! A leader checks that it can read the values that an operation needs before it proposes it (`calls/damaged_reads`), but a follower's
-//! copy may be damaged. Skipping or failing the operation there would make the replicas diverge. So the replica *stalls*: it discards
-//! what it applied in this turn, keeps serving its earlier state, and requests a Raft snapshot. A stall is not stored. If no snapshot
-//! arrives, the entry is tried again later, which succeeds if the value file was restored.
+//! Before a leader proposes an operation, it checks that it can read the values that the operation
+//! needs (`requests::damaged_reads`). A follower's copy may still be damaged. Skipping or failing
+//! the operation there would make the replicas diverge, so the replica *stalls*: it discards the
+//! entries that it applied in this turn, keeps serving its earlier state, and requests a Raft
+//! snapshot. A stall is not persisted. If no snapshot arrives, the entry is retried later, which
+//! succeeds if the value file was restored.
 //!
-//! A group's only voter has no other replica to take a snapshot from. There the error poisons the core.
+//! A group's only voter has no other replica from which to get a snapshot. In that case the error
+//! poisons the core.
 
 use raft::eraftpb::EntryType;
 
@@ -21,14 +25,14 @@ use crate::store::keys;
 /// Election timeouts for which a leader tries to transfer leadership after a failed read.
 const TRANSFER_TIMEOUTS: usize = 3;
 
-/// Election timeouts until a failed read may cause the next transfer. Without this pause, leadership would circle for as long as
-/// clients read a key that is damaged on every replica.
+/// Election timeouts until a failed read may cause the next transfer. Without this pause,
+/// leadership would rotate for as long as clients read a key that is damaged on every replica.
 const PAUSE_TIMEOUTS: usize = 60;
 
-/// Election timeouts until a stalled replica tries its entry again.
+/// Election timeouts until a stalled replica retries the entry that it could not apply.
 const STALL_TIMEOUTS: usize = 20;
 
-/// A replica's reaction to damage.
+/// The timers and deferred reads with which a replica handles damage in its store.
 #[derive(Debug, Default)]
 pub(crate) struct Damage {
     /// No entry is applied for this many ticks, unless a Raft snapshot is installed.
@@ -65,7 +69,8 @@ impl Damage {
 }
 
 impl Group {
-    /// Records that a read of this replica's state failed. If the cause is damage, a leader starts to transfer leadership.
+    /// Records that a read of this replica's state failed. If the cause is damage, a leader starts
+    /// to transfer leadership.
     pub(crate) fn note_failed_read(&mut self, error: &Error) {
         let is_damage = matches!(error, Error::Corruption { .. });
         if is_damage && self.leads() && self.damage.pause_ticks == 0 {
@@ -95,7 +100,8 @@ impl Group {
             return Err(error);
         };
         if self.changes_members(applied, self.machine.applied()) {
-            // Raft's configuration cannot be rolled back, so the stored state must not be used again.
+            // Raft's configuration cannot be rolled back, so the stored state must not be used
+            // again.
             let log = self.raft.mut_store();
             log.set_installing(true);
             log.save(context.work);

@@ -1,12 +1,15 @@
-//! Where a group that spans zones should be led: in the home zone if there is one, else where most writes come from.
+//! Chooses the leader's zone in a group that spans zones: the home zone if there is one, and
+//! otherwise the zone that sends the most writes.
 //!
-//! A write costs its client one round trip to the leader and the leader one to another zone: with the leader in the
-//! writer's zone the first is nothing. The leader counts the writes that reach it by the zone of the node that took them
-//! from a client, halves the counts every ten election timeouts, and hands over when another zone's count is twice its
-//! own zone's. A leader stays for twenty election timeouts at least before it looks at writes, so that two zones that
-//! write in turn do not pull the lead to and fro.
+//! A write costs one round trip from the client to the leader, and one from the leader to another
+//! zone. The first is negligible if the leader is in the client's zone. The leader therefore counts
+//! writes by the zone of the node that received them from the client, and halves the counts every
+//! ten election timeouts. It transfers leadership when another zone's count is twice that of its
+//! own zone. A leader ignores the counts for its first twenty election timeouts, so that leadership
+//! does not oscillate between two zones that write alternately.
 //!
-//! Volatile: the next leader counts anew. A function of ticks and counts, no clock and no chance.
+//! The counts are volatile, and a new leader starts from zero. The decision depends only on ticks
+//! and counts, not on a clock or on randomness.
 
 use std::collections::BTreeMap;
 
@@ -17,26 +20,28 @@ use crate::api::origin::Origin;
 use crate::ids::ReplicaId;
 use crate::node::Node;
 
-/// Election timeouts after which counts are halved.
+/// Election timeouts after which the write counts are halved.
 const DECAY_TIMEOUTS: usize = 10;
 
-/// Election timeouts a leader stays before it hands over to where writes come from.
+/// Election timeouts that a leader waits before it transfers leadership to a zone with more writes.
 const STAY_TIMEOUTS: usize = 20;
 
-/// Election timeouts a leader outside of the home zone stays, and between two attempts to hand over to it.
+/// Election timeouts that a leader outside the home zone waits before each attempt to transfer
+/// leadership to the home zone.
 const HOME_TIMEOUTS: usize = 4;
 
-/// Fewer writes than these say nothing.
+/// Minimum write count for a zone to attract leadership. Smaller counts are not significant.
 const WRITES_MIN: u64 = 32;
 
-/// How many times more writes than from the own zone must come from another.
+/// Factor by which another zone's write count must exceed that of the leader's zone.
 const ADVANTAGE: u64 = 2;
 
-/// See the module.
+/// Decaying counts of the writes that a leader has received from each zone.
 #[derive(Debug, Default)]
 pub(crate) struct Demand {
     writes: BTreeMap<ZoneId, u64>,
-    /// Ticks since this replica leads, or since the lead was last to be handed over.
+    /// Ticks since this replica became leader, or since it last tried to move leadership to another
+    /// zone.
     stayed: usize,
     /// Ticks since the counts were halved.
     counted: usize,
@@ -63,7 +68,8 @@ impl Demand {
         }
     }
 
-    /// The zone that should lead instead of `own`, if it is time to say so.
+    /// Returns the zone that should lead instead of `own`, if there is one and this leader has led
+    /// long enough.
     fn wish(&self, own: ZoneId, home: Option<ZoneId>, election_ticks: usize) -> Option<ZoneId> {
         let stayed = |timeouts: usize| self.stayed >= election_ticks.saturating_mul(timeouts);
         if let Some(home) = home {
@@ -74,7 +80,7 @@ impl Demand {
         }
         let here = self.writes.get(&own).copied().unwrap_or(0);
         let enough = WRITES_MIN.max(here.saturating_mul(ADVANTAGE));
-        // Of equals the first zone, so that the same counts always say the same.
+        // A tie goes to the lowest zone id, so that the result is deterministic.
         let most = self
             .writes
             .iter()
@@ -86,7 +92,7 @@ impl Demand {
 }
 
 impl Group {
-    /// Counts a write or transaction for the zone whose node took it from its client.
+    /// Counts a write or transaction for the zone of the node that received it from the client.
     pub(crate) fn count_write(&mut self, node: &Node, origin: Origin) {
         let Some(spanning) = &mut self.spanning else {
             return;
@@ -101,7 +107,8 @@ impl Group {
         }
     }
 
-    /// Hands the lead over where another zone should have it and is able to. Called by ticks.
+    /// Transfers leadership if another zone is preferred and has a voter that is ready to lead.
+    /// Called on each tick.
     pub(crate) fn seek_place(&mut self) {
         if !self.established() || self.raft.raft.lead_transferee.is_some() {
             return;

@@ -8,7 +8,7 @@ use crate::api::write::{Effect, Waiter};
 use crate::error::Error;
 use crate::log::command::WriteOutcome;
 
-/// The outcome of a command that somebody may wait for.
+/// The outcome of an applied operation, with the `Waiter` that identifies its request.
 #[derive(Debug)]
 pub(crate) enum Outcome {
     Write(Waiter, OpId, WriteOutcome),
@@ -16,7 +16,8 @@ pub(crate) enum Outcome {
     Lease(Waiter, LeaseOutcome),
 }
 
-/// Something that happened while a group collected its part of a turn. Events must be handled in order, before the turn is written.
+/// An event that occurred in a group's `begin_turn`. Events must be handled in order, before the
+/// turn's batch is written.
 #[derive(Debug)]
 pub(crate) enum GroupEvent {
     /// Raft rejected a proposal. The operations and merges that were queued behind it are dropped

@@ -1,7 +1,9 @@
-//! Operations that a group has done and does not know of: it was founded anew on empty disks, or its store is an old copy.
+//! Handles operations that a group has executed but no longer remembers, because it was recreated
+//! on empty disks or its store is an old copy.
 //!
-//! One that is sent again may have taken effect before. So the log says up to which stamp that is so ([`Op::Forgot`]), before the group
-//! takes any write. Of leases: `lead::forgotten`.
+//! A retry of such an operation may already have taken effect. Before the group accepts any write,
+//! it therefore logs a *loss marker* ([`Op::MarkOpIdsLost`]) with the op id timestamp up to which
+//! its memory is incomplete. Forgotten leases are handled in `leader::leases::grace_period`.
 
 use super::Group;
 use crate::catalog::level::Level;
@@ -10,24 +12,30 @@ use crate::shard::Shard;
 use crate::time::MS;
 use crate::time::stamps::Stamped;
 
-/// After this time a node has heard what others stamp op ids with: they tell it once a second. Sooner, where most agree on the time.
+/// Time after which a node has received the op id clocks of the other nodes, which send them once a
+/// second. The wait ends earlier if a majority of the nodes agrees on the time.
 const STAMPS_HEARD_MS: u64 = 2_000;
 
 impl Group {
-    /// It has lost its disks, and the log does not say yet which operations may have taken effect before.
+    /// Whether the group has lost its disks, and has not yet logged which operations may have taken
+    /// effect before the loss.
     pub(crate) fn is_to_mark_loss(&self) -> bool {
         let marked = |shard: &Shard| shard.meta().forgot_before_ms > 0;
         self.marks_loss && !self.shard().is_some_and(marked)
     }
 
-    /// Queues that mark where it is lacking. True if it did.
+    /// Queues the loss marker if it is pending and this leader can propose it now. Returns whether
+    /// it was queued.
     pub(super) fn mark_loss(&mut self, stamped: Stamped) -> bool {
         let marks = self.is_to_mark_loss() && self.is_current() && self.queued() == 0;
         marks && self.forget_before(stamped)
     }
 
-    /// Queues that the group knows operations since it was opened here, and earlier ones only as far as it is told. False: it cannot say yet
-    /// which these are.
+    /// Queues a loss marker for all operations from before this process opened the group. The group
+    /// then knows those operations only if another zone reports them.
+    ///
+    /// Returns false and queues nothing if the boundary timestamp cannot be determined yet, or if
+    /// the log's feature level is too low.
     pub(super) fn forget_before(&mut self, stamped: Stamped) -> bool {
         let open_ms = stamped.now.mono_ns.saturating_sub(self.opened_ns) / MS;
         let level = self.shard().map(|shard| shard.meta().level);

@@ -1,62 +1,69 @@
-//! May a group do here what it is asked for? Requests, parts of views and of transactions, what other zones ask, and what `kv status`
-//! foretells are all judged by [`Group::refusal`], in one order.
+//! Checks whether this replica's state allows an access. [`Group::reject_reason`] applies the same
+//! checks in the same order to client requests, parts of views and transactions, requests from
+//! other zones, and the availability that `kv status` reports.
 //!
-//! What it is not: it does not find the leader (`calls`), lets no writer wait (`reads::levels`), and judges no arguments. What a group
-//! has been asked before it was sealed, applying refuses (`shard`).
+//! Routing to the leader and argument validation are in `requests`, and write throttling is in
+//! `leader::backpressure`. An operation that passed these checks before the group was sealed is
+//! rejected when it is applied (`shard`).
 //!
-//! Invariant: what refuses the newest state refuses new writes for the same reason.
+//! Invariant: a reason that rejects linearizable reads also rejects new writes.
 
 use super::Group;
 use crate::error::Error;
 use crate::ids::ReplicaId;
 use crate::node::Node;
 
-/// What a group is asked for.
+/// The kind of access that a request needs from a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asked {
-    /// What the replica here has by now.
+    /// A read of the local replica's current state, which may be stale.
     Held,
-    /// All that was acknowledged: for linearizable reads, views, and whoever measures by it how old a replica is.
+    /// A read that must include every acknowledged write: a linearizable read, a view, or a
+    /// staleness probe.
     Newest,
     /// A write or a transaction.
     Write {
-        /// It puts something.
+        /// Whether the write stores data, and so needs free disk space.
         takes_room: bool,
-        /// What becomes of it depends on what was there.
+        /// Whether the outcome depends on the data that is already stored.
         heeds_past: bool,
     },
-    /// A lease. It is granted by a majority, whatever writes wait for.
+    /// A lease request. A quorum grants a lease, regardless of how many zones writes wait for.
     Lease,
-    /// Nothing yet: what a client's put would meet, wherever the group is led.
+    /// A check for status reports: predicts the result of a client's put, whichever replica leads
+    /// the group.
     Foretold {
-        /// Other zones are further behind than the keyspace allows. Writes that come are held back before they are judged.
+        /// Whether other zones lag more than the keyspace allows. Real writes are throttled before
+        /// they reach these checks.
         held_back: bool,
     },
 }
 
-/// Why a group does not do that.
+/// The reason why a group rejects an access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// It lacks what was acknowledged before its disk was lost.
+    /// The group is missing writes that were acknowledged before its disk was lost.
     DiskLost,
-    /// The same, and it would do again what was done before.
+    /// The group lost its disk and has not logged the loss marker yet, so it could execute a
+    /// retried operation twice.
     LossUnmarked,
-    /// Its keyspace is altered: somewhere its successor may be open already, and written to.
+    /// The keyspace is being altered, and its successor may already be accepting writes elsewhere.
     Sealed,
-    /// Its store is an old copy.
+    /// The group's store is an old copy.
     Quarantined,
-    /// Another voter is about to lead.
+    /// Leadership is about to be transferred to another voter.
     GivesWay,
-    /// Other zones are too far behind.
+    /// Other zones lag more than the keyspace allows.
     HeldBack,
-    /// Too few disks have room.
+    /// Too few replicas have free disk space.
     NoRoom,
-    /// All zones are to have a write, and some are missing.
+    /// Writes must reach all zones, and some zones are unreachable.
     ZonesShort,
 }
 
-/// The order in which reasons are told: first what refuses most; of what refuses writes alone, first what passes by itself. So whoever
-/// tries again hears of a reason that stays once it is the only one.
+/// The order in which reasons are checked. Reasons that reject the most kinds of access come first.
+/// Among the reasons that reject only writes, transient ones come first. A client that retries
+/// therefore receives a persistent reason once it is the only one left.
 const ORDER: [Refusal; 8] = [
     Refusal::DiskLost,
     Refusal::LossUnmarked,
@@ -69,7 +76,7 @@ const ORDER: [Refusal; 8] = [
 ];
 
 impl Asked {
-    /// Whether this is refused for that reason, where it holds.
+    /// Whether `reason` rejects this kind of access when its condition holds.
     const fn heeds(self, reason: Refusal) -> bool {
         let is_new = !matches!(self, Self::Held | Self::Newest);
         let is_foretold = matches!(self, Self::Foretold { .. });
@@ -83,7 +90,8 @@ impl Asked {
             ),
             Refusal::Sealed => !matches!(self, Self::Held),
             Refusal::LossUnmarked | Refusal::Quarantined | Refusal::NoRoom => is_new,
-            // A client that tries again finds the other one.
+            // A transfer is not reported as an outage, because a client that retries reaches the
+            // new leader.
             Refusal::GivesWay => is_new && !is_foretold,
             Refusal::HeldBack => is_foretold,
             Refusal::ZonesShort => is_new && !matches!(self, Self::Lease),
@@ -100,7 +108,8 @@ impl Asked {
 }
 
 impl Group {
-    /// Why the group does not do here what it is asked for, if it does not.
+    /// Returns the first reason why this replica must reject `access`, or `None` if the access is
+    /// allowed.
     pub(crate) fn refusal(&self, asked: Asked) -> Option<Refusal> {
         let mut heeded = ORDER.into_iter().filter(|reason| asked.heeds(*reason));
         heeded.find(|reason| match reason {
@@ -115,7 +124,8 @@ impl Group {
         })
     }
 
-    /// The same, as it is answered.
+    /// Checks `access` like `reject_reason`, and converts a rejection to the error that the client
+    /// receives.
     pub(crate) fn gate(&self, node: &Node, asked: Asked) -> Result<(), Error> {
         Err(match self.refusal(asked) {
             None => return Ok(()),
@@ -125,7 +135,7 @@ impl Group {
             Some(Refusal::GivesWay) => Error::NotLeader {
                 leader: self.gives_way_to().map(ReplicaId::node),
             },
-            // It is only foretold: nobody is told to wait.
+            // Only status probes get this reason, so no client uses the retry delay.
             Some(Refusal::HeldBack) => Error::RateLimited {
                 retry_after_ms: 0,
                 lag_ms: 0,

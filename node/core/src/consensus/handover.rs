@@ -1,37 +1,42 @@
-//! Leaving the lead to a voter that can make more of it: this node's disk is full or damaged, it is stopping or draining, or its replica is to
-//! leave the group.
+//! Transfers leadership to another voter if this node's disk is full or damaged, the node is
+//! stopping or draining, or its replica is leaving the group.
 //!
-//! From then on the leader sends clients' writes on to its successor. It lets what is under way be answered, so that nobody has
-//! to ask what became of a write, and has Raft transfer the lead. An attempt that comes to nothing ends with an election
-//! timeout; the group is then led as before for a while, so that deletes get through, before there is another one. Where no
-//! other voter is fit the leader stays.
+//! Once it has chosen a successor, the leader redirects client writes to it. The leader first lets
+//! its in-flight proposals finish, so that no write is left with an unknown outcome, and then
+//! starts Raft's leadership transfer. A failed attempt ends after one election timeout. The leader
+//! then serves normally for a while before the next attempt, so that deletes can succeed. If no
+//! other voter is eligible, the leader stays.
 //!
-//! What it is not: it says who leads next, never who may be elected (`apart`); nor where a group that spans zones is best led
-//! (`demand`).
+//! This module only chooses a successor. The order of candidates in an election is in
+//! `election_timeout`, and the preferred zone of a group that spans zones is in
+//! `multi_zone::leader_placement`.
 
 use super::Group;
 use crate::api::fitness::Fitness;
 use crate::ids::{NodeId, ReplicaId};
 
-/// Entries the next leader may be behind: until it has them, nothing is proposed.
+/// Maximum number of entries by which a successor may trail. Nothing can be proposed until it has
+/// caught up.
 pub(super) const BEHIND_MAX: u64 = 64;
 
-/// Election timeouts from one attempt to the next; Raft gives one up after the first of them.
+/// Election timeouts between two transfer attempts. Raft aborts an attempt after one election
+/// timeout.
 const AGAIN_TIMEOUTS: usize = 4;
 
-/// Where this leader stands with it, in ticks.
+/// A leader's progress in transferring leadership.
 #[derive(Debug, Default)]
 pub(super) struct Handover {
-    /// It has waited for what is under way.
+    /// Ticks for which the leader has waited for its in-flight proposals.
     waited: usize,
-    /// Until it may try again.
+    /// Ticks until the next attempt is allowed.
     pause: usize,
-    /// This replica is not to be a voter any more.
+    /// Whether this replica is being removed from the voters.
     pub(super) leaves: bool,
 }
 
 impl Group {
-    /// Begins to hand the lead over if it is time to, and if it may. Called by ticks.
+    /// Starts a leadership transfer if one is due and `may_begin` is set. Returns whether it
+    /// started one. Called on each tick.
     pub(crate) fn hand_over(&mut self, may_begin: bool) -> bool {
         self.damage.tick(self.leads());
         if !self.leads() || self.should_lead() {
@@ -55,12 +60,12 @@ impl Group {
         true
     }
 
-    /// Raft is transferring the lead.
+    /// Whether Raft has a leadership transfer in progress.
     pub(crate) fn is_handing_over(&self) -> bool {
         self.raft.raft.lead_transferee.is_some()
     }
 
-    /// The voter that is to lead instead, while this replica leads and should not.
+    /// Returns the voter that will take over, if this replica is the leader and should not be.
     pub(crate) fn gives_way_to(&self) -> Option<ReplicaId> {
         if !self.established() || self.should_lead() {
             return None;
@@ -69,8 +74,11 @@ impl Group {
         under_way.or_else(|| self.successor().filter(|_| self.handover.pause == 0))
     }
 
-    /// Of the voters that can lead one of the home zone, if there is one; another one for each shard. A replica that is to leave has to
-    /// hand over, be it to one that drains as well.
+    /// Chooses a successor among the voters that are ready to lead, preferring the home zone. The
+    /// choice varies by shard, to spread the load.
+    ///
+    /// A replica that is leaving the group must transfer leadership, so it may also choose a voter
+    /// on an ineligible node, such as one that is draining.
     fn successor(&self) -> Option<ReplicaId> {
         let mut able: Vec<ReplicaId> = self.voters().filter(|voter| self.is_able(*voter)).collect();
         if able.is_empty() && self.handover.leaves {
@@ -87,8 +95,9 @@ impl Group {
         from.get(turn).copied()
     }
 
-    /// A voter on a node that has damage too, which is probably in other records. Voters follow one another by id, so that leadership
-    /// reaches each of them.
+    /// Returns a fallback successor on a node that is also damaged, but probably in other records.
+    /// If this replica needs a Raft snapshot, any up-to-date voter qualifies. Voters are chosen in
+    /// cyclic order of their ids, so that leadership reaches each of them.
     fn next_with_other_damage(&self) -> Option<ReplicaId> {
         let may_lead = |voter: &ReplicaId| {
             let is_damaged = self.unfit.get(&voter.node()) == Some(&Fitness::Damaged);
@@ -98,12 +107,14 @@ impl Group {
         candidates.min_by_key(|voter| (*voter < self.replica, *voter))
     }
 
-    /// Whether another voter could lead at once: it is heard, has nearly the whole log, and can make use of it.
+    /// Whether another voter could lead immediately: it is responsive, has nearly all of the log,
+    /// and its node is eligible.
     pub(super) fn is_able(&self, voter: ReplicaId) -> bool {
         self.is_fit(voter.node()) && self.is_near(voter)
     }
 
-    /// The same, whatever it can make of it.
+    /// Whether `voter` is another replica that is responsive and has nearly all of the log,
+    /// regardless of its node's condition.
     fn is_near(&self, voter: ReplicaId) -> bool {
         let matched = self.matched(voter);
         let of_this_term = self.raft.raft.raft_log.term(matched);
@@ -113,12 +124,13 @@ impl Group {
             && of_this_term.is_ok_and(|term| term == self.term())
     }
 
-    /// Whether nobody is to lead instead of this replica.
+    /// Whether this replica has no reason to give up leadership.
     fn should_lead(&self) -> bool {
         !self.handover.leaves && !self.cannot_serve() && self.is_fit(self.replica.node())
     }
 
-    /// Whether a read of this replica has just failed, or it needs a Raft snapshot, which a leader cannot get.
+    /// Whether a read on this replica failed recently, or the replica needs a Raft snapshot, which
+    /// a leader cannot receive.
     fn cannot_serve(&self) -> bool {
         self.damage.wants_transfer() || self.needs_snapshot()
     }
@@ -127,8 +139,8 @@ impl Group {
         !self.unfit.contains_key(&node)
     }
 
-    /// Whether there is room for a write: where the group is led, and at a majority of its voters, or it would not be committed
-    /// before long.
+    /// Whether the leader and a quorum of the voters have enough free disk space for a write.
+    /// Otherwise the write would not commit in reasonable time.
     pub(crate) fn has_room(&self, takes_room: bool) -> bool {
         let lacks = |node: NodeId| match self.unfit.get(&node) {
             Some(Fitness::Low) => takes_room,
@@ -140,7 +152,8 @@ impl Group {
         !is_led_without && (lacking == 0 || 2 * lacking < self.voters().count())
     }
 
-    /// Everything proposed is applied, so whoever waited for it is answered.
+    /// Whether every queued or proposed operation is applied, so that no request is still waiting
+    /// for its outcome.
     fn is_quiet(&self) -> bool {
         let last = self.raft.raft.raft_log.last_index();
         self.queued() == 0 && self.machine.applied() >= last

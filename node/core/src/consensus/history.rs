@@ -1,11 +1,12 @@
-//! What a replica knows of its own history since the process started: the ground on which a store restored from an old copy
-//! is told from one that was merely restarted (protocol rule 5).
+//! Distinguishes a store that was restored from an old copy from one that was only restarted
+//! (protocol rule 5).
 //!
-//! Other zones have of a group's writes at most what was in its log when the process started, and what it has offered
-//! since. Whoever has more knows a history of this group that its store does not.
+//! Other zones can have at most those writes of this group that were in its log when the process
+//! started, plus those that the group has sent since. If a zone has more, the group's store was
+//! rolled back.
 //!
-//! Volatile. It says something only of a group whose only voter is this replica: what a majority holds, a single old
-//! copy does not undo.
+//! The state is volatile. It is meaningful only if this replica is the group's only voter, because
+//! a single old copy cannot undo writes that a quorum stores.
 
 use std::collections::BTreeSet;
 
@@ -14,36 +15,39 @@ use meridian_causal::{Incarnation, ZoneId};
 use super::{Group, Machine};
 use crate::time::Now;
 
-/// Time between two requests for a new incarnation.
+/// Minimum time between two requests for a new incarnation.
 const ASK_MS: u64 = 1_000;
 
-/// How long own writes are held back after the start, until every other zone has said what it has of them. A zone that
-/// is away must not hold up the others for longer.
+/// Maximum time after the start for which the group delays sending its own writes, while it waits
+/// for every other zone to report which of them it has. An unreachable zone must not delay the
+/// others for longer.
 const HOLD_MS: u64 = 3_000;
 
-/// See the module.
+/// Tracks how many of this group's writes other zones can have, in order to detect a rolled-back
+/// store.
 #[derive(Default)]
 pub(crate) struct History {
-    /// Where the log ended at the start.
+    /// The last log index at the start.
     log_end: u64,
-    /// The own counter when that was applied.
+    /// The counter of the group's last own write at the time when `log_end` was applied.
     base: Option<u64>,
-    /// Last own counter sent to any other zone since.
+    /// The highest own counter that was sent to another zone since the start.
     offered: u64,
-    /// Zones that have said what they have.
+    /// The zones that have reported which writes they have.
     heard: BTreeSet<ZoneId>,
-    /// When the first of this leader's ticks was.
+    /// The time of this leader's first tick.
     since: Option<Now>,
-    /// Another zone has more of our writes than it can have.
+    /// Whether the store is known to be an old copy, for example because another zone has more of
+    /// this group's writes than it could have received.
     pub(crate) contradicted: bool,
-    /// The incarnation to be replaced, for the core to ask the control group.
+    /// The incarnation for which the core must request a replacement from the control group.
     wish: Option<Incarnation>,
     asked: Option<Now>,
     attempts: usize,
 }
 
 impl History {
-    /// The history of a group whose log ends at `log_end`.
+    /// Creates a detector for a group whose log ends at `log_end`.
     pub(super) fn begin(log_end: u64, machine: &Machine) -> Self {
         let mut history = Self {
             log_end,
@@ -53,7 +57,8 @@ impl History {
         history
     }
 
-    /// The history of a group that has just taken another incarnation: nobody has anything of it yet.
+    /// Creates a detector for a group that has just switched to a new incarnation, of which no
+    /// other zone has any writes yet.
     pub(super) fn anew() -> Self {
         Self {
             base: Some(0),
@@ -61,7 +66,8 @@ impl History {
         }
     }
 
-    /// Something was applied.
+    /// Records the start counter once the state machine has reached `log_end`. Called after each
+    /// applied entry.
     pub(super) fn applied(&mut self, machine: &Machine) {
         if let Machine::Data(shard) = machine
             && self.base.is_none()
@@ -72,12 +78,13 @@ impl History {
         }
     }
 
-    /// The own counter at the start; `None` while what was in the log then is still being applied.
+    /// Returns the counter of the group's last own write at the start, or `None` while the initial
+    /// log is still being applied.
     pub(crate) const fn base(&self) -> Option<u64> {
         self.base
     }
 
-    /// The most that any other zone can have of this group's writes.
+    /// Returns the highest counter of this group's writes that another zone can legitimately have.
     pub(crate) fn given(&self) -> Option<u64> {
         self.base.map(|base| base.max(self.offered))
     }
@@ -94,7 +101,8 @@ impl History {
         self.since.get_or_insert(now);
     }
 
-    /// Whether own writes may go out: every one of `zones` has said what it has, or there was time enough to.
+    /// Whether the group may send its own writes: all `zones` have reported which writes they have,
+    /// or the startup hold has expired.
     pub(crate) fn may_offer(&self, mut zones: impl Iterator<Item = ZoneId>, now: Now) -> bool {
         let waited = self
             .since
@@ -102,7 +110,8 @@ impl History {
         waited || zones.all(|zone| self.heard.contains(&zone))
     }
 
-    /// Wants `incarnation` replaced; asked for once in a while until it is.
+    /// Schedules a request to replace `incarnation`. Repeated calls schedule at most one request
+    /// per `REQUEST_INTERVAL_MS`.
     pub(crate) fn wish(&mut self, incarnation: Incarnation, now: Now) {
         if self
             .asked
@@ -114,19 +123,20 @@ impl History {
         }
     }
 
-    /// What the core is to ask for now, and how often it was asked for.
+    /// Takes the scheduled request: the incarnation to replace, and the number of attempts so far.
     pub(crate) fn take_wish(&mut self) -> Option<(Incarnation, usize)> {
         Some((self.wish.take()?, self.attempts))
     }
 }
 
 impl Group {
-    /// Its keyspace is altered, and it serves no more.
+    /// Whether the group has stopped serving because its keyspace is being altered.
     pub(crate) fn sealed(&self) -> bool {
         self.shard().is_some_and(|shard| shard.meta().is_sealed())
     }
 
-    /// The store is an old copy, as far as is known: no client writes, no part in replication.
+    /// Whether the store is known to be an old copy. Such a group accepts no client writes and
+    /// takes no part in replication.
     pub(crate) fn quarantined(&self) -> bool {
         let logged = self
             .shard()
@@ -134,7 +144,8 @@ impl Group {
         logged || self.history.contradicted
     }
 
-    /// The store is an old copy. What nobody else has of this group is not to be relied on.
+    /// Records that this node's store is an old copy. This quarantines a data group whose only
+    /// voter is this replica, because no other replica can confirm its state.
     pub(crate) fn distrust(&mut self) {
         if self.alone() && self.shard().is_some() {
             self.history.contradicted = true;

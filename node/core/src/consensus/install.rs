@@ -1,12 +1,16 @@
-//! Raft snapshots: a follower too far behind the log takes the leader's whole state.
+//! Installs a Raft snapshot on a follower that is too far behind to catch up from the log.
 //!
-//! The Raft message carries no data, only index, term, members and the number of a view that the leader holds open. The
-//! follower pulls the view's records page by page and writes them as they come; then it hands Raft the message it had
-//! held back. While that lasts its stored state is a mix, so the log's record says `installing`: such a replica applies
-//! and serves nothing, through restarts, until a Raft snapshot is complete.
+//! Raft's snapshot message carries no data. It contains only the index, the term, the members and
+//! the id of a view that the leader keeps open. The follower holds the message back, fetches the
+//! view's records page by page, and writes them as they arrive. It then passes the message to Raft.
+//! In the meantime its stored state is inconsistent, so the stored Raft state has the flag
+//! `installing`. A replica with this flag applies and serves nothing, even after a restart, until a
+//! Raft snapshot is complete.
 //!
-//! Crash points: before the first page: nothing has changed. Between pages: `installing` is on record, the snapshot is
-//! asked for again. After the last page: applied index and log start are in the same batch.
+//! Crash points:
+//! * Before the first page: nothing has changed.
+//! * Between pages: `installing` is stored, and the snapshot is requested again.
+//! * After the last page: the applied index and the start of the log are in the same batch.
 
 use bytes::Bytes;
 use raft::ProgressState;
@@ -22,26 +26,26 @@ use crate::store::keys;
 use crate::store::workspace::Workspace;
 use crate::time::Now;
 
-/// A page not answered for this long is asked for again.
+/// Time after which a page request without a response is sent again.
 const PAGE_RETRY_MS: u64 = 500;
 
-/// Times a page is asked for before the snapshot is given up.
+/// Number of requests for one page after which the download is abandoned.
 const PAGE_ASKED_MAX: u32 = 20;
 
-/// A Raft snapshot on its way to this replica.
+/// The state of a Raft snapshot that this replica is receiving.
 struct Install {
-    /// The message that Raft will be shown at the end.
+    /// The snapshot message, which is passed to Raft once all pages are written.
     message: Message,
     snapshot: u64,
-    /// Last key received.
+    /// The last key received.
     after: Bytes,
     asked: u32,
     ask_again_ns: u64,
-    /// Pages received and not yet written.
+    /// The records that were received and not yet written.
     pages: Vec<(Bytes, Bytes)>,
     fresh: bool,
     done: bool,
-    /// All of it is in the turn under way.
+    /// Whether the last page is in the current turn's batch.
     written: bool,
 }
 
@@ -52,7 +56,8 @@ pub(crate) struct SnapshotDownload {
 }
 
 impl SnapshotDownload {
-    /// Asks for the next page, or again for the same.
+    /// Returns the request for the next page, or a retry of the last request if it has timed out.
+    /// Abandons the download after too many attempts.
     pub(crate) fn ask_page(&mut self, group: GroupId, now: Now) -> Option<(NodeId, PeerMessage)> {
         let install = self.install.as_mut()?;
         if install.done || now.mono_ns < install.ask_again_ns {
@@ -74,7 +79,8 @@ impl SnapshotDownload {
         ))
     }
 
-    /// A page came.
+    /// Handles the leader's response to a page request. Returns the request for the next page, if
+    /// one is needed.
     pub(crate) fn take_page(
         &mut self,
         group: GroupId,
@@ -115,26 +121,27 @@ impl SnapshotDownload {
         }
     }
 
-    /// Pages wait to be written.
+    /// Whether received pages are waiting to be written.
     pub(crate) fn has_pages(&self) -> bool {
         self.install
             .as_ref()
             .is_some_and(|install| install.done || !install.pages.is_empty())
     }
 
-    /// The last page is in the turn being written.
+    /// Whether the last page is in the batch that is being written.
     pub(crate) fn installed(&self) -> bool {
         self.install.as_ref().is_some_and(|install| install.written)
     }
 }
 
 impl Group {
-    /// The leader's Raft asked for a snapshot that is not at hand.
+    /// Whether Raft needs a snapshot for a follower, and none is available.
     pub(crate) fn wants_snapshot(&self) -> bool {
         self.log().snapshot_wanted() && !self.log().installing()
     }
 
-    /// Offers the state as it is written now, held open as view `snapshot`.
+    /// Gives Raft a snapshot of the currently written state, which is kept open as the view with
+    /// the id `snapshot`.
     pub(crate) fn offer_snapshot(&mut self, snapshot: u64) {
         let Some(position) = self.applied_position() else {
             return;
@@ -163,7 +170,8 @@ impl Group {
         })
     }
 
-    /// The view of a Raft snapshot was closed: followers that were taking it start over.
+    /// Withdraws the snapshot after its view was closed. Followers that were receiving it start
+    /// over.
     pub(crate) fn withdraw_snapshot(&mut self) {
         self.raft.mut_store().offer_snapshot(None);
         let waiting: Vec<u64> = self
@@ -179,7 +187,7 @@ impl Group {
         }
     }
 
-    /// The snapshot could not be taken by `replica`.
+    /// Reports to Raft that `replica` could not receive the snapshot.
     pub(crate) fn snapshot_failed(&mut self, replica: ReplicaId) {
         if self.leads() {
             self.raft
@@ -187,14 +195,20 @@ impl Group {
         }
     }
 
-    /// Whether this replica has all that a Raft snapshot would bring. Raft is shown such a message and answers how far the log is: a
-    /// leader whose answer to the first was lost would else offer snapshots for ever.
+    /// Whether this replica has already applied everything that the snapshot in `message` contains.
+    ///
+    /// Such a message must still be passed to Raft, which responds with its log position.
+    /// Otherwise, a leader that missed the response to its first snapshot would keep sending
+    /// snapshots forever.
     pub(crate) fn is_past(&self, message: &Message) -> bool {
         message.get_snapshot().get_metadata().index <= self.machine.applied()
     }
 
-    /// Holds a snapshot message back and begins to pull its snapshot. A newer snapshot replaces one under way. One from before this replica
-    /// was a member is of no use: Raft would refuse it.
+    /// Holds back a snapshot message and starts to download its snapshot. Returns the first page
+    /// request.
+    ///
+    /// A newer snapshot replaces a download in progress. A snapshot from before this replica became
+    /// a member is ignored, because Raft would reject it.
     pub(crate) fn begin_install(
         &mut self,
         message: Message,
@@ -232,14 +246,16 @@ impl Group {
         self.download.ask_page(self.id, now)
     }
 
-    /// Puts the pages received into the turn's writes; with the last one the state is whole again.
+    /// Adds the received pages to the turn's batch. The last page makes the stored state complete
+    /// again.
     pub(crate) fn write_pages(&mut self, work: &mut Workspace<'_>) -> Result<(), Error> {
         let applied = self.machine.applied();
         let Some(install) = self.download.install.as_mut() else {
             return Ok(());
         };
         if install.fresh && install.message.get_snapshot().get_metadata().index <= applied {
-            // Entries that were appended meanwhile have brought this replica past the snapshot: it would roll the state back.
+            // Entries that were appended meanwhile have brought this replica past the snapshot: it
+            // would roll the state back.
             self.download.install = None;
             return Ok(());
         }
@@ -268,14 +284,17 @@ impl Group {
         Ok(())
     }
 
-    /// The completed snapshot is written: the machine is read from it, and Raft goes on from its index.
+    /// Completes the installation after the last page is written: switches to `machine`, which was
+    /// loaded from the snapshot, and lets Raft continue from the snapshot's index. Returns the
+    /// applied index.
     pub(crate) fn finish_install(&mut self, machine: Machine) -> u64 {
         let Some(install) = self.download.install.take() else {
             return self.machine.applied();
         };
         self.machine = machine;
         self.damage.end_stall();
-        // Refused when a newer term has begun; its leader finds out by itself where this log ends.
+        // Raft rejects the message if a newer term has begun. The new leader then finds the end of
+        // this log by itself.
         ignore_refusal(&self.raft.step(install.message));
         self.assign_commit_groups();
         self.machine.applied()
@@ -286,10 +305,12 @@ impl Group {
         self.log().installing() || self.damage.is_stalled()
     }
 
-    /// A replica whose state is not whole and that pulls no snapshot asks its leader for one.
+    /// Requests a snapshot from the leader, if this replica needs one and is not already
+    /// downloading one.
     pub(crate) fn request_snapshot(&mut self) {
         if self.needs_snapshot() && self.download.install.is_none() {
-            // Refused while there is no leader or a request is under way: the next tick asks again.
+            // Raft rejects this while there is no leader or a request is pending. The next tick
+            // retries.
             ignore_refusal(&self.raft.request_snapshot());
         }
     }

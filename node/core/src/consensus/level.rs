@@ -1,4 +1,4 @@
-//! The feature level of a group's log, and what it shows of conflicts, follow the catalog, by entries.
+//! Copies the feature level and the conflict policy from the catalog into a data group's log.
 
 use super::Group;
 use crate::catalog::conflicts::Conflicts;
@@ -9,7 +9,8 @@ use crate::shard::Shard;
 use crate::store::meta::ShardMeta;
 
 impl Group {
-    /// Queues the rise to `level` where the log is behind it, once in a while until it is there. True if it did.
+    /// Queues an entry that raises the log to `level` if it is lower, at most once per election
+    /// timeout. Returns whether it queued one.
     fn tend_level(&mut self, level: Level) -> bool {
         self.rise_pause = self.rise_pause.saturating_sub(1);
         let behind = self.shard().is_some_and(|shard| shard.meta().level < level);
@@ -21,7 +22,8 @@ impl Group {
         true
     }
 
-    /// The same for what writers are shown of conflicts.
+    /// Queues an entry that sets the conflict policy if the shard has a different one, at most once
+    /// per election timeout. Returns whether it queued one.
     fn tend_conflicts(&mut self, conflicts: Conflicts) -> bool {
         let meta = self.shard().map(Shard::meta);
         let other = |meta: &ShardMeta| meta.shows != conflicts && meta.level >= Level::COUNTS;
@@ -33,7 +35,8 @@ impl Group {
         true
     }
 
-    /// A data group follows the catalog, by entries of its own: one at a time. True: it has queued one.
+    /// Queues at most one entry that brings a data group in line with the catalog. Returns whether
+    /// it queued one.
     pub(crate) fn follow_catalog(&mut self, node: &Node) -> bool {
         let keyspace = node.catalog.keyspaces.get(&self.id.keyspace);
         let conflicts = keyspace.map(|keyspace| node.catalog.conflicts_of(keyspace));

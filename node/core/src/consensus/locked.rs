@@ -1,19 +1,24 @@
-//! Writes that have met a prepared transaction: they wait at the leader until one is resolved, and are proposed again.
+//! Holds writes that are blocked by a prepared transaction. They wait at the leader, and are
+//! proposed again when a transaction is resolved.
 
 use super::{Group, Outcome};
 use crate::log::command::{Op, WriteOp, WriteOutcome};
 use crate::shard::Resolved;
 
-/// So many wait in a group: past it they are told to come again.
+/// Maximum number of blocked writes per group. Further writes are rejected, and their clients must
+/// retry.
 const LOCKED_MAX: usize = 4096;
 
 impl Group {
-    /// This replica no longer leads: what was not proposed yet and must not be by a later leadership goes.
+    /// Drops the queued commit decisions after this replica has lost leadership. They must not be
+    /// proposed if it becomes leader again.
     pub(crate) fn drop_undecided(&mut self) {
         self.queue.retain(|op| !matches!(op, Op::Decide(_)));
     }
 
-    /// Keeps writes that met a prepared transaction until one is resolved.
+    /// Keeps writes that a prepared transaction has blocked until a transaction is resolved. A
+    /// write gets the outcome `Locked` instead if it does not belong to this leader or the list is
+    /// full.
     pub(super) fn park(&mut self, locked: Vec<WriteOp>) {
         for op in locked {
             let own = op.waiter.node == self.replica.node() && self.leads();
@@ -26,7 +31,8 @@ impl Group {
         }
     }
 
-    /// What was resolved in the turn that is written now; writes that waited are proposed again.
+    /// Returns the transaction parts that were resolved in the turn just written. If there are any,
+    /// queues the blocked writes to be proposed again.
     pub(super) fn take_resolved(&mut self) -> Vec<Resolved> {
         let resolved = std::mem::take(&mut self.resolved);
         let locked = if resolved.is_empty() && self.leads() {

@@ -1,18 +1,23 @@
-//! The Raft log of one group: in memory from the cut on, and record by record in the engine.
+//! The Raft log of one group. All entries since the last compaction are kept in memory, and each is
+//! stored as one record in the engine.
 //!
-//! The part not yet cut is bounded ([`Bounds::log_bytes_max`](crate::config::Bounds)), so all of it is kept in memory and
-//! the engine is read at start only. This type never writes: it puts what must be stored into the turn's [`Workspace`].
+//! The uncompacted log is bounded ([`Bounds::log_bytes_max`](crate::config::Bounds)), so it fits in
+//! memory and the engine is read only at startup. This module never writes to the engine: it adds
+//! its writes to the turn's [`Workspace`].
 //!
-//! Entries that are applied in the very batch that would store them need no record: they are kept in memory until that batch is
-//! written, and count as cut in it (`append_unlogged`). Nor does the state beside them, while term and vote stand as they are
-//! stored: where the machine has applied more than the log has, all of it was cut, and committed in that term (`adopt`).
+//! An entry that is applied in the same batch that would store it needs no record. Such an
+//! *unlogged* entry stays in memory until the batch is written, and counts as compacted in that
+//! batch (`append_unlogged`). The Raft state record need not be rewritten either, as long as the
+//! term and vote are unchanged. If the state machine is ahead of the stored log at startup, the
+//! missing entries are known to be compacted, and committed in the stored term
+//! (`restore_unlogged_position`).
 //!
 //! Invariants:
 //! * `entries` are contiguous and begin at `truncated.index + 1`;
-//! * from `unlogged` on, all are applied in the turn that brings them;
-//! * `hard.commit >= truncated.index`, and no less than the applied index of any batch that was written with it (raft-rs
-//!   refuses to start otherwise: protocol rule 31);
-//! * what is cut was applied in the same or an earlier batch.
+//! * every entry from `first_unlogged` on is applied in the turn that appends it;
+//! * `hard_state.commit` is at least `truncated.index`, and at least the applied index of any batch
+//!   that stores it (otherwise raft-rs does not start: protocol rule 31);
+//! * a compacted entry was applied in the same batch or an earlier one.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -31,7 +36,8 @@ use crate::log::entry::{ENTRY_FORMAT, EntryRecord};
 use crate::store::keys::raft_log::{RaftEntryKey, RaftStateKey};
 use crate::store::workspace::Workspace;
 
-/// Version of the stored state. In the first it said where the log begins, whatever the machine had applied; that reads the same.
+/// Format version of `StateRecord`. In version 1 the record always held the exact start of the log,
+/// regardless of the applied index. Both versions are decoded the same way.
 const STATE_FORMAT: u8 = 2;
 const STATE_FORMAT_FIRST: u8 = 1;
 
@@ -42,10 +48,10 @@ pub(crate) struct Position {
     pub term: u64,
 }
 
-/// Where the log of a founder begins.
+/// The position after which the log of an initial member begins.
 const FOUNDING: Position = Position { index: 1, term: 1 };
 
-/// The stored Raft state of a group beside its entries.
+/// The stored Raft state of a group, except for its entries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct StateRecord {
     format: u8,
@@ -61,7 +67,7 @@ struct StateRecord {
     installing: bool,
 }
 
-/// See the module.
+/// The log, hard state and configuration of one group. Implements `Storage` for raft-rs.
 pub(crate) struct GroupLog {
     group: GroupId,
     hard: HardState,
@@ -69,13 +75,16 @@ pub(crate) struct GroupLog {
     truncated: Position,
     entries: VecDeque<Entry>,
     bytes: u64,
-    /// The first entry that has no record, while the batch that applies it is not written.
+    /// The index of the first unlogged entry, until the batch that applies it is written.
     unlogged: Option<u64>,
-    /// Term and vote of the stored record, where no more of it matters than entries without records imply.
+    /// The term and vote in the stored state record. `None` if the record must be rewritten even
+    /// when only unlogged entries follow.
     stored: Option<(u64, u64)>,
-    /// The last loaded entry that refers to a damaged value, until [`GroupLog::cut_damaged`].
+    /// The index of the last loaded entry that refers to a damaged value, until
+    /// [`GroupLog::compact_damaged`] is called.
     damaged: Option<u64>,
-    /// The records of cut entries from this index on are still stored.
+    /// The index of the first compacted entry whose record is still stored. The next `save` deletes
+    /// these records.
     undeleted: Option<u64>,
     installing: bool,
     snapshot: Option<Snapshot>,
@@ -83,11 +92,12 @@ pub(crate) struct GroupLog {
 }
 
 impl GroupLog {
-    /// The log of a group that starts with these members and no entries.
+    /// Creates an empty log for a group with the members in `conf`.
     ///
-    /// A founder's log begins after index 1, as if the founding itself had been an entry that was cut since. So a replica
-    /// that joins later, with no members and nothing at all, can never be fed from the first entry on, which would
-    /// leave it without the founders among its members: it needs a Raft snapshot, and that names them.
+    /// The log of an initial member begins after index 1, as if the bootstrap had been an entry
+    /// that is already compacted. A replica that joins later, with no members and no state,
+    /// therefore cannot replay the log from the first entry, which would leave the initial members
+    /// out of its configuration. It needs a Raft snapshot, which lists them.
     pub(crate) fn create(group: GroupId, conf: ConfState) -> Self {
         let mut hard = HardState::default();
         let mut truncated = Position::default();
@@ -113,7 +123,7 @@ impl GroupLog {
         }
     }
 
-    /// The log as it is stored; `None` when the group has none.
+    /// Loads a group's log from storage. Returns `None` if the group has no stored log.
     pub(crate) fn load(group: GroupId, read: &dyn Read) -> Result<Option<Self>, Error> {
         let Some(bytes) = read
             .get(&RaftStateKey::encode(group))
@@ -133,7 +143,7 @@ impl GroupLog {
         Ok(Some(log))
     }
 
-    /// Whether a stored replica is whole, as [`GroupLog::is_whole`] says.
+    /// Whether a stored replica is complete, as defined by [`GroupLog::is_complete`].
     pub(crate) fn is_stored_whole(group: GroupId, read: &dyn Read) -> Result<bool, Error> {
         let stored = read.get(&RaftStateKey::encode(group))?;
         let record: Option<StateRecord> = stored
@@ -172,7 +182,8 @@ impl GroupLog {
         failure.map_or(Ok(()), Err)
     }
 
-    /// Cuts a loaded log after its last damaged entry, which must be applied already. A follower that needs it gets a Raft snapshot.
+    /// Compacts a loaded log through its last damaged entry, which must already be applied. A
+    /// follower that needs the entry gets a Raft snapshot.
     pub(crate) fn cut_damaged(&mut self, applied: u64) -> Result<(), Error> {
         let Some(index) = self.damaged.take() else {
             return Ok(());
@@ -192,7 +203,8 @@ impl GroupLog {
             .map_or(self.truncated.index, |entry| entry.index)
     }
 
-    /// Whether, by an entry after this one, others may commit without the present voters.
+    /// Whether an entry after `index` is a membership change that could allow other replicas to
+    /// commit without the current voters.
     pub(crate) fn lets_voters_go_after(&self, index: u64) -> bool {
         let mut later = self.entries.iter().rev();
         let mut later = later.by_ref().take_while(|entry| entry.index > index);
@@ -221,12 +233,13 @@ impl GroupLog {
         &self.conf
     }
 
-    /// A Raft snapshot is being received: the stored state of the shard is not whole.
+    /// Whether a Raft snapshot is being installed, so that the shard's stored state is incomplete.
     pub(crate) const fn installing(&self) -> bool {
         self.installing
     }
 
-    /// The replica holds a state of its group. One that joined holds none until its first snapshot is in, and knows no members.
+    /// Whether the replica has a complete state of its group. A replica that joined later has no
+    /// state and knows no members until it has installed its first snapshot.
     pub(crate) fn is_whole(&self) -> bool {
         !self.installing && !self.conf.voters.is_empty()
     }
@@ -236,7 +249,7 @@ impl GroupLog {
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
-    /// Takes new entries, which replace what stood at and after the first one's index.
+    /// Appends entries, replacing any existing entries at or after the index of the first one.
     pub(crate) fn append(&mut self, entries: Vec<Entry>, work: &mut Workspace<'_>) {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return;
@@ -269,7 +282,8 @@ impl GroupLog {
         }
     }
 
-    /// Takes new entries that this turn applies, behind all that is applied already: nothing of the log needs a record any more.
+    /// Appends entries without storing them, and deletes the records of all earlier entries. The
+    /// earlier entries must already be applied, and the new ones must be applied in this turn.
     pub(crate) fn append_unlogged(&mut self, entries: Vec<Entry>, work: &mut Workspace<'_>) {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return;
@@ -291,12 +305,12 @@ impl GroupLog {
         self.unlogged = Some(first);
     }
 
-    /// Whether this entry has no record: it must be applied in this turn.
+    /// Whether the entry at `index` has no stored record, and so must be applied in this turn.
     pub(crate) fn is_unlogged(&self, index: u64) -> bool {
         self.unlogged.is_some_and(|first| index >= first)
     }
 
-    /// The batch is written in which entries without records were applied: they are forgotten.
+    /// Drops the unlogged entries from memory. Called once the batch that applied them is written.
     pub(crate) fn forget_unlogged(&mut self) {
         if self.unlogged.take().is_some() {
             self.truncated = self.end();
@@ -305,7 +319,7 @@ impl GroupLog {
         }
     }
 
-    /// Where the log ends.
+    /// Returns the index and term of the last entry.
     fn end(&self) -> Position {
         let last = self.entries.back();
         last.map_or(self.truncated, |entry| Position {
@@ -318,7 +332,8 @@ impl GroupLog {
         self.hard = hard;
     }
 
-    /// The commit index stored with a batch is no less than what the batch applies.
+    /// Raises the commit index to `applied`. The commit index that a batch stores must cover every
+    /// entry that the batch applies.
     pub(crate) fn raise_commit(&mut self, applied: u64) {
         self.hard.commit = self.hard.commit.max(applied);
     }
@@ -333,8 +348,8 @@ impl GroupLog {
         self.installing = installing;
     }
 
-    /// Puts everything beside the entries into the turn's writes, where the stored record and what the machine has applied do not
-    /// say as much.
+    /// Adds the Raft state record to the turn's batch, unless the stored record and the applied
+    /// index already imply it.
     pub(crate) fn save(&mut self, work: &mut Workspace<'_>) {
         let standing = Some((self.hard.term, self.hard.vote));
         let truncated = match self.unlogged {
@@ -364,7 +379,7 @@ impl GroupLog {
         work.put(RaftStateKey::encode(self.group), encode(&record));
     }
 
-    /// No member but this replica.
+    /// Whether `replica` is the only member of the group, counting both voters and learners.
     pub(crate) fn is_of(&self, replica: ReplicaId) -> bool {
         let others = [
             &self.conf.learners,
@@ -374,8 +389,11 @@ impl GroupLog {
         self.conf.voters == [replica.0] && others.iter().all(|members| members.is_empty())
     }
 
-    /// The machine of a group's only member has applied what the stored log does not have: entries without records, of the stored
-    /// term. (Of several members, one that has taken a Raft snapshot may be ahead of its log too; Raft tells it where the log ends.)
+    /// Moves the start of the log to `applied`, if the state machine of a group's only member is
+    /// ahead of the stored log. The missing entries were unlogged, and belong to the stored term.
+    ///
+    /// In a group with several members, a replica that has installed a Raft snapshot may also be
+    /// ahead of its log. Raft corrects that log, so this function leaves it unchanged.
     pub(crate) fn adopt(&mut self, applied: u64, replica: ReplicaId) {
         if applied > self.last() && self.entries.is_empty() && self.is_of(replica) {
             self.truncated = Position {
@@ -386,7 +404,7 @@ impl GroupLog {
         }
     }
 
-    /// Drops entries up to `index`, which must be applied.
+    /// Removes the entries up to `index`, which must already be applied.
     pub(crate) fn cut(&mut self, index: u64, work: &mut Workspace<'_>) {
         if let Some(first) = self.cut_in_memory(index) {
             let (from, to) = RaftEntryKey::range(self.group, first, index.saturating_add(1));
@@ -394,7 +412,8 @@ impl GroupLog {
         }
     }
 
-    /// Drops entries up to `index` from memory, and returns the index of the first one.
+    /// Removes the entries up to `index` from memory only. Returns the index of the first removed
+    /// entry.
     fn cut_in_memory(&mut self, index: u64) -> Option<u64> {
         let term = self.entry(index)?.term;
         let first = self.truncated.index.saturating_add(1);
@@ -412,7 +431,8 @@ impl GroupLog {
         Some(first)
     }
 
-    /// The log after `snapshot` was installed: empty, beginning behind it.
+    /// Empties the log after `snapshot` was installed, so that it continues after the snapshot's
+    /// index.
     pub(crate) fn reset_to(&mut self, snapshot: &Snapshot, work: &mut Workspace<'_>) {
         let metadata = snapshot.get_metadata();
         let (from, to) = RaftEntryKey::all(self.group);
@@ -428,12 +448,12 @@ impl GroupLog {
         self.raise_commit(metadata.index);
     }
 
-    /// Raft asked for a snapshot and none was at hand.
+    /// Whether Raft requested a snapshot when none was available.
     pub(crate) const fn snapshot_wanted(&self) -> bool {
         self.snapshot_wanted.get()
     }
 
-    /// Offers a Raft snapshot to followers that are behind the log, or withdraws it.
+    /// Sets the Raft snapshot for followers that cannot catch up from the log. `None` withdraws it.
     pub(crate) fn offer_snapshot(&mut self, snapshot: Option<Snapshot>) {
         self.snapshot_wanted.set(false);
         self.snapshot = snapshot;
@@ -511,7 +531,8 @@ impl Storage for GroupLog {
         Ok(self.last())
     }
 
-    /// Not one from before the replica that asks was a member: it could not take it.
+    /// Returns the offered snapshot if it is recent enough and lists `to` as a member. A replica
+    /// cannot install a snapshot from before it joined.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         match &self.snapshot {
             Some(snapshot)
@@ -530,13 +551,14 @@ impl Storage for GroupLog {
     }
 }
 
-/// Whether a replica is one of these members. Amid a joint step so are the voters that leave: without a majority of them it never ends.
+/// Whether `replica` is a member in `conf`. During joint consensus this includes the outgoing
+/// voters, because the change cannot finish without a quorum of them.
 pub(crate) fn is_member(conf: &ConfState, replica: u64) -> bool {
     let members = [&conf.voters, &conf.learners, &conf.voters_outgoing];
     members.iter().any(|members| members.contains(&replica))
 }
 
-/// What an entry counts for in bounds, in bytes.
+/// Returns the number of bytes that an entry counts toward the log's size bounds.
 fn size(entry: &Entry) -> u64 {
     u64::try_from(
         entry
@@ -610,7 +632,8 @@ mod tests {
 
     use super::*;
 
-    /// Whether a log that begins with these voters is whole, and whether its stored form is.
+    /// Returns whether a new log with these voters is complete in memory, and whether it is
+    /// complete in its stored form.
     fn is_whole(voters: Vec<u64>, installing: bool) -> [bool; 2] {
         let conf = ConfState {
             voters,

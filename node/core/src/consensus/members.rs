@@ -1,18 +1,25 @@
-//! The members of a group follow the catalog: one change at a time, proposed by the leader.
+//! Changes a group's members to match the catalog. The leader proposes one change at a time.
 //!
-//! A replica joins as a learner. Once all that are to vote have caught up, they and those that leave change places in one *joint*
-//! step: while it lasts a commit needs a majority of the old voters and one of the new. So a group never has two voters or four, and
-//! one that spans zones never two in a zone. A leader that is to leave hands the lead over first, and the next one ends the step.
+//! A new replica joins as a learner. Once all future voters have caught up, they replace the
+//! outgoing voters in a single *joint consensus* change, during which a commit needs a quorum of
+//! the old voters and a quorum of the new ones. A group therefore never passes through a state with
+//! two or four voters, and a group that spans zones never has two voters in one zone. A leader that
+//! is leaving first transfers leadership, and the next leader ends the joint consensus.
 //!
-//! A leader may have an old catalog. It changes nothing then: the last revision that changed the members stands in the log
-//! (`ShardMeta::members_at`). *Else:* it takes back in a replica whose removal the control group has recorded, which is being
-//! erased, and counts on what that has said.
+//! A leader with an outdated catalog changes nothing. It detects this because the log records the
+//! last catalog revision that changed the members (`ShardMeta::members_at`). Without this check, it
+//! could add back a replica that is being erased because the control group has recorded its
+//! removal, and rely on that replica's acknowledgments.
 //!
-//! Below [`Level::MEMBERS`] voters come and go one at a time, as releases before know it: a wiped node's new replica votes before the
-//! old one leaves (protocol rule 6).
+//! Below feature level `MEMBERS`, voters are added and removed one at a time, as earlier releases
+//! expect. The new replica of a wiped node then becomes a voter before the old one is removed
+//! (protocol rule 6).
 //!
-//! The change stands in an entry's context in our own encoding: raft-rs's protobuf parser is never shown bytes that came over
-//! the network.
+//! A change is stored in the entry's `context` field in Meridian's own encoding, so that the
+//! protobuf parser of raft-rs never sees bytes from the network.
+//!
+//! Submodules: `barrier` determines when a change is irreversible, and `two_voter_recovery` handles
+//! the loss of one of two voters.
 
 use std::collections::BTreeSet;
 
@@ -25,25 +32,26 @@ use super::{Group, Machine, ignore_refusal};
 use crate::catalog::level::Level;
 use crate::ids::{NodeId, ReplicaId};
 
-/// Entries a learner may be behind when it is made a voter.
+/// Maximum number of entries by which a learner may trail when it is promoted to voter.
 const CAUGHT_UP_ENTRIES: u64 = 64;
 
-/// One change of the members.
+/// One membership change, as it is stored in the log.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) enum Change {
     Learner(ReplicaId),
     Voter(ReplicaId),
     Remove(ReplicaId),
-    /// Begins a joint step. These are the voters after it, and these of those before are learners then.
+    /// Enters joint consensus. `voters` are added as voters, `learners` are demoted from voter to
+    /// learner, and `removed` leave the group.
     EnterJoint {
         voters: Vec<ReplicaId>,
         learners: Vec<ReplicaId>,
         gone: Vec<ReplicaId>,
         revision: u64,
     },
-    /// Ends it.
+    /// Leaves joint consensus.
     LeaveJoint,
-    /// A learner leaves.
+    /// Removes a learner, and records the catalog revision.
     Leave {
         replica: ReplicaId,
         revision: u64,
@@ -75,7 +83,8 @@ impl Change {
                 gone,
                 ..
             } => {
-                // Ended by an entry of ours, not by raft-rs itself: the leader may have to leave.
+                // Joint consensus is left by an explicit entry instead of automatically, because
+                // the leader may have to transfer leadership first.
                 change.set_transition(ConfChangeTransition::Explicit);
                 let kinds = [
                     (ConfChangeType::AddNode, voters),
@@ -100,8 +109,11 @@ impl Change {
     }
 }
 
-/// Whether others may commit without the present voters once the change is done that an entry's context holds. Amid a joint step they may
-/// not, and of one that does not read nothing is known.
+/// Whether the change encoded in an entry's `context` could allow other replicas to commit without
+/// the current voters.
+///
+/// Entering joint consensus does not allow that. A change that cannot be decoded is assumed to
+/// allow it.
 pub(super) fn lets_voters_go(context: &[u8]) -> bool {
     let change = postcard::from_bytes(context);
     !matches!(
@@ -110,27 +122,28 @@ pub(super) fn lets_voters_go(context: &[u8]) -> bool {
     )
 }
 
-/// That a replica leaves, whatever it was.
+/// Returns the Raft change that removes `replica`, whether it is a voter or a learner.
 pub(super) fn leaving(replica: ReplicaId) -> ConfChangeV2 {
     Change::Remove(replica).raft()
 }
 
-/// The change that an entry's context holds, and the revision of the catalog that it follows, where it says so.
+/// Decodes the change in an entry's `context`. Also returns the catalog revision on which it is
+/// based, or 0 if it records none.
 pub(super) fn decode(context: &[u8]) -> Result<(ConfChangeV2, u64), postcard::Error> {
     let change: Change = postcard::from_bytes(context)?;
     Ok((change.raft(), change.revision()))
 }
 
-/// The members that a group should have.
+/// The members that a group should have, according to the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wanted {
     pub(crate) voters: Vec<ReplicaId>,
     pub(crate) learners: Vec<ReplicaId>,
-    /// The voters with which the group began.
+    /// The voters with which the group was created.
     pub(crate) founders: Vec<ReplicaId>,
-    /// The revision of the catalog that says so.
+    /// The catalog revision that specifies these members.
     pub(crate) revision: u64,
-    /// They change, and not only since a node was wiped.
+    /// Whether the members are changing for a reason other than the replacement of a wiped node.
     pub(crate) is_moving: bool,
 }
 
@@ -141,8 +154,8 @@ impl Wanted {
 }
 
 impl Group {
-    /// Proposes the next step from the members the group has to those it should have. Called by ticks; does nothing
-    /// where this replica does not lead or a change is under way.
+    /// Proposes the next change from the current members toward `target`. Does nothing if this
+    /// replica is not the leader or a change is pending. Called on each tick.
     pub(crate) fn reconcile_members(&mut self, wanted: &Wanted) {
         self.handover.leaves = self.is_to_leave(wanted);
         if !self.established() || self.raft.raft.has_pending_conf() {
@@ -151,7 +164,7 @@ impl Group {
         let change = if self.members_level() >= Level::MEMBERS {
             self.next_joint_change(wanted)
         } else if wanted.is_moving {
-            // The log rises soon.
+            // Wait for the log's feature level, which will be raised soon.
             None
         } else {
             self.next_change(wanted)
@@ -162,12 +175,14 @@ impl Group {
         let Ok(context) = postcard::to_stdvec(&change) else {
             return;
         };
-        // A refusal means that another change is under way: the next tick tries again.
+        // Raft rejects this while another change is pending. The next tick retries.
         ignore_refusal(&self.raft.propose_conf_change(context, change.raft()));
     }
 
-    /// Whether this replica has to hand the lead over. Amid a joint step that goes by the step: it has to end, though the replica may
-    /// be wanted again since.
+    /// Whether this replica is being removed from the voters, and so must transfer leadership.
+    ///
+    /// During joint consensus the logged change decides, not `target`: the change must finish even
+    /// if the catalog has since added the replica back.
     fn is_to_leave(&self, wanted: &Wanted) -> bool {
         let conf = self.log().conf();
         if conf.voters_outgoing.is_empty() {
@@ -176,7 +191,7 @@ impl Group {
         !conf.voters.contains(&self.replica.0)
     }
 
-    /// The feature level of this log.
+    /// Returns the feature level of this group's log.
     fn members_level(&self) -> Level {
         match &self.machine {
             Machine::Data(shard) => shard.meta().level,
@@ -217,8 +232,11 @@ impl Group {
         strays.next().map(leaves).or_else(|| self.proof(wanted))
     }
 
-    /// The voters after the next step: those wanted that have caught up; for each of the others one that is to leave stays. The
-    /// present ones, where that would be another number than is wanted, or two of one zone, or no majority of them would answer.
+    /// Returns the voters after the next change: the target voters that have caught up, plus one
+    /// outgoing voter for each that has not.
+    ///
+    /// Returns the current voters if that set would have the wrong size, two voters in one zone, or
+    /// no responsive quorum.
     fn next_voters(&self, wanted: &Wanted) -> BTreeSet<ReplicaId> {
         let before: BTreeSet<ReplicaId> = self.voters().collect();
         let is_ready = |id: &&ReplicaId| before.contains(id) || self.caught_up(**id);
@@ -238,8 +256,10 @@ impl Group {
         }
     }
 
-    /// Whether a majority of these voters is there and has caught up. *Else:* of three voters one is down; another one is to leave, and
-    /// the group is left to the one that is down.
+    /// Whether a quorum of `voters` is responsive and has caught up.
+    ///
+    /// Without this check, if one of three voters is down and another one is leaving, the group
+    /// could be left to depend on the voter that is down.
     fn can_commit(&self, voters: &BTreeSet<ReplicaId>) -> bool {
         let is_there =
             |id: &&ReplicaId| **id == self.replica || (self.is_heard(**id) && self.caught_up(**id));
@@ -278,8 +298,8 @@ impl Group {
         })
     }
 
-    /// Whether a replica is a voter that has all there is, as its leader sees it: it has been heard, and has caught up. Amid a joint
-    /// step none is: those who leave are needed still.
+    /// Whether the leader knows `replica` to be a voter that is responsive and has caught up.
+    /// Always false during joint consensus, because the outgoing voters are still needed.
     pub(crate) fn knows_whole(&self, replica: ReplicaId) -> bool {
         let conf = self.log().conf();
         let votes = conf.voters.contains(&replica.0) && conf.voters_outgoing.is_empty();
@@ -287,7 +307,7 @@ impl Group {
         votes && (replica == self.replica || is_up())
     }
 
-    /// Whether the log says that the members are those wanted, and no others.
+    /// Whether the applied configuration has exactly the `target` members.
     pub(super) fn has_members(&self, wanted: &Wanted) -> bool {
         let ConfState {
             voters,
@@ -306,13 +326,14 @@ impl Group {
             && same(learners, &wanted.learners)
     }
 
-    /// The member that a node is here, as this leader knows them.
+    /// Returns the newest replica on `node` among the members that this leader tracks.
     pub(crate) fn member_of(&self, node: NodeId) -> Option<ReplicaId> {
         let members = self.raft.raft.prs().iter().map(|(id, _)| ReplicaId(*id));
         members.filter(|member| member.node() == node).max()
     }
 
-    /// The planted bug: what as many members hold as a majority of the voters has counts as committed, whoever they are.
+    /// Injected bug: commits an entry once a quorum-sized set of members has it, even if some of
+    /// them are learners.
     pub(super) fn commit_by_learners(&mut self) {
         if !self.counts_learners.is_on() || !self.established() {
             return;

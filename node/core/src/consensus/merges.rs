@@ -1,12 +1,14 @@
-//! Merges that wait for a turn: what came from other zones enters the log a little at a time, so that a client's write waits
-//! for little of it, however much has come at once.
+//! Queues the effects received from other zones, and releases them to the log in small batches. A
+//! client write therefore waits behind only a few of them, however many arrived together.
 //!
-//! Clients' operations are never held back for them. In return, a turn takes at least as many bytes of merges as it is told,
-//! and a multiple of what its clients bring: a steady load of all zones leaves no growing backlog here.
+//! Client operations are never delayed in favor of merges. In return, each turn takes at least a
+//! given number of bytes of merges, and at least a multiple of the bytes that clients wrote. A
+//! steady load in all zones therefore builds no growing backlog.
 //!
-//! What it is not: a bound. What waits is bounded by the windows of the senders.
+//! The queue has no size limit of its own. It is bounded by the send windows of the other zones.
 //!
-//! Invariants: merges of one incarnation keep their order; the effects of one transaction are not parted.
+//! Invariants: the merges of one incarnation keep their order, and the effects of one transaction
+//! are never split.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,23 +17,23 @@ use meridian_causal::Incarnation;
 use crate::api::write::Effect;
 use crate::log::command::Op;
 
-/// See the module.
+/// The effects from other zones that are waiting to be proposed.
 #[derive(Debug, Default)]
 pub(crate) struct Merges {
-    /// None is empty.
+    /// The queued chunks of each incarnation, oldest first. No list is empty.
     waiting: BTreeMap<Incarnation, VecDeque<Chunk>>,
 }
 
-/// Effects that follow one another; never empty.
+/// A run of effects with consecutive counters. Never empty.
 #[derive(Debug)]
 struct Chunk {
-    /// Counter of the first.
+    /// The counter of the first effect.
     first: u64,
     effects: VecDeque<Effect>,
 }
 
 impl Merges {
-    /// Effects of an incarnation, from a counter on.
+    /// Queues consecutive effects of `incarnation`, starting at the counter `first`.
     pub(crate) fn push(&mut self, incarnation: Incarnation, first: u64, effects: Vec<Effect>) {
         if !effects.is_empty() {
             let effects = VecDeque::from(effects);
@@ -48,8 +50,10 @@ impl Merges {
         self.waiting.clear();
     }
 
-    /// What has waited longest, of about so many bytes, which the incarnations share; at least one effect of each, with its
-    /// transaction.
+    /// Removes about `bytes_max` bytes of the oldest effects, and returns them as merge operations.
+    ///
+    /// The incarnations share the budget equally. Each contributes at least one effect, together
+    /// with the rest of that effect's transaction.
     pub(crate) fn take(&mut self, bytes_max: usize) -> Vec<Op> {
         let share = bytes_max / self.waiting.len().max(1);
         let mut taken = Vec::new();
@@ -73,7 +77,7 @@ impl Merges {
 }
 
 impl Chunk {
-    /// Takes so many effects off its front.
+    /// Removes the first `count` effects, and returns them as a merge operation.
     fn take(&mut self, incarnation: Incarnation, count: usize) -> Op {
         let effects: Vec<Effect> = self.effects.drain(..count).collect();
         let first = self.first;
@@ -86,7 +90,8 @@ impl Chunk {
     }
 }
 
-/// How many effects go together, at least one, and their bytes.
+/// Returns the number and total size of the leading effects that fit in `bytes_max`. Always
+/// includes the first effect, and never splits a transaction.
 fn fitting(effects: &VecDeque<Effect>, bytes_max: usize) -> (usize, usize) {
     let (mut count, mut bytes) = (0, 0_usize);
     let mut before: Option<&Effect> = None;
@@ -131,7 +136,8 @@ mod tests {
         merges
     }
 
-    /// First counter and number of effects of each part that comes out.
+    /// Drains the queue, and returns the first counter and the number of effects of each merge
+    /// operation.
     fn parts(mut merges: Merges, bytes_max: usize) -> Vec<(u64, usize)> {
         let mut parts = Vec::new();
         while !merges.is_empty() {

@@ -1,22 +1,41 @@
-//! One Raft group as this node holds it: consensus by raft-rs, a log, and the state machine it drives.
+//! One replica of a Raft group: the raft-rs node, its log, and the state machine that the log
+//! drives.
 //!
-//! A turn of the core takes a group through `collect` (propose what waits, take what Raft has ready, apply what is
-//! committed, put it all into the turn's writes) and, once these are written, `settle` (release messages, outcomes and
-//! reads). Nothing here writes or sends.
+//! A turn of the core calls `begin_turn` on the group, which proposes the queued operations,
+//! processes Raft's `Ready`, applies the committed entries, and adds all resulting writes to the
+//! turn's batch. Once the batch is written, the core calls `finish_turn`, which releases messages,
+//! outcomes and reads. This module does not write to disk or send messages itself.
 //!
 //! Invariants:
-//! * the machine has applied every entry up to `machine.applied()`, in order, each once;
-//! * an outcome or a read leaves `settle` only after the writes it tells of (invariant 9);
-//! * the election timeout in force was drawn from the core's generator, never from raft-rs's own: it is imposed again
-//!   after every call into Raft.
+//! * the state machine has applied every entry up to `machine.applied()`, in order and exactly
+//!   once;
+//! * `finish_turn` releases an outcome or a read only after the writes that it reflects are written
+//!   (invariant 9);
+//! * the effective election timeout comes from the core's RNG, never from the RNG inside raft-rs:
+//!   it is overridden after every call into Raft.
 //!
-//! A group knows nothing of the components that are built on it (`replication`, `lead`, `replica`). They queue operations through a
-//! [`Proposer`], and learn what a turn did from its `events`.
+//! A group does not depend on the components that are built on it (`replication`, `leader`,
+//! `replica`). They queue operations through a [`Proposer`], and receive the results of a turn as
+//! `events`.
 //!
-//! Read `log` (what Raft sees of the disk), `collect` (the turn), `apply`, `merges` (what came from other zones), `gate` (what is refused),
-//! `reads` (read index), `install` and `snapshots` (Raft snapshots), `members`, `confirming`, `handover`, `survivor` (one of two replicas is
-//! left), `history` and `forgotten` (is this store an old copy), `locked`; `unlogged` and `rest` for groups of one replica; `spanning`,
-//! `acks`, `demand`, `behind`, `apart` for groups that span zones.
+//! The main path:
+//! * `log`: the Raft log and hard state, as Raft's `Storage`.
+//! * `preconditions`: the checks that reject a request.
+//! * `proposals`: the operations that wait to be proposed.
+//! * `ready`: the group's part of a turn.
+//! * `apply`: applies committed entries.
+//! * `read_index`: linearizable reads.
+//! * `commit_notify`: sends the commit index to followers.
+//!
+//! Supporting modules:
+//! * `leadership`: election timeouts and leadership transfer.
+//! * `conf_change`: membership changes, and recovery when one of two voters is lost.
+//! * `raft_snapshot`: sends and installs Raft snapshots.
+//! * `multi_zone`: groups that span zones.
+//! * `recovery`: damaged, lost and rolled-back stores.
+//! * `single_replica` and `quiescence`: optimizations for groups with one replica.
+//! * `feature_level`: copies settings from the catalog into the log.
+//! * `applied_timeline`: the applied index at earlier times, for op id eviction.
 
 pub(crate) mod acks;
 mod apart;
@@ -92,10 +111,11 @@ pub(crate) use collect::{Collected, TurnContext};
 pub(crate) use events::Outcome;
 pub(crate) use proposer::Proposer;
 
-/// Bytes of proposals a leader holds uncommitted before it refuses more: what its followers must catch up at once.
+/// Maximum bytes of uncommitted proposals at a leader, which rejects further proposals. This bounds
+/// the backlog that a follower must catch up on at one time.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
-/// What a group's log drives.
+/// The state machine to which a group applies its log.
 pub(crate) enum Machine {
     /// A shard of a keyspace.
     Data(Box<Shard>),
@@ -111,7 +131,8 @@ impl Machine {
         }
     }
 
-    /// The time of its last entry; the catalog has none.
+    /// Returns the hybrid timestamp of the last applied entry. The catalog has none, and returns
+    /// the default.
     fn hlc(&self) -> Hlc {
         match self {
             Self::Data(shard) => shard.meta().hlc,
@@ -119,7 +140,7 @@ impl Machine {
         }
     }
 
-    /// Everything up to `index` counts as applied.
+    /// Advances the applied index to `index` without applying any entry. Never moves it backwards.
     fn skip_to(&mut self, index: u64) {
         if index <= self.applied() {
             return;
@@ -131,48 +152,52 @@ impl Machine {
     }
 }
 
-/// A group on this node.
+/// This node's replica of a Raft group.
 pub(crate) struct Group {
     pub(crate) id: GroupId,
     pub(crate) replica: ReplicaId,
     pub(crate) machine: Machine,
     pub(crate) history: History,
-    /// As the catalog says; see [`GroupRecord`](crate::catalog::GroupRecord).
+    /// Whether the catalog marks the group as recreated after a disk loss. See
+    /// [`GroupRecord`](crate::catalog::GroupRecord).
     pub(crate) disk_lost: bool,
-    /// Then, whether the log is to say what that means for operations (`forgotten`).
+    /// Whether the disk loss must be recorded in the log, so that old op ids are treated as unknown
+    /// (`recovery::lost_op_ids`).
     pub(crate) marks_loss: bool,
-    /// When it was opened in this process, by the monotonic clock.
+    /// The monotonic time at which this process opened the group.
     pub(crate) opened_ns: u64,
-    /// Until then ticks pass it by (`rest`).
+    /// Ticks skip the group until this monotonic time (`quiescence`).
     rests_until_ns: u64,
     raft: RawNode<GroupLog>,
     /// Operations that the next turn proposes.
     queue: Vec<Op>,
-    /// Writes that wait for prepared transactions.
+    /// Writes that are blocked by the locks of prepared transactions.
     locked: Vec<WriteOp>,
     control_queue: Vec<ControlCommand>,
-    /// What came from other zones and is let into the log little by little.
+    /// Effects received from other zones, which are proposed gradually.
     pub(crate) merges: Merges,
-    /// Of entries that are applied in the turn that proposes them.
+    /// The commands, with their log indexes, that are applied in the turn that proposes them
+    /// (`single_replica`).
     unwritten: VecDeque<(u64, Command)>,
     proposed: Proposed,
     hlc: Hlc,
     pub(crate) reads: Reads,
-    /// The machine may apply up to this index.
+    /// The highest log index that the state machine may apply.
     apply_to: u64,
     ready: Option<Ready>,
-    /// Outcomes of writes in the batch being written.
+    /// The outcomes of the commands in the batch that is being written.
     outcomes: Vec<Outcome>,
     pub(crate) download: SnapshotDownload,
-    /// Prepared parts resolved in the batch being written.
+    /// The prepared transaction parts that are resolved in the batch that is being written.
     resolved: Vec<Resolved>,
-    /// `None` in a group whose walls are a zone.
+    /// The state of a group that spans zones. `None` in a zone-local group.
     spanning: Option<Spanning>,
-    /// Ticks since each replica was last heard, as long as this one leads.
+    /// The ticks since the last message from each replica. Meaningful only while this replica
+    /// leads.
     activity: PeerActivity,
-    /// Who should not lead.
+    /// The nodes that should not lead, each with its condition.
     pub(crate) unfit: Arc<Unfit>,
-    /// The planted bug: learners count in a majority.
+    /// Injected bug: learners count toward the commit quorum.
     counts_learners: BugSwitch,
     handover: Handover,
     pub(crate) damage: Damage,
@@ -180,16 +205,17 @@ pub(crate) struct Group {
     confirming: Option<Confirming>,
     seen: Role,
     election_ticks: usize,
-    /// Ticks until a rise of the log may be proposed again.
+    /// Ticks until a change of the feature level or conflict policy may be proposed again.
     rise_pause: usize,
-    /// As drawn; see `timeout_of`.
+    /// The randomly drawn election timeout, before `effective_timeout` adjusts it.
     timeout_ticks: usize,
-    /// What was applied long enough ago to forget its op ids: for their number, and for their age.
+    /// Tracks which entries are old enough for their op ids to be evicted. `min_retention` is used
+    /// when there are too many op ids, and `max_retention` when op ids are evicted by age.
     pub(crate) settled: Past,
     pub(crate) aged: Past,
 }
 
-/// What was last seen of the group's consensus.
+/// The Raft term, role and leader that were last observed, for detecting changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Role {
     term: u64,
@@ -198,7 +224,7 @@ struct Role {
     leader: u64,
 }
 
-/// How a replica of a group takes part in Raft.
+/// Returns the raft-rs configuration for a replica of a group.
 fn raft_config(id: GroupId, replica: ReplicaId, applied: u64, config: &CoreConfig) -> Config {
     let factor = config.timing.factor_of(id);
     Config {
@@ -218,7 +244,7 @@ fn raft_config(id: GroupId, replica: ReplicaId, applied: u64, config: &CoreConfi
 }
 
 impl Group {
-    /// A group over a log and machine just created or loaded.
+    /// Opens a group from a log and a state machine that were just created or loaded.
     pub(crate) fn open(
         id: GroupId,
         replica: ReplicaId,
@@ -229,7 +255,8 @@ impl Group {
         let factor = config.timing.factor_of(id);
         let election_ticks = config.timing.election_ticks.saturating_mul(factor);
         if !log.installing() {
-            // Of a founder that has applied nothing yet: what was cut is the founding.
+            // An initial member starts with a compacted bootstrap entry, which its state machine
+            // may not have applied yet.
             machine.skip_to(log.truncated().index);
             log.adopt(machine.applied(), replica);
         }
@@ -284,8 +311,11 @@ impl Group {
         })
     }
 
-    /// Members a group starts with: the founders as voters, `learners` beside them; none of both for a replica that
-    /// joins a group which is already there and learns its members from the leader.
+    /// Returns the Raft configuration with which `replica` starts: the initial voters and
+    /// `learners`.
+    ///
+    /// The configuration is empty if `replica` is not among them. Such a replica joins an existing
+    /// group, and receives the members from the leader.
     pub(crate) fn first_members(
         replica: ReplicaId,
         founders: &[ReplicaId],
@@ -301,7 +331,7 @@ impl Group {
         }
     }
 
-    /// The shard, if this is a data group.
+    /// Returns the shard, if this is a data group.
     pub(crate) fn shard(&self) -> Option<&Shard> {
         match &self.machine {
             Machine::Data(shard) => Some(shard),
@@ -309,7 +339,7 @@ impl Group {
         }
     }
 
-    /// The shard, if all of it is here.
+    /// Returns the shard, if this is a data group and this replica has its complete state.
     pub(crate) fn whole(&self) -> Option<&Shard> {
         self.log().is_whole().then(|| self.shard())?
     }
@@ -318,7 +348,7 @@ impl Group {
         self.raft.raft.state == StateRole::Leader
     }
 
-    /// The node that leads, as far as this one knows.
+    /// Returns the leader's node, if this replica knows of a leader.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         match self.raft.raft.leader_id {
             0 => None,
@@ -334,24 +364,27 @@ impl Group {
         self.raft.store()
     }
 
-    /// The only voter is this replica: it needs nobody's answer.
+    /// Whether this replica is the only voter, and so forms a quorum by itself.
     pub(crate) fn alone(&self) -> bool {
         let conf = self.log().conf();
         conf.voters == [self.replica.0] && conf.voters_outgoing.is_empty()
     }
 
-    /// Its log has no members, this replica included: it waits for a leader to fill it.
+    /// Whether the log lists no members, not even this replica. The replica then waits for a leader
+    /// to send it the group's state.
     pub(crate) fn is_empty(&self) -> bool {
         let conf = self.log().conf();
         !self.log().installing() && conf.voters.is_empty() && conf.learners.is_empty()
     }
 
-    /// The leader has committed an entry of its own term, so its commit index and its applied state are current.
+    /// Whether this replica is the leader and has committed an entry of its own term, so that its
+    /// commit index is current.
     pub(crate) fn established(&self) -> bool {
         self.leads() && self.raft.raft.commit_to_current_term()
     }
 
-    /// The leader has applied an entry of its own term: whatever was acknowledged before it led is in its state.
+    /// Whether this replica is the leader and has applied an entry of its own term. Its state then
+    /// contains every write that was acknowledged before it was elected.
     pub(crate) fn is_current(&self) -> bool {
         let applied = self.machine.applied();
         self.established()
@@ -364,13 +397,14 @@ impl Group {
                 .is_ok_and(|term| term == self.term())
     }
 
-    /// Asks for an election at once, where waiting for the timeout would serve nobody.
+    /// Starts an election immediately. Used when there is no reason to wait for the election
+    /// timeout.
     pub(crate) fn campaign(&mut self, rng: &mut StdRng) {
         ignore_refusal(&self.raft.campaign());
         self.impose_timeout(rng);
     }
 
-    /// One Raft tick.
+    /// Advances Raft and the group's tick counters by one tick.
     pub(crate) fn tick(&mut self, now: Now, rng: &mut StdRng) {
         let applied = self.machine.applied();
         self.settled.note(now, applied);
@@ -383,21 +417,24 @@ impl Group {
         self.impose_timeout(rng);
     }
 
-    /// A message of consensus.
+    /// Passes a Raft message from another replica to raft-rs.
     pub(crate) fn receive(&mut self, mut message: Message, rng: &mut StdRng) {
         self.activity.record_message(ReplicaId(message.from));
         let last = self.raft.raft.raft_log.last_index();
         if message.get_msg_type() == MessageType::MsgHeartbeat && message.commit > last {
-            // The leader counts on entries that this log no longer has: its store is an older copy. raft-rs would
-            // panic; such a replica commits nothing on the strength of it.
+            // The leader expects entries that this log no longer has, so the store is an old copy.
+            // raft-rs would panic on this commit index. The replica must not commit anything
+            // because of it.
             message.commit = 0;
         }
         ignore_refusal(&self.raft.step(message));
         self.impose_timeout(rng);
     }
 
-    /// raft-rs draws its timeout from a generator of its own after each change of term or role; what it drew is
-    /// replaced before it can matter, so that a seed replays.
+    /// Replaces raft-rs's randomized election timeout with one derived from `rng`.
+    ///
+    /// raft-rs draws a timeout from its own RNG after each change of term or role. That timeout is
+    /// replaced before it can take effect, so that a run is reproducible from its seed.
     pub(crate) fn impose_timeout(&mut self, rng: &mut StdRng) {
         let raft = &self.raft.raft;
         let role = Role {
@@ -423,7 +460,8 @@ impl Group {
         self.seen.term = role.term;
     }
 
-    /// Tells whether leadership changed since this was last called.
+    /// Handles any change of leader since the last call. Returns a `RoleChange` if this replica
+    /// gained or lost leadership.
     pub(crate) fn note_role(&mut self, observe: bool, desk: &mut Desk) -> Option<RoleChange> {
         let (leads, leader) = (self.leads(), self.raft.raft.leader_id);
         if leads == self.seen.leads && leader == self.seen.leader {
@@ -464,18 +502,19 @@ impl Group {
         self.queue.push(op);
     }
 
-    /// Operations queued and not yet proposed, but for merges.
+    /// Returns the number of operations that are queued and not yet proposed, excluding merges.
     pub(crate) fn queued(&self) -> usize {
         self.queue.len().saturating_add(self.control_queue.len())
     }
 
-    /// How much waits for the next turn: operations, reads, merges.
+    /// Returns the number of queued operations, the number of queued reads, and whether the merge
+    /// queue is empty. Callers compare two results to detect new work.
     pub(crate) fn awaits_turn(&self) -> (usize, usize, bool) {
         let reads = self.reads.waiting.len();
         (self.queued(), reads, self.merges.is_empty())
     }
 
-    /// What the group tells of itself.
+    /// Returns the group's status report.
     pub(crate) fn status(&self) -> GroupStatus {
         let meta = self.shard().map(Shard::meta);
         GroupStatus {
@@ -505,7 +544,8 @@ impl Group {
     }
 }
 
-/// Raft refuses stale and unknown messages with errors. Links may repeat and reorder, so that is no fault.
+/// Discards the result of a call into Raft. Raft returns errors for stale and unknown messages,
+/// which are expected because links may duplicate and reorder messages.
 const fn ignore_refusal(_result: &raft::Result<()>) {}
 
 /// A change of this replica's role.
@@ -515,7 +555,7 @@ pub(crate) enum RoleChange {
     Lost,
 }
 
-/// A consensus message as it goes to a node.
+/// Wraps a Raft message in a `PeerMessage`, and returns it with its destination node.
 fn addressed(group: GroupId, message: Message) -> (NodeId, PeerMessage) {
     (
         ReplicaId(message.to).node(),

@@ -1,27 +1,29 @@
-//! How far a replica had applied its log a certain time ago, by its own monotonic clock: what op ids are forgotten by. The times in
-//! the log come from wall clocks of leaders.
+//! Tracks how far a replica had applied its log a fixed time ago, to decide which op ids may be
+//! evicted. It uses the replica's monotonic clock, because the timestamps in the log come from the
+//! wall clocks of leaders.
 //!
-//! Volatile: after a restart nothing is old, and by age nothing is forgotten for that long.
+//! The timeline is volatile. After a restart no entry counts as old, so no op id is evicted by age
+//! for the length of the window.
 //!
-//! Bound: a note for each sixteenth of the time, and few more.
+//! Memory is bounded by one sample per sixteenth of the window, plus a few more.
 
 use std::collections::VecDeque;
 
 use crate::time::{MS, Now};
 
-/// Notes in the time that is looked back.
+/// Number of samples per window.
 const NOTES: u64 = 16;
 
-/// What a replica had applied when.
+/// Samples of a replica's applied index over a sliding time window.
 #[derive(Debug)]
 pub(crate) struct Past {
     age_ns: u64,
-    /// Monotonic times, each with the log index that was applied then.
+    /// Pairs of a monotonic time and the applied index at that time, oldest first.
     notes: VecDeque<(u64, u64)>,
 }
 
 impl Past {
-    /// Looks back so far.
+    /// Creates a timeline that covers the last `window_ms` milliseconds.
     pub(crate) const fn of_ms(age_ms: u64) -> Self {
         Self {
             age_ns: age_ms.saturating_mul(MS),
@@ -29,7 +31,7 @@ impl Past {
         }
     }
 
-    /// Takes note, if it is time for it.
+    /// Records the applied index if the next sample is due.
     pub(crate) fn note(&mut self, now: Now, applied: u64) {
         let last = self.notes.back();
         if last.is_some_and(|(at, _)| now.mono_ns < at.saturating_add(self.age_ns / NOTES)) {
@@ -41,7 +43,8 @@ impl Past {
         }
     }
 
-    /// The last log index that is known to have been applied so long ago; 0 when none is.
+    /// Returns the highest log index that is known to have been applied at least one window ago, or
+    /// 0 if there is none.
     pub(crate) fn through(&self, now: Now) -> u64 {
         let old = self.notes.iter().take_while(|note| self.is_old(now, note));
         old.last().map_or(0, |(_, applied)| *applied)

@@ -1,4 +1,5 @@
-//! When the other replicas of a group last sent a Raft message. Only a leader receives messages from all of them.
+//! Tracks when the other replicas of a group last sent a Raft message. Only a leader receives
+//! messages from all of them.
 
 use std::collections::BTreeMap;
 

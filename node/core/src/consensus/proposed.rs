@@ -1,6 +1,8 @@
-//! Commands that this replica has proposed, until it applies them: what is at hand need not be read from the entry's bytes.
+//! Caches the commands that this replica has proposed until it applies them, so that it does not
+//! have to decode its own entries.
 //!
-//! Bound: so many bytes in entries. What is beyond it is read.
+//! The cache is bounded by the encoded size of the entries. A command that does not fit is decoded
+//! from its entry.
 
 use std::collections::VecDeque;
 
@@ -9,7 +11,7 @@ use raft::eraftpb::Entry;
 use crate::limits::PROPOSED_BYTES_MAX;
 use crate::log::command::Command;
 
-/// An entry that was proposed.
+/// A proposed command, with the position and size of its log entry.
 struct Known {
     index: u64,
     term: u64,
@@ -17,7 +19,7 @@ struct Known {
     command: Command,
 }
 
-/// See the module.
+/// The commands that this replica has proposed and not yet applied, in proposal order.
 #[derive(Default)]
 pub(super) struct Proposed {
     known: VecDeque<Known>,
@@ -25,7 +27,7 @@ pub(super) struct Proposed {
 }
 
 impl Proposed {
-    /// A command has become an entry of so many bytes.
+    /// Caches a command that was proposed as an entry of size `bytes`, unless the cache is full.
     pub(super) fn add(&mut self, index: u64, term: u64, bytes: usize, command: Command) {
         if self.bytes.saturating_add(bytes) <= PROPOSED_BYTES_MAX {
             self.bytes += bytes;
@@ -38,7 +40,8 @@ impl Proposed {
         }
     }
 
-    /// The command of an entry that is applied now, unless another leader's has taken its place.
+    /// Removes and returns the command of `entry`, which is about to be applied. Returns `None` if
+    /// it is not cached, for example because another leader replaced the entry.
     pub(super) fn take(&mut self, entry: &Entry) -> Option<Command> {
         while let Some(known) = self.known.pop_front_if(|known| known.index <= entry.index) {
             self.bytes -= known.bytes;

@@ -1,4 +1,4 @@
-//! The handle through which the components above a group queue work for it.
+//! The handle through which the components that are built on a group queue work for it.
 
 use meridian_causal::Incarnation;
 
@@ -31,22 +31,23 @@ impl Group {
 }
 
 impl Proposer<'_> {
-    /// The group, for reading.
+    /// Returns the group, for reading.
     pub(crate) const fn group(&self) -> &Group {
         self.group
     }
 
-    /// The group's id.
+    /// Returns the group's id.
     pub(crate) const fn id(&self) -> GroupId {
         self.group.id
     }
 
-    /// The shard, if this is a data group.
+    /// Returns the shard, if this is a data group.
     pub(crate) fn shard(&self) -> Option<&Shard> {
         self.group.shard()
     }
 
-    /// The shard, for index scans that cache their position in it. Nothing else may be changed through it.
+    /// Returns the shard for index scans, which cache their position in it. The caller must not
+    /// change anything else.
     pub(crate) fn shard_mut(&mut self) -> Option<&mut Shard> {
         match &mut self.group.machine {
             Machine::Data(shard) => Some(shard),
@@ -64,7 +65,7 @@ impl Proposer<'_> {
         self.group.is_current()
     }
 
-    /// The number of operations that are queued and not yet proposed, without merges.
+    /// Returns the number of operations that are queued and not yet proposed, excluding merges.
     pub(crate) fn queued(&self) -> usize {
         self.group.queued()
     }
@@ -79,7 +80,8 @@ impl Proposer<'_> {
         self.group.control_queue.push(command);
     }
 
-    /// Queues effects of another incarnation, starting at the counter `first`, to be merged over the next turns.
+    /// Queues effects of another incarnation, starting at the counter `first`, to be merged over
+    /// the next turns.
     pub(crate) fn enqueue_merge(
         &mut self,
         incarnation: Incarnation,
@@ -96,17 +98,18 @@ impl Proposer<'_> {
         }
     }
 
-    /// Queues the entry that marks older op ids as possibly forgotten: see [`Group::forget_before`].
+    /// Queues the entry that marks older op ids as possibly lost. See [`Group::mark_op_ids_lost`].
     pub(crate) fn forget_before(&mut self, stamped: Stamped) -> bool {
         self.group.forget_before(stamped)
     }
 
-    /// Whether the members are confirmed to be those wanted. Proposes the confirming entry if there is none: see [`Group::has_settled`].
+    /// Returns whether the group is confirmed to have the `target` members, and proposes the
+    /// barrier entry if needed. See [`Group::confirm_members`].
     pub(crate) fn has_settled(&mut self, wanted: &Wanted) -> bool {
         self.group.has_settled(wanted)
     }
 
-    /// Ends the group's rest, so that the next tick visits it.
+    /// Ends the group's quiescence, so that the next tick visits it.
     pub(crate) fn wake(&mut self) {
         self.group.wake();
     }
@@ -117,7 +120,8 @@ impl Proposer<'_> {
         &mut self.group.history
     }
 
-    /// Own writes up to `counter` go to another zone.
+    /// Records that the writes of `incarnation` up to `counter` are being sent to another zone. Has
+    /// no effect unless it is the group's own incarnation.
     pub(crate) fn offered(&mut self, incarnation: Incarnation, counter: u64) {
         let own = self.shard().map(|shard| shard.meta().incarnation);
         if own == Some(incarnation) {

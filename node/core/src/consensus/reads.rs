@@ -1,8 +1,9 @@
-//! Linearizable reads of one group: batched read indexes.
+//! Serves a group's linearizable reads with batched Raft read indexes.
 //!
-//! A read waits until the leader has confirmed, after the read arrived, that it still leads (its read index), and until
-//! that index is applied and written. All reads of a turn share one confirmation. raft-rs drops a read index silently
-//! on a change of leader: then `fail` hands the tickets back, and each also has a deadline at the core.
+//! A read waits until the leader has confirmed its leadership after the read arrived, which yields
+//! the read index, and until that index is applied and written. All reads of a turn share one
+//! confirmation. raft-rs silently drops a read index request when the leader changes. `fail_reads`
+//! then returns the tickets, and each ticket also has a deadline in the core.
 //!
 //! Source: Ongaro, "Consensus: Bridging Theory and Practice" (2014), section 6.4.
 
@@ -13,15 +14,16 @@ use raft::RawNode;
 use super::log::GroupLog;
 use crate::ids::RequestId;
 
-/// Reads on their way.
+/// The tickets of a group's pending linearizable reads, by stage.
 #[derive(Default)]
 pub(crate) struct Reads {
-    /// Arrived since the last turn.
+    /// Reads for which no read index has been requested yet.
     pub(super) waiting: Vec<RequestId>,
-    /// Sent for confirmation, by the number of the request.
+    /// Reads that wait for the leadership confirmation, by the id of their read index request.
     asked: BTreeMap<u64, Vec<RequestId>>,
     next: u64,
-    /// Confirmed: released once the index is applied and written.
+    /// Confirmed reads with their read index. They are released once that index is applied and
+    /// written.
     confirmed: Vec<(u64, Vec<RequestId>)>,
 }
 
@@ -39,7 +41,7 @@ impl Reads {
         raft.read_index(self.next.to_be_bytes().to_vec());
     }
 
-    /// Takes the confirmations Raft has ready.
+    /// Marks reads as confirmed, given the read states from Raft's `Ready`.
     pub(super) fn take_read_states(&mut self, states: Vec<raft::ReadState>) {
         for state in states {
             let Ok(number) =
@@ -53,7 +55,8 @@ impl Reads {
         }
     }
 
-    /// The reads whose index is applied and written.
+    /// Removes and returns the confirmed reads whose read index is at most `applied`, which must be
+    /// written.
     pub(super) fn release_reads(&mut self, applied: u64) -> Vec<RequestId> {
         if self.confirmed.is_empty() {
             return Vec::new();
@@ -69,7 +72,8 @@ impl Reads {
         released
     }
 
-    /// This replica no longer leads: the tickets that will not be confirmed.
+    /// Removes and returns the reads that will never be confirmed, after this replica has lost
+    /// leadership.
     pub(crate) fn fail_reads(&mut self) -> Vec<RequestId> {
         let mut tickets = std::mem::take(&mut self.waiting);
         for asked in std::mem::take(&mut self.asked).into_values() {
@@ -78,7 +82,7 @@ impl Reads {
         tickets
     }
 
-    /// Reads or queued operations wait for a turn.
+    /// Whether confirmed reads are waiting to be released.
     pub(super) fn has_confirmed_reads(&self) -> bool {
         !self.confirmed.is_empty()
     }

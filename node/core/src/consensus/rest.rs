@@ -1,31 +1,35 @@
-//! Groups that have nothing to do: ticks pass them by but for one a second, so that shards nobody uses cost next to nothing.
+//! Lets idle groups skip all but about one tick per second, so that unused shards cost almost
+//! nothing.
 //!
-//! Only what may come a second late is done at rest. Whatever is written in a group, or comes from another zone that is not as far, wakes
-//! it; so does a new catalog.
+//! A quiescent group only performs work that may be a second late. It is woken by any write in the
+//! group, by a message from another zone whose progress differs, and by a new catalog.
 //!
-//! Invariant: a group rests only where it is its only replica. Others owe their leader, or their followers, a sign of life.
+//! Invariant: a group is quiescent only if it has a single replica. Otherwise its leader and
+//! followers must exchange heartbeats.
 
 use super::Group;
 use crate::time::Now;
 
-/// From one look at a group at rest to the next.
+/// Minimum time between two ticks of a quiescent group.
 const REST_MS: u64 = 900;
 
-/// By how much that differs from group to group: else all would be looked at in one tick.
+/// Range of a per-group offset that is added to `QUIESCENCE_MS`, so that not all groups are visited
+/// in the same tick.
 const SPREAD_MS: u64 = 200;
 
 impl Group {
-    /// Whether this tick passes it by.
+    /// Whether the tick at `now` skips this group.
     pub(crate) fn is_resting(&self, now: Now) -> bool {
         now.mono_ns < self.rests_until_ns
     }
 
-    /// Something has happened.
+    /// Ends the group's quiescence, so that the next tick visits it.
     pub(crate) fn wake(&mut self) {
         self.rests_until_ns = 0;
     }
 
-    /// Lets it rest, if it has nothing to do. The caller has checked that the components above it are idle.
+    /// Makes the group quiescent if it has nothing to do. The caller must have checked that the
+    /// components built on the group are idle.
     pub(crate) fn rest(&mut self, now: Now) {
         if self.is_idle() {
             let place = u64::from(self.id.shard.0).wrapping_mul(37);

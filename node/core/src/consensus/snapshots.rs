@@ -1,4 +1,5 @@
-//! Views that leaders of this core hold open for followers that take a Raft snapshot.
+//! Serves Raft snapshots: the leaders on this core keep storage views open, from which followers
+//! fetch pages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -18,11 +19,11 @@ use crate::node::Node;
 use crate::store::keys;
 use crate::time::Now;
 
-/// The open views, by number.
+/// The open snapshot views of a core, by snapshot id.
 #[derive(Default)]
 pub(crate) struct Snapshots {
     open: BTreeMap<u64, OpenSnapshot>,
-    /// Groups whose Raft may have asked for one.
+    /// The groups whose Raft may have requested a snapshot.
     wanted: BTreeSet<GroupId>,
 }
 
@@ -30,7 +31,7 @@ struct OpenSnapshot {
     group: GroupId,
     view: Box<dyn View>,
     used_at: Now,
-    /// Its last page was given.
+    /// Whether the last page has been sent.
     told: bool,
 }
 
@@ -50,7 +51,7 @@ impl Snapshots {
         self.open.len()
     }
 
-    /// Raft was called in a group.
+    /// Records whether `group` needs a snapshot. Called after each call into the group's Raft.
     pub(crate) fn note(&mut self, group: &Group) {
         if group.wants_snapshot() {
             self.wanted.insert(group.id);
@@ -68,7 +69,8 @@ impl Snapshots {
 
     /// Opens a view for a group and offers it to Raft. Returns false if no view can be opened now.
     ///
-    /// Must be called before a turn applies anything, so that the view is the state at the applied index.
+    /// Must be called before a turn applies anything, so that the view is the state at the applied
+    /// index.
     pub(crate) fn open_view(&mut self, node: &Node, rng: &mut StdRng, group: &mut Group) -> bool {
         if self.open.len() >= VIEWS_MAX {
             return false;
@@ -96,8 +98,10 @@ impl Snapshots {
         closed.map(|(_, snapshot)| snapshot.group).collect()
     }
 
-    /// Something about a snapshot has come: of whom a group here takes it, or to whom it gives it. `group` is `None` if the group `id`
-    /// is not on this core. Returns whether the group needs a turn.
+    /// Handles a snapshot message: a follower's page request, or a leader's response to one.
+    /// Returns whether the group needs a turn.
+    ///
+    /// `group` is `None` if the group `id` is not on this core.
     pub(crate) fn take(
         &mut self,
         node: &Node,

@@ -1,18 +1,22 @@
-//! What a group that spans zones knows of them: in which zone each of its replicas stands, which of these zones hold an
-//! entry durably, and which of them are silent.
+//! Zone tracking for groups that span zones: the zone of each replica, the zones that have durably
+//! stored an entry, and the zones that are unreachable.
 //!
-//! A commit of such a group needs a majority of its voters *and* two zones. Placement gives no zone half of the voters, so
-//! that every majority spans two zones; raft-rs's group commit is the second lock on the same door (protocol rule 19).
-//! raft-rs keeps commit-group ids in memory only and forgets them with every snapshot and change of members, so they are
-//! assigned again after each of these, at the start and on becoming leader.
+//! A commit in such a group needs a quorum of its voters *and* two zones. Placement gives no zone
+//! half of the voters, so every quorum spans two zones. The group commit feature of raft-rs is a
+//! second safeguard (protocol rule 19). raft-rs keeps commit group ids only in memory, and loses
+//! them with every snapshot and membership change. They are therefore assigned again after each of
+//! these, at startup, and on becoming leader.
 //!
-//! Volatile, and of use to the leader only: what is durable elsewhere is known from the followers' acknowledgements.
+//! This state is volatile and useful only to the leader, which learns from the followers'
+//! acknowledgments which entries are durable in other zones.
 //!
-//! What it is not: it decides nothing about replies (`acks`) and moves no leader (`demand`).
+//! Submodules: `acks` decides when a response waits for all zones, `leader_placement` chooses the
+//! leader's zone, and `zone_lag` reports how far each zone trails.
 //!
 //! Invariants:
-//! * a group whose walls are a zone has none of this;
-//! * a replica's commit group is its zone: a replica without a zone has none, and commits wait for the slowest.
+//! * a zone-local group has none of this state;
+//! * a replica's commit group is its zone. A replica whose zone is unknown has no commit group, and
+//!   commits then wait for the slowest replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,36 +30,37 @@ use crate::catalog::{Ack, Catalog, OnZoneLoss};
 use crate::config::BugSwitch;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 
-/// See the module.
+/// The zone layout, acknowledgment policy and write load of a group that spans zones.
 #[derive(Debug, Default)]
 pub(crate) struct Spanning {
-    /// Where each node stands.
+    /// The zone of each node.
     zones: BTreeMap<NodeId, ZoneId>,
     /// The zones of the keyspace.
     pub(super) of_keyspace: Vec<ZoneId>,
     pub(super) ack: Ack,
     pub(super) on_zone_loss: OnZoneLoss,
     pub(super) home: Option<ZoneId>,
-    /// Ticks until a change of the zones that are missed may be proposed again.
+    /// Ticks until a change of the degraded zones may be proposed again.
     pub(super) relax_pause: usize,
     pub(super) demand: Demand,
-    /// For observers: entries in the batch being written, by index and term.
+    /// The index and term of each entry in the batch that is being written. Used only for
+    /// observations.
     entered: Vec<(u64, u64)>,
-    /// The planted bug: commits do not wait for other zones.
+    /// Injected bug: commits do not wait for other zones.
     commit_in_one_zone: BugSwitch,
 }
 
 impl GroupId {
-    /// Whether its voters are spread over zones. The control group is another matter: it is there in clusters of one zone
-    /// too.
+    /// Whether this is a data group with voters in several zones. False for the control group,
+    /// which also exists in clusters of one zone.
     pub const fn spans_zones(self) -> bool {
         self.zone.0 == ZoneId::GLOBAL.0 && self.keyspace.0 != Self::CONTROL.keyspace.0
     }
 }
 
 impl Group {
-    /// Takes over from the catalog what the group must know of zones. Called when it is opened and whenever the catalog
-    /// changes.
+    /// Copies the zone layout and the keyspace's policy from the catalog. Called when the group is
+    /// opened and whenever the catalog changes.
     pub(crate) fn span(&mut self, catalog: &Catalog, commit_in_one_zone: BugSwitch) {
         let Some(keyspace) = catalog.keyspaces.get(&self.id.keyspace) else {
             return;
@@ -64,7 +69,8 @@ impl Group {
             return;
         }
         if self.spanning.is_none() {
-            // What a write of unknown outcome left in the log counts as durable from here on: observers have not heard of it.
+            // A batch write with an unknown outcome may have left entries in the log that were
+            // never reported to the observers. They count as durable from now on.
             let last = self.log().last();
             let term = self.raft.raft.raft_log.term(last).unwrap_or_default();
             let entered = vec![(last, term)];
@@ -75,7 +81,8 @@ impl Group {
         }
         let spanning = self.spanning.get_or_insert_default();
         let nodes = catalog.nodes.iter();
-        // One that was removed may be a member yet, by this replica's log.
+        // Keep the existing nodes: a node that was removed from the catalog may still be a member
+        // according to this replica's log.
         let zones = nodes.map(|(node, record)| (*node, record.zone));
         spanning.zones.extend(zones);
         let policy = &keyspace.policy;
@@ -87,7 +94,7 @@ impl Group {
         self.assign_commit_groups();
     }
 
-    /// Tells Raft the zone of every replica (protocol rule 19).
+    /// Sets each replica's Raft commit group to its zone (protocol rule 19).
     pub(super) fn assign_commit_groups(&mut self) {
         let Some(spanning) = &self.spanning else {
             return;
@@ -107,7 +114,8 @@ impl Group {
         }
     }
 
-    /// Leadership came or went.
+    /// Resets the write load and reassigns the commit groups after this replica gained or lost
+    /// leadership.
     pub(super) fn spanning_role(&mut self) {
         if let Some(spanning) = &mut self.spanning {
             spanning.demand = Demand::default();
@@ -115,35 +123,38 @@ impl Group {
         self.assign_commit_groups();
     }
 
-    /// The voters, as the members applied last say.
+    /// Returns the voters of the last applied configuration.
     pub(super) fn voters(&self) -> impl Iterator<Item = ReplicaId> {
         self.log().conf().voters.iter().map(|id| ReplicaId(*id))
     }
 
-    /// Whether a voter said something within an election timeout; the leader itself always does.
+    /// Whether `replica` sent a message within the last election timeout. Always true for this
+    /// replica itself.
     pub(super) fn is_heard(&self, replica: ReplicaId) -> bool {
         replica == self.replica || self.activity.is_active_within(replica, self.election_ticks)
     }
 
-    /// What a replica is known to hold durably.
+    /// Returns the last log index that `replica` is known to have stored durably.
     pub(super) fn matched(&self, replica: ReplicaId) -> u64 {
         let progress = self.raft.raft.prs().get(replica.0);
         progress.map_or(0, |progress| progress.matched)
     }
 
-    /// The zone of a replica; `None` in a group whose walls are a zone.
+    /// Returns the zone of `replica`, or `None` in a zone-local group.
     pub(super) fn zone_of(&self, replica: ReplicaId) -> Option<ZoneId> {
         self.spanning.as_ref()?.zone_of(replica)
     }
 
-    /// The zones in which a voter holds everything up to `index` durably, ascending. At the leader only.
+    /// Returns the zones in which a voter has durably stored the log up to `index`, in ascending
+    /// order. Valid only at the leader.
     pub(crate) fn holders(&self, index: u64) -> Vec<ZoneId> {
         let holds = self.voters().filter(|id| self.matched(*id) >= index);
         let zones: BTreeSet<ZoneId> = holds.filter_map(|id| self.zone_of(id)).collect();
         zones.into_iter().collect()
     }
 
-    /// The zones of the keyspace of which no voter was heard within an election timeout, ascending. At the leader only.
+    /// Returns the keyspace's zones from which no voter sent a message within the last election
+    /// timeout, in ascending order. Valid only at the leader.
     pub(crate) fn missing_zones(&self) -> Vec<ZoneId> {
         let Some(spanning) = &self.spanning else {
             return Vec::new();
@@ -157,7 +168,7 @@ impl Group {
             .collect()
     }
 
-    /// The planted bug: what is durable here counts as committed.
+    /// Injected bug: commits entries as soon as they are durable on this replica.
     pub(super) fn commit_alone(&mut self) {
         let planted = self
             .spanning
@@ -175,13 +186,13 @@ impl Spanning {
         self.zones.get(&replica.node()).copied()
     }
 
-    /// Notes for observers what the batch under way brings into the log.
+    /// Records the entries that the current batch appends to the log, for `report_durable`.
     pub(super) fn note_entries(&mut self, entries: &[Entry]) {
         let noted = entries.iter().map(|entry| (entry.index, entry.term));
         self.entered.extend(noted);
     }
 
-    /// The batch is written: observers are told.
+    /// Reports the recorded entries to the observers as durable. Called once the batch is written.
     pub(super) fn tell_durable(&mut self, group: GroupId, out: &mut Outputs) {
         let entered = std::mem::take(&mut self.entered).into_iter();
         let durable = entered.map(|(index, term)| Observation::Durable { group, index, term });

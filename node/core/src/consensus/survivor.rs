@@ -1,13 +1,19 @@
-//! A group of two voters of which one has lost its disk: the other goes on alone, and takes it in again under its new id.
+//! Recovers a group of two voters after one of them lost its disk. The survivor continues alone,
+//! and adds the other node back under its new replica id.
 //!
-//! Nothing was committed that is not on both disks, and the id that is lost never votes again. So whoever is left has everything, and
-//! nobody else can lead. Of three voters that does not hold: two may have committed what the third lacks.
+//! Every committed entry is on both disks, and the lost replica id never votes again. The survivor
+//! therefore has all committed entries, and no other replica can become leader. This does not hold
+//! with three voters, where two may have committed an entry that the third is missing.
 //!
-//! *Why it looks at how the group came to have two:* a voter that is added by itself counts only once the leader has applied that. What
-//! was committed until then may be on the old disk alone. Founders have counted from the start, and a joint step ends with an entry that
-//! both sides have (`members`). Where neither is so, the leader writes one more change that changes nobody, once it has applied all before:
-//! whoever has that has everything. Releases before [`Level::MEMBERS`](crate::catalog::level::Level::MEMBERS) do not know it. Until it is
-//! there the group is *fragile*, and no disk of it is to be replaced (`api::copies`).
+//! The recovery also depends on how the group came to have two voters. A voter that is added by a
+//! single change counts toward the quorum only once the leader has applied that change, so earlier
+//! commits may exist only on the older voter's disk. Initial voters have counted from the start,
+//! and joint consensus ends with an entry that both sides have (`conf_change`). In all other cases,
+//! the leader logs a no-op membership change after it has applied all earlier ones. A replica that
+//! has this entry has all committed entries.
+//!
+//! Releases before feature level `MEMBERS` do not support this entry. Until it is logged, the group
+//! is *fragile*, and none of its disks may be replaced (`api::replica_health`).
 
 use std::collections::BTreeSet;
 
@@ -22,7 +28,8 @@ use crate::catalog::Catalog;
 use crate::ids::{GroupId, ReplicaId};
 
 impl Group {
-    /// The other voter, where there are two and nothing is to change that.
+    /// Returns the other voter, if the group has exactly two and no pending membership change could
+    /// alter that.
     fn other_voter(&self) -> Option<ReplicaId> {
         let conf = self.log().conf();
         let voters: Vec<ReplicaId> = self.voters().collect();
@@ -36,7 +43,7 @@ impl Group {
         }
     }
 
-    /// Whether each voter is known to have all that was ever committed.
+    /// Whether each voter is known to have every entry that was ever committed.
     fn are_proven(&self, founders: &[ReplicaId]) -> bool {
         let voters: BTreeSet<ReplicaId> = self.voters().collect();
         let have_founded = founders.iter().copied().collect::<BTreeSet<_>>() == voters;
@@ -46,13 +53,16 @@ impl Group {
                 .is_some_and(|shard| shard.meta().members_at > 0)
     }
 
-    /// Whether one of two voters could not go on alone, if the other's disk were lost. Groups that span zones never do.
+    /// Whether this is a zone-local group of two voters in which one could not continue alone if
+    /// the other lost its disk. Groups that span zones never continue alone, and do not count as
+    /// fragile.
     pub(crate) fn is_fragile(&self, founders: &[ReplicaId]) -> bool {
         let is_of_zone = self.shard().is_some() && !self.id.spans_zones();
         is_of_zone && self.voters().count() == 2 && !self.are_proven(founders)
     }
 
-    /// A change after which it is fragile no longer: somebody leaves who has left already.
+    /// Returns a no-op change that ends the group's fragile state, if it is fragile. The change
+    /// removes an initial voter that has already left.
     pub(super) fn proof(&self, wanted: &Wanted) -> Option<Change> {
         let mut founders = wanted.founders.iter().copied();
         let gone = founders.find(|founder| !is_member(self.log().conf(), founder.0))?;
@@ -62,7 +72,8 @@ impl Group {
         })
     }
 
-    /// Goes on without the other voter, if its disk `is_lost`. `founders`: the group's first voters.
+    /// Removes the other voter without a log entry and starts an election, if `is_lost` reports its
+    /// disk as lost and that is safe. Returns whether the voter was removed.
     fn outlive(
         &mut self,
         founders: &[ReplicaId],
@@ -86,7 +97,11 @@ impl Group {
         true
     }
 
-    /// Lets a group of two go on that has lost the disk of one. Not one that spans zones: it would acknowledge what a single zone has.
+    /// Lets a leaderless group of two voters continue alone if the catalog records that the other
+    /// voter lost its disk. Returns whether it did.
+    ///
+    /// A group that spans zones is excluded, because it would acknowledge writes that only one zone
+    /// has.
     pub(crate) fn outlive_other(&mut self, catalog: &Catalog, rng: &mut StdRng) -> bool {
         let id = self.id;
         if id == GroupId::CONTROL || id.spans_zones() || self.leader().is_some() {

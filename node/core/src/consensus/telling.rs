@@ -1,9 +1,12 @@
-//! When followers learn that an entry is committed: by the next append, or soon after where none leaves.
+//! Piggybacks commit notifications on the next append.
 //!
-//! raft-rs would tell each commit by an append of its own, which every follower answers: half of all messages under load. A lost
-//! message is made good by the next heartbeat.
+//! By default raft-rs sends a separate append for every commit. Under load, these and their
+//! responses are half of all messages. The leader instead waits for the next append, and sends the
+//! commit index by itself only if there is none within 3 ms. The next heartbeat repairs a lost
+//! message.
 //!
-//! Not so in the control group: it is seldom written, and every node goes by the catalog.
+//! The control group notifies immediately: it has few writes, and every node depends on the
+//! catalog.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,20 +18,22 @@ use crate::ids::GroupId;
 use crate::limits::COMMIT_TOLD_AFTER_MS;
 use crate::time::Now;
 
-/// The commit index that each replica was told last.
+/// The commit index that was last sent to each replica.
 #[derive(Debug, Default)]
 pub(crate) struct Telling {
     told: BTreeMap<u64, u64>,
-    /// The core will look whether an append has told it.
+    /// Whether the group has an entry in `PendingCommitNotices`.
     is_awaited: bool,
 }
 
-/// Commits that an append may yet tell, oldest first.
+/// The commits of a core's groups that followers may not know of yet, oldest first. Each is a due
+/// time, a group and a commit index.
 #[derive(Debug, Default)]
 pub(crate) struct Untold(VecDeque<(u64, GroupId, u64)>);
 
 impl Untold {
-    /// A group's part of a turn is written: what it has committed is told soon.
+    /// Schedules a notice if a follower has not been sent the group's commit index. Called after
+    /// the group's part of a turn is written.
     pub(crate) fn note(&mut self, now: Now, group: &mut Group) {
         if !group.telling.is_awaited && group.is_untold(u64::MAX) {
             group.telling.is_awaited = true;
@@ -38,7 +43,8 @@ impl Untold {
         }
     }
 
-    /// Removes the oldest commit if it is due. Returns its group and index, for [`Untold::tell`].
+    /// Removes the oldest commit if it is due. Returns its group and index, for
+    /// [`PendingCommitNotices::notify`].
     pub(crate) fn pop_due(&mut self, now: Now) -> Option<(GroupId, u64)> {
         let due = self.0.pop_front_if(|(due_ns, ..)| *due_ns <= now.mono_ns);
         due.map(|(_, id, index)| (id, index))
@@ -57,19 +63,20 @@ impl Untold {
         is_untold
     }
 
-    /// When the oldest is to be told.
+    /// Returns the monotonic time at which the oldest notice is due.
     pub(crate) fn due_ns(&self) -> Option<u64> {
         self.0.front().map(|(due_ns, ..)| *due_ns)
     }
 }
 
 impl Telling {
-    /// Leadership came or went.
+    /// Forgets the sent indexes after this replica gained or lost leadership.
     pub(super) fn forget(&mut self) {
         self.told.clear();
     }
 
-    /// Hands Raft's messages out.
+    /// Adds Raft's messages to the outputs, and records the commit index that each append or
+    /// heartbeat carries.
     pub(super) fn post(&mut self, id: GroupId, messages: Vec<Message>, out: &mut Outputs) {
         for message in messages {
             if matches!(
@@ -84,7 +91,8 @@ impl Telling {
 }
 
 impl Group {
-    /// Whether a replica has an entry up to `index` that is committed, and was not told.
+    /// Whether this replica is the leader, and a follower stores a committed entry up to `index`
+    /// without having been notified of its commit.
     fn is_untold(&self, index: u64) -> bool {
         let index = index.min(self.raft.raft.raft_log.committed);
         let mut others = self.raft.raft.prs().iter();

@@ -1,19 +1,24 @@
-//! A group without any other member applies what it proposes in the turn that proposes it, and keeps no log.
+//! The fast path for a group with a single replica, which applies each command in the turn that
+//! proposes it and stores no log.
 //!
-//! One batch holds the effects and the place in the log up to which they are applied. It is whole on the disk or
-//! not at all, so a crash leaves nothing to replay: an entry that was lost was never acknowledged, and gives its index and its
-//! dots to another one. That is one write of the disk for a put instead of two, and no record of the entry.
+//! One batch contains both the effects and the applied index. The batch is atomic, so a crash
+//! leaves nothing to replay: a lost entry was never acknowledged, and its index and dots are
+//! reused. A put thus costs one disk write instead of two, and no log record.
 //!
-//! Why Raft agrees: such a leader's entry is committed as soon as it has persisted it, so what is applied in the same batch is
-//! committed whenever it exists. raft-rs hears of it in the usual order, persisted, committed, applied, once the batch is
-//! written; the entry stays in memory until then.
+//! This is valid Raft, because the only voter commits an entry as soon as it has persisted it. An
+//! entry that is applied in the same batch is therefore committed whenever that batch exists. Once
+//! the batch is written, raft-rs is informed in the usual order: persisted, committed, applied. The
+//! entry stays in memory until then.
 //!
-//! What it is not: for the catalog, which core and shell adopt while they apply; for changes of members; for a group with a
-//! learner, which needs the log.
+//! The fast path is not used for:
+//! * the catalog, which the core and the server adopt while it is applied;
+//! * membership changes;
+//! * a group with a learner, which needs the log.
 //!
-//! Nor are the bytes of such an entry ever needed: its command goes from the proposal to apply as it is.
+//! The command of an unlogged entry is never encoded. It is passed directly from the proposal to
+//! the state machine.
 //!
-//! Invariant: an entry without a record is applied in the turn that brings it.
+//! Invariant: an entry without a stored record is applied in the turn that appends it.
 
 use raft::eraftpb::{Entry, EntryType};
 
@@ -21,18 +26,18 @@ use super::{Group, Machine};
 use crate::log::command::{Command, Op};
 use crate::store::workspace::Workspace;
 
-/// What stands in place of a command in an entry whose command is at hand: no command begins so, and an entry without any bytes
-/// is one of Raft's own.
+/// The payload of an entry whose command is kept in memory. No encoded command begins with this
+/// byte, and an empty payload would denote one of Raft's internal entries.
 const UNWRITTEN: u8 = 0;
 
 impl Group {
-    /// No replica but this one takes part, and it leads a shard.
+    /// Whether this replica leads a data group and is its only member.
     pub(crate) fn is_only_member(&self) -> bool {
         let is_data = matches!(self.machine, Machine::Data(_));
         is_data && self.leads() && self.log().is_of(self.replica)
     }
 
-    /// Whether entries that follow the log may be applied in this turn.
+    /// Whether `entries` can be applied in this turn without being stored.
     fn applies_at_once(&self, entries: &[Entry]) -> bool {
         let Some(first) = entries.first() else {
             return false;
@@ -44,7 +49,8 @@ impl Group {
         is_whole && is_next && self.is_only_member() && entries.iter().all(is_normal)
     }
 
-    /// Whether an entry proposed now will be: nothing stands between it and what is applied but others like it.
+    /// Whether an entry that is proposed now will be applied in this turn: only other unlogged
+    /// entries lie between it and the applied index.
     pub(super) fn proposes_at_once(&self) -> bool {
         let last = self.log().last();
         let unwritten = u64::try_from(self.unwritten.len()).unwrap_or(u64::MAX);
@@ -55,7 +61,8 @@ impl Group {
             && self.raft.raft.raft_log.last_index() == last.saturating_add(unwritten)
     }
 
-    /// Proposes a command that this turn applies, or hands its operations back.
+    /// Proposes a command that this turn will apply, without encoding it. Returns its operations if
+    /// Raft rejects it, and an empty list otherwise.
     pub(super) fn propose_unwritten(&mut self, command: Command) -> Vec<Op> {
         match self.raft.propose(Vec::new(), vec![UNWRITTEN]) {
             Ok(()) => {
@@ -67,7 +74,8 @@ impl Group {
         }
     }
 
-    /// The command of an entry, where it is at hand.
+    /// Removes and returns the command of the entry at `index`, if it was proposed without being
+    /// encoded.
     pub(super) fn take_unwritten(&mut self, index: u64) -> Option<Command> {
         let is_next = |(at, _): &(u64, Command)| *at == index;
         let next = self.unwritten.front().is_some_and(is_next);
@@ -75,7 +83,7 @@ impl Group {
         next.map(|(_, command)| command)
     }
 
-    /// New entries of Raft's.
+    /// Appends Raft's new entries to the log. They are stored unless this turn can apply them.
     pub(super) fn take_entries(&mut self, entries: Vec<Entry>, work: &mut Workspace<'_>) {
         if !self.applies_at_once(&entries) {
             assert!(
@@ -89,7 +97,8 @@ impl Group {
         self.raft.mut_store().append_unlogged(entries, work);
     }
 
-    /// The turn's batch is written, and Raft knows what is applied.
+    /// Drops the unlogged entries from memory. Called once the turn's batch is written and Raft has
+    /// the new applied index.
     pub(super) fn forget_unlogged(&mut self) {
         let last = self.log().last();
         if self.log().is_unlogged(last) {

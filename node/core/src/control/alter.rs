@@ -1,12 +1,19 @@
-//! Altering a keyspace: what each step does to the catalog.
+//! Applies each step of a keyspace alter to the catalog.
 //!
-//! An alter that leaves the groups where they are changes the policy and is done. One that moves them makes a successor
-//! ([`Alter`]) and goes through three stages, each begun when every group has reported the one before: *filling*, the
-//! successor's groups take over what there is while the old ones serve; *sealing*, the old groups make their last writes
-//! and the successor's take over the rest; then the name moves. Until it has, the alter may be cancelled, and sealing that
-//! takes too long goes back to filling: the old groups serve on.
+//! An alter that does not move any groups only updates the policy. An alter that moves groups
+//! creates a successor keyspace ([`Alter`]) and has three stages. Each stage starts once every
+//! group has reported completing the previous one:
 //!
-//! Invariant: a name moves only when every group of the successor holds everything the old groups ever wrote.
+//! 1. *Filling.* The successor's groups copy the existing data while the old groups keep serving.
+//! 2. *Sealing.* The old groups finish their last writes, and the successor's groups copy the
+//!    remainder.
+//! 3. The keyspace name is transferred to the successor.
+//!
+//! The alter can be cancelled until the name is transferred. If sealing takes too long, the alter
+//! returns to filling and the old groups resume serving.
+//!
+//! Invariant: the name is transferred only when every group of the successor has all writes that
+//! the old groups ever made.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +30,8 @@ use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId};
 use crate::limits::KEYSPACES_MAX;
 
-/// Begins an alter, does it at once, or gives one up.
+/// Handles an alter request: starts an alter, applies it immediately if no groups move, or cancels
+/// one.
 pub(super) fn alter(
     catalog: &mut Catalog,
     asked: KeyspaceAlter,
@@ -82,8 +90,8 @@ pub(super) fn alter(
     Ok(altered(old.id, Some(successor)))
 }
 
-/// The successor of an alter under way that was asked for the same: an operator whose first request was not answered asks
-/// again.
+/// Returns the successor of the alter in progress if that alter has the same target policy as
+/// `change`. This makes it safe for an operator to retry a request that got no response.
 fn same_under_way(
     catalog: &Catalog,
     old: &Keyspace,
@@ -106,7 +114,7 @@ pub(super) const fn altered(keyspace: KeyspaceId, successor: Option<KeyspaceId>)
     }
 }
 
-/// Places the keyspace that is to take over.
+/// Creates and places the successor keyspace that will replace `old`, and returns its id.
 pub(super) fn succeed(
     catalog: &mut Catalog,
     old: &Keyspace,
@@ -122,7 +130,8 @@ pub(super) fn succeed(
     let id = catalog.next_keyspace;
     catalog.next_keyspace = KeyspaceId(id.0.saturating_add(1));
     let mut keyspace = placement::keyspace(catalog, id, "", old.shards, policy, nonce);
-    // Fencing tokens compare by the epoch first: those of the successor are greater than any before.
+    // Fencing tokens are ordered by epoch first, so a higher epoch makes the successor's tokens
+    // greater than all earlier ones.
     let epochs = old.groups.iter().map(|group| group.id.epoch);
     let epoch = epochs.max().unwrap_or(0).saturating_add(1);
     for group in &mut keyspace.groups {
@@ -154,7 +163,7 @@ fn cancel(catalog: &mut Catalog, old: &Keyspace) -> Result<Response, Error> {
     Ok(altered(old.id, None))
 }
 
-/// What is under way ends, and its successor goes.
+/// Abandons the alter or promotion in progress, and deletes its successor keyspace.
 fn give_up(catalog: &mut Catalog, old: KeyspaceId) {
     let keyspace = catalog.keyspaces.get_mut(&old);
     if let Some(alter) = keyspace.and_then(|keyspace| keyspace.alter.take()) {
@@ -162,7 +171,7 @@ fn give_up(catalog: &mut Catalog, old: KeyspaceId) {
     }
 }
 
-/// A group tells how far it is.
+/// Records a group's progress in an alter, and starts the next stage once all groups have reported.
 pub(super) fn report(catalog: &mut Catalog, group: GroupId, report: AlterReport) {
     let Some(own) = catalog.keyspaces.get(&group.keyspace) else {
         return;
@@ -174,7 +183,8 @@ pub(super) fn report(catalog: &mut Catalog, group: GroupId, report: AlterReport)
         disk_loss_mended(catalog, group);
         return;
     }
-    // A group whose only replica was wiped is founded anew, under another id: what the one before had said says nothing of it.
+    // A group whose only replica was wiped is recreated under a new id. Reports under the old id do
+    // not count for the new group.
     let members: Vec<GroupId> = own.groups.iter().map(|record| record.id).collect();
     let all = |reported: &BTreeSet<GroupId>| members.iter().all(|id| reported.contains(id));
     let old = if let AlterReport::Final { .. } = report {
@@ -241,8 +251,9 @@ fn disk_loss_mended(catalog: &mut Catalog, id: GroupId) {
     }
 }
 
-/// Sealing has taken too long, perhaps since a zone was lost meanwhile: the old groups serve on, and the successor's fill up
-/// again. Of a deposed home zone nothing is given up: its groups stay sealed for good.
+/// Abandons a sealing round that has timed out, for example because a zone was lost during it. The
+/// old groups resume serving, and the successor's groups return to filling. Has no effect on a
+/// deposed home zone, whose groups stay sealed permanently.
 pub(super) fn give_up_sealing(catalog: &mut Catalog, old: KeyspaceId, round: u64) {
     let keyspace = catalog.keyspaces.get_mut(&old);
     let alter = keyspace
@@ -260,8 +271,8 @@ pub(super) fn give_up_sealing(catalog: &mut Catalog, old: KeyspaceId, round: u64
     }
 }
 
-/// Abandons the sealing rounds in progress if raising the cluster to `level` enables the handover. A round therefore runs entirely with
-/// the handover or entirely without it.
+/// Abandons the sealing rounds in progress if raising the cluster to `level` enables the handover.
+/// A round therefore runs entirely with the handover or entirely without it.
 pub(super) fn restart_rounds_for_handover(catalog: &mut Catalog, level: Level) {
     if catalog.level >= Level::HANDOVER || level < Level::HANDOVER {
         return;
@@ -274,13 +285,15 @@ pub(super) fn restart_rounds_for_handover(catalog: &mut Catalog, level: Level) {
     }
 }
 
-/// The successor opens under the name. Of earlier keyspaces of the lineage nothing stays that has nothing to hand over.
+/// Transfers the keyspace name to the successor, which opens it for clients. Also removes earlier
+/// keyspaces of the lineage that have nothing left to hand over.
 fn take_name(catalog: &mut Catalog, old: KeyspaceId) {
-    // No zone will mirror the old keyspace any more: none that was home before it is waited for on that account.
+    // No zone will mirror the old keyspace from now on, so stop waiting for its former home zone to
+    // become its mirror.
     if let Some(current) = catalog.keyspaces.get(&old).cloned() {
         end_lingering(catalog, &current);
     }
-    // A report that comes twice finds the name gone.
+    // If the report is a duplicate, the name has already been transferred.
     let keyspace = catalog.keyspaces.get_mut(&old);
     let Some(keyspace) = keyspace.filter(|keyspace| !keyspace.moved) else {
         return;
@@ -309,8 +322,9 @@ fn take_name(catalog: &mut Catalog, old: KeyspaceId) {
         .retain(|_, keyspace| !(past(keyspace) && keyspace.lineage == lineage));
 }
 
-/// The successor has everything. If the zone that was home is to mirror it, the old groups stay until it does, so that what
-/// they have need not be shipped back there.
+/// Finishes an alter once the successor has all data. If the old home zone will mirror the
+/// successor, the old groups are kept until it does, so that their data need not be sent back to
+/// that zone.
 fn handed_over(catalog: &mut Catalog, old: KeyspaceId) {
     let promoted = catalog
         .keyspaces
@@ -327,7 +341,7 @@ fn handed_over(catalog: &mut Catalog, old: KeyspaceId) {
     }
 }
 
-/// Whether the zone that was home is one of those that mirror the successor.
+/// Returns whether the old home zone is one of the zones that mirror the successor.
 fn is_to_mirror(catalog: &Catalog, old: KeyspaceId) -> Option<bool> {
     let old = catalog.keyspaces.get(&old)?;
     let successor = catalog.keyspaces.get(&old.alter.as_ref()?.successor)?;
@@ -342,7 +356,8 @@ fn is_to_mirror(catalog: &Catalog, old: KeyspaceId) -> Option<bool> {
     )
 }
 
-/// Says of the successor's report what has become of the old home's last writes.
+/// Records in the successor's divergence report whether the old home zone's last writes were
+/// recovered.
 fn returned(catalog: &mut Catalog, old: KeyspaceId, returned: Returned) {
     let alter = catalog
         .keyspaces
@@ -355,7 +370,8 @@ fn returned(catalog: &mut Catalog, old: KeyspaceId, returned: Returned) {
     }
 }
 
-/// Ends a keyspace that has handed everything over and stays for its mirror's sake only.
+/// Drops the groups of the predecessor of `current` if they have handed over all data and are kept
+/// only to seed a mirror.
 pub(super) fn end_lingering(catalog: &mut Catalog, current: &Keyspace) {
     let Some(old) = current.before.filter(|_| current.is_open()) else {
         return;
@@ -375,7 +391,8 @@ pub(super) fn end_lingering(catalog: &mut Catalog, current: &Keyspace) {
     }
 }
 
-/// Nothing more comes of the old groups. That the keyspace has moved stays on record, for requests on their way to it.
+/// Drops the groups of the old keyspace, from which no more data is expected. The record that the
+/// keyspace has moved is kept, for requests that are still in flight to it.
 pub(super) fn end(catalog: &mut Catalog, old: KeyspaceId, returned: Returned) {
     let Some(keyspace) = catalog.keyspaces.get_mut(&old) else {
         return;
@@ -454,7 +471,8 @@ mod tests {
         AlterReport::Final { round, received }
     }
 
-    /// Everything that groups report, in order; stops before the last report of the last stage.
+    /// Applies all reports of an alter in order, except the last report of the last stage. Returns
+    /// the group that has yet to report.
     fn all_but_the_last_report(catalog: &mut Catalog, old: KeyspaceId, new: KeyspaceId) -> GroupId {
         let after = groups(catalog, new);
         for (group, _) in &after {

@@ -1,4 +1,4 @@
-//! What each command does to the catalog.
+//! Applies each control command to the catalog.
 
 use super::balance::Plan;
 use super::{ControlOp, alter, incarnations, leases, mirrors, nodes, placement, restore, retire};
@@ -9,7 +9,8 @@ use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId};
 use crate::limits::{KEYSPACE_NAME_BYTES_MAX, KEYSPACES_MAX, SHARDS_MAX};
 
-/// What reports get: nobody reads it, and nodes of earlier releases know no word of its own for it.
+/// Placeholder response for reports, whose senders ignore the response. An existing variant is
+/// reused because nodes of earlier releases would not understand a dedicated one.
 const NOTED: Response = Response::KeyspaceCreated(KeyspaceId::CONTROL);
 
 pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Error> {
@@ -78,7 +79,7 @@ pub(super) fn apply(catalog: &mut Catalog, op: ControlOp) -> Result<Response, Er
             retire::report(catalog, zone, since, by);
             Ok(NOTED)
         }
-        // Of another record: it does not come here.
+        // Unreachable: users are stored outside the catalog, and the caller handles this command.
         ControlOp::Users(_) => Ok(NOTED),
     }
 }
@@ -107,7 +108,8 @@ fn keyspace_create(
     place_as(catalog, create, &name, nonce)
 }
 
-/// Makes a keyspace of the name that was asked for, and lets it begin under another one.
+/// Creates a keyspace under `initial_name`, which may differ from the requested name. The requested
+/// name is the one that is validated.
 pub(super) fn place_as(
     catalog: &mut Catalog,
     create: KeyspaceCreate,
@@ -138,7 +140,7 @@ pub(super) fn place_as(
     Ok(Response::KeyspaceCreated(id))
 }
 
-/// Names stand in paths, metrics and command lines.
+/// Validates a keyspace name. Names appear in paths, metrics and command lines.
 fn check_name(name: &str) -> Result<(), Error> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     if name.is_empty() || name.len() > KEYSPACE_NAME_BYTES_MAX || !name.chars().all(allowed) {
@@ -150,7 +152,8 @@ fn check_name(name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// What else is asked for is done first; where that is refused, nothing changes.
+/// Sets the conflict policy of a keyspace. An accompanying create, alter or restore request is
+/// applied first; if that is rejected, nothing changes.
 fn change_conflicts(
     catalog: &mut Catalog,
     ask: KeyspaceConflicts,
@@ -164,7 +167,7 @@ fn change_conflicts(
         None => None,
     };
     let keyspace = match &response {
-        // One that is restored has no name yet.
+        // Look up by id, because a keyspace that is being restored does not have its name yet.
         Some(Response::KeyspaceCreated(id)) => catalog.keyspaces.get(id),
         Some(_) | None => catalog.keyspace_named(&ask.name),
     };
@@ -181,7 +184,7 @@ fn change_conflicts(
     }))
 }
 
-/// Deletes a keyspace, and with it what it came from and what it is becoming.
+/// Deletes a keyspace together with its predecessors and any successor.
 fn delete(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
     let found = catalog.keyspace_named(name);
     let Some((id, lineage)) = found.map(|keyspace| (keyspace.id, keyspace.lineage)) else {

@@ -1,10 +1,13 @@
-//! Where replicas should move: off nodes that drain, onto nodes that have less than others.
+//! Plans replica moves: off draining nodes, and onto nodes that have fewer replicas than others.
 //!
-//! Pure: the leader of the control group asks after each change of the catalog and proposes what comes of it. A plan counts replicas where they are
-//! wanted, not where they are, so that what is under way is not planned again; and it moves a replica only from a node that has two
-//! more than the one that gets it. So as few move as there can.
+//! The planner is a pure function of the catalog. The leader of the control group runs it after
+//! each catalog change and proposes the resulting moves. It counts replicas at their target
+//! placement rather than their current one, so a move in progress is not planned again. It moves a
+//! replica only from a node that has at least two more than the receiving node, which minimizes the
+//! number of moves.
 //!
-//! What it is not: a change of the catalog (`nodes`), or of a group (`consensus::members`).
+//! `nodes` applies a plan to the catalog, and `consensus::conf_change` changes the group's Raft
+//! configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,20 +17,24 @@ use crate::catalog::{Catalog, GroupRecord, Keyspace};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::limits::GROUPS_MOVING_MAX;
 
-/// Replicas of a shard inside a zone: one may fail without a stop.
+/// Number of replicas of a shard within a zone. Three replicas stay available when one fails.
 pub(super) const REPLICAS: usize = 3;
 
-/// The nodes that are to hold a group.
+/// The target placement of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) group: GroupId,
-    /// Its voters when this was planned.
+    /// The group's voters when the plan was made.
     pub(crate) was: Vec<ReplicaId>,
     pub(crate) nodes: Vec<NodeId>,
 }
 
-/// How many replicas a group has in a zone of so many nodes that can take one, when it has `present`: one or three. Two would stop
-/// with the first that fails; what has two already keeps them until a node comes or goes.
+/// Returns how many replicas a group should have in a zone with `nodes` eligible nodes, given that
+/// it has `current` replicas there.
+///
+/// The result is normally one or three, because a group of two becomes unavailable when either
+/// replica fails. A group that already has two replicas keeps them until a node is added or
+/// removed.
 pub(super) const fn replicas_in(nodes: usize, present: usize) -> usize {
     match (nodes, present) {
         (0, _) => 0,
@@ -37,7 +44,7 @@ pub(super) const fn replicas_in(nodes: usize, present: usize) -> usize {
     }
 }
 
-/// What should begin to move now.
+/// Returns the group moves that should start now.
 pub(crate) fn next(catalog: &Catalog) -> Vec<Plan> {
     if !catalog.has_members() {
         return Vec::new();
@@ -57,7 +64,7 @@ pub(crate) fn next(catalog: &Catalog) -> Vec<Plan> {
     planner.plans
 }
 
-/// How many replicas are wanted on each node.
+/// Returns the number of replicas that the catalog assigns to each node.
 fn loads(catalog: &Catalog) -> BTreeMap<NodeId, usize> {
     let mut loads: BTreeMap<NodeId, usize> = catalog.nodes.keys().map(|node| (*node, 0)).collect();
     let groups = catalog.keyspaces.values().flat_map(|found| &found.groups);
@@ -72,13 +79,14 @@ fn loads(catalog: &Catalog) -> BTreeMap<NodeId, usize> {
 struct Planner<'a> {
     catalog: &'a Catalog,
     loads: BTreeMap<NodeId, usize>,
-    /// So many groups may begin to move.
+    /// How many more groups may start to move.
     left: usize,
     plans: Vec<Plan>,
 }
 
 impl<'a> Planner<'a> {
-    /// Groups that may move: of a keyspace that is on its way to another one, none.
+    /// Returns the groups that may be moved. Excludes groups that are already moving, and those of
+    /// a keyspace that is being altered or promoted.
     fn groups(&self) -> impl Iterator<Item = &'a GroupRecord> + use<'a> {
         let catalog = self.catalog;
         let keyspaces = catalog
@@ -89,7 +97,8 @@ impl<'a> Planner<'a> {
         groups.filter(|group| !catalog.members.moving.contains_key(&group.id))
     }
 
-    /// Groups that have a replica where none should be, or another number than they should.
+    /// Plans moves for groups that have a replica on an ineligible node, or the wrong number of
+    /// replicas.
     fn mend(&mut self) {
         for group in self.groups() {
             let nodes: BTreeSet<NodeId> = group.voters.iter().map(|voter| voter.node()).collect();
@@ -112,8 +121,9 @@ impl<'a> Planner<'a> {
         keyspace.map_or_else(Vec::new, |found| found.policy.zones.clone())
     }
 
-    /// The nodes of a group with those of one zone put right; `None` where they are, or cannot be. A group that spans zones has one
-    /// in each.
+    /// Returns the group's nodes with its placement in `zone` corrected, or `None` if that
+    /// placement is already correct or cannot be corrected. A group that spans zones has one
+    /// replica in each zone.
     fn mended(
         &self,
         nodes: &BTreeSet<NodeId>,
@@ -147,7 +157,7 @@ impl<'a> Planner<'a> {
         (kept != present).then(|| others.chain(kept.iter().copied()).collect())
     }
 
-    /// Lets nodes of a zone have as much as one another.
+    /// Plans moves that even out the replica counts of the nodes in each zone.
     fn level(&mut self) {
         for zone in self.catalog.zones.keys() {
             while let Some((group, nodes)) = self.leveled(*zone) {
@@ -158,7 +168,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// A group of the node that has most, on the one that has least instead.
+    /// Finds a group that can move from the most loaded node of `zone` to the least loaded one, and
+    /// returns the group with its new nodes.
     fn leveled(&self, zone: ZoneId) -> Option<(&'a GroupRecord, BTreeSet<NodeId>)> {
         let nodes = || self.catalog.takers(zone).map(|(node, _)| node);
         let least = nodes().min_by_key(|node| self.load(*node))?;
@@ -179,7 +190,8 @@ impl<'a> Planner<'a> {
         self.loads.get(&node).copied().unwrap_or(0)
     }
 
-    /// Notes where a group is to be; false where no more may begin.
+    /// Adds a plan to move `group` to `nodes`. Returns `false` if the limit on concurrent moves is
+    /// reached.
     fn plan(&mut self, group: &GroupRecord, nodes: BTreeSet<NodeId>) -> bool {
         if self.left == 0 {
             return false;
@@ -203,7 +215,8 @@ impl<'a> Planner<'a> {
 }
 
 impl Keyspace {
-    /// It is not on its way to another one, nor has one before it something to hand over.
+    /// Returns whether the keyspace is neither being replaced by a successor nor waiting for a
+    /// predecessor to hand over data.
     pub(crate) const fn is_at_rest(&self) -> bool {
         let has_name = self.is_open() || self.restores().is_some();
         has_name && self.alter.is_none() && self.before.is_none()
@@ -219,7 +232,8 @@ mod tests {
     use crate::control::{found, nodes};
     use crate::ids::KeyspaceId;
 
-    /// Three zones of so many nodes, numbered zone by zone in tens, and a keyspace of 32 shards.
+    /// Builds a catalog with three zones and one keyspace of 32 shards. The tens digit of a node id
+    /// is its zone.
     fn catalog(nodes_per_zone: u64, mode: Mode) -> Catalog {
         let seed = ClusterSeed {
             cluster: "test".to_owned(),
@@ -261,7 +275,8 @@ mod tests {
         catalog.nodes.insert(NodeId(node), record);
     }
 
-    /// Does what is planned until nothing is, as if every group followed at once; how many replicas were made.
+    /// Applies plans until there are no more, as if every move finished immediately. Returns the
+    /// number of replicas created.
     fn settle(catalog: &mut Catalog) -> usize {
         let mut made = 0;
         for _round in 0..1_000 {

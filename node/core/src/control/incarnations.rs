@@ -1,4 +1,5 @@
-//! New generations of nodes that come with another disk, new incarnations of groups that have lost what they had.
+//! Assigns new generations to nodes that return with a different disk, and new incarnations to
+//! groups that lost their data.
 
 use meridian_causal::Incarnation;
 
@@ -7,8 +8,9 @@ use crate::catalog::level::Level;
 use crate::catalog::{Catalog, GroupRecord, Keyspace, Mode};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 
-/// Records a node's store. With a wiped one the node begins a new generation and so gets new replica ids (protocol rule 6), and
-/// shards whose only replica it was are founded anew under a new incarnation (rule 5).
+/// Registers a node's store id. If the store was wiped, the node starts a new generation and
+/// therefore gets new replica ids (protocol rule 6). Groups whose only replica was on that node are
+/// recreated with a new incarnation (rule 5).
 pub(super) fn admit(catalog: &mut Catalog, node: NodeId, store: u128, wiped: bool, nonce: u64) {
     let Some(record) = catalog.nodes.get_mut(&node) else {
         return;
@@ -20,7 +22,7 @@ pub(super) fn admit(catalog: &mut Catalog, node: NodeId, store: u128, wiped: boo
     if !wiped {
         return;
     }
-    // Later than whatever stood on the disk that is lost.
+    // The new generation must exceed that of every replica on the lost disk.
     let before = record.generation;
     let placed = catalog.members.placed.get(&node).copied();
     record.generation = before.max(placed.unwrap_or_default()).saturating_add(1);
@@ -38,7 +40,7 @@ pub(super) fn admit(catalog: &mut Catalog, node: NodeId, store: u128, wiped: boo
     let affected: Vec<(GroupId, ReplicaId)> = affected.collect();
     nodes::place_control(catalog);
     for (id, old) in affected {
-        // Those that are to leave still have everything.
+        // Replicas that are leaving the group still have all of its data.
         let others = catalog.leaving(id).next().is_some();
         let Some(group) = group_mut(catalog, id) else {
             continue;
@@ -56,7 +58,8 @@ fn group_mut(catalog: &mut Catalog, id: GroupId) -> Option<&mut GroupRecord> {
     keyspace.groups.iter_mut().find(|group| group.id == id)
 }
 
-/// A group that has lost everything begins again: it is another one, so that nobody takes its log for the one before.
+/// Recreates a group that has lost all its data. The new group has a higher epoch and thus a
+/// different id, so its log cannot be mistaken for the old group's log.
 fn found_anew(catalog: &mut Catalog, id: GroupId, voters: Vec<ReplicaId>, nonce: u64) {
     let epoch = id.epoch.saturating_add(1);
     let next = GroupId { epoch, ..id };
@@ -76,8 +79,10 @@ fn found_anew(catalog: &mut Catalog, id: GroupId, voters: Vec<ReplicaId>, nonce:
     retire::begin_again(catalog, next.zone);
 }
 
-/// Whether a group that loses all it has had something that others have, or that nobody will see again. One of a successor that
-/// is not open is filled anyhow.
+/// Returns whether a group that loses all its data must be marked `disk_lost`: either other zones
+/// still have the data, or the group belongs to the home zone of a `snapshot` keyspace, whose data
+/// cannot be recovered. A group of a successor that is not open yet needs no mark, because the
+/// alter fills it anyway.
 fn is_missed(keyspace: &Keyspace, id: GroupId) -> bool {
     let same = |group: &&GroupRecord| group.id.shard == id.shard;
     let copied = keyspace.groups.iter().filter(same).count() > 1;
@@ -88,8 +93,11 @@ const fn is_served(keyspace: &Keyspace) -> bool {
     keyspace.is_open() || keyspace.is_deposed()
 }
 
-/// All replicas of a group have said that they are empty, going by a revision of the catalog: nothing has changed since. Where nobody
-/// else has what it had, it stays without a leader: to serve it empty would deny what was acknowledged.
+/// Recreates a group after all its replicas reported that they are empty, provided that the catalog
+/// is still at the `revision` of those reports.
+///
+/// If no other zone has the group's data, the group is left without a leader. Serving it empty
+/// would report acknowledged writes as absent.
 pub(super) fn begin_again(catalog: &mut Catalog, id: GroupId, revision: u64, nonce: u64) {
     let keyspace = catalog.keyspaces.get(&id.keyspace);
     let may = keyspace.is_some_and(|found| !is_served(found) || is_missed(found, id));
@@ -102,10 +110,12 @@ pub(super) fn begin_again(catalog: &mut Catalog, id: GroupId, revision: u64, non
     }
 }
 
-/// Gives a group another incarnation, once however often it is asked: only while the catalog has the `old` one.
+/// Gives a group that runs on an outdated copy of its store a new incarnation. Has an effect only
+/// while the catalog has the incarnation `old`, so duplicates are ignored.
 ///
-/// Its store is an old copy. What a home zone has acknowledged since then nobody gives back, and its mirrors may be newer: so it shows nobody
-/// anything until one of them is promoted.
+/// In the home zone of a `snapshot` keyspace, writes acknowledged after the copy was made cannot be
+/// recovered, and the mirrors may be newer than the copy. Such a group therefore serves nothing
+/// until a mirror is promoted.
 pub(super) fn reincarnate(catalog: &mut Catalog, id: GroupId, old: Incarnation, nonce: u64) {
     let incarnation = placement::incarnation(catalog, id, nonce);
     let keyspace = catalog.keyspaces.get(&id.keyspace);
@@ -135,7 +145,7 @@ mod tests {
     use crate::catalog::Policy;
     use crate::config::{ClusterSeed, NodeSeed, ZoneSeed};
 
-    /// Zones of three nodes, with a keyspace of one shard.
+    /// Builds a catalog with three nodes per zone and one keyspace of one shard.
     fn catalog(zones: u16) -> Catalog {
         let zone = |id| ZoneSeed {
             id: ZoneId(id),

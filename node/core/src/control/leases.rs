@@ -1,4 +1,8 @@
-//! Leases that nobody remembers: what ends the wait for them.
+//! Catalog changes for lease grace periods.
+//!
+//! A group that has lost track of its leases grants no new ones until the old ones must have
+//! expired. This module ends that grace period, after a report from the group or on an operator's
+//! request.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +14,8 @@ use crate::catalog::{Catalog, LeaseReport};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId};
 
-/// A group tells something of its leases.
+/// Applies a group's lease report: either the keyspace is about to grant its first lease, or the
+/// group's grace period has ended.
 pub(super) fn report(catalog: &mut Catalog, group: GroupId, report: LeaseReport) {
     match report {
         LeaseReport::Wanted => {
@@ -25,7 +30,8 @@ pub(super) fn report(catalog: &mut Catalog, group: GroupId, report: LeaseReport)
     }
 }
 
-/// An operator says that nobody holds a lease which a zone has forgotten.
+/// Ends the grace period in a zone, on an operator's assurance that no client holds a lease that
+/// the zone lost track of.
 pub(super) fn free(
     catalog: &mut Catalog,
     keyspace: KeyspaceId,
@@ -68,7 +74,8 @@ mod tests {
     use crate::control::{ControlOp, apply::apply, found};
     use crate::ids::NodeId;
 
-    /// Three zones of one node, whose keyspace `default` may have leases.
+    /// Builds a catalog with three zones of one node each, whose keyspace `default` may have
+    /// leases.
     fn catalog() -> Catalog {
         let zone = |id| ZoneSeed {
             id: ZoneId(id),
@@ -208,7 +215,8 @@ mod tests {
         assert_eq!(catalog.leases, crate::catalog::leases::Leases::default());
     }
 
-    /// The name moves as when every group of both keyspaces has reported.
+    /// Alters `default` to `mode` and transfers the name, as if every group of both keyspaces had
+    /// reported. Returns the successor.
     fn altered(catalog: &mut Catalog, mode: Mode) -> KeyspaceId {
         let alter = Box::new(KeyspaceAlter {
             name: "default".to_owned(),

@@ -1,19 +1,24 @@
-//! Mirrors that move to other nodes: off those that drain, onto those that have less than others.
+//! Plans and records mirror moves: off draining nodes, and onto nodes that mirror fewer shards than
+//! others.
 //!
 //! ```text
-//! leader of the control group        holder of the mirror                       the next nodes
-//! Mirror { was, nodes }
-//!   next = nodes               --->  each cut also to them                 --->  receive what is shown, then what changes
-//! Filled                       <---  they have what is shown
-//!   sealed                     --->  no other cut is taken
-//! HandedOver                   <---  nothing in writing, and still so
-//!   nodes = next               ------------------------------------------------>  show it; the others erase what they have
+//! control group leader         mirror coordinator              target nodes
+//! MoveMirror
+//!   next = nodes         --->  sends them each cut too   --->  receive the visible
+//!                                                              generation, then changes
+//! Filled                 <---  they have the generation
+//!   sealed               --->  accepts no further cut
+//! HandedOver             <---  no write is in progress,
+//!                              and they still have it
+//!   nodes = next         ----------------------------------->  serve it; the old nodes
+//!                                                              erase their copies
 //! ```
 //!
-//! *Why it is sealed:* whoever is told that they took over must have the generation that was shown last, and a report may come late.
-//! A holder that restarts meanwhile knows from the catalog that it must not go on.
+//! The move is sealed because the target nodes must have the latest visible generation when they
+//! take over, and a report can arrive late. The seal is stored in the catalog, so a coordinator
+//! that restarts in the meantime also accepts no further cut.
 //!
-//! What it is not: it moves no data; that is [`crate::mirror`].
+//! The data itself is copied by [`crate::mirror`].
 
 use std::collections::BTreeMap;
 
@@ -25,17 +30,18 @@ use crate::catalog::{Catalog, Keyspace, MirrorStep};
 use crate::ids::{KeyspaceId, NodeId};
 use crate::limits::MIRRORS_MOVING_MAX;
 
-/// The nodes that are to hold a mirror, one for each shard.
+/// The target placement of a mirror: one node for each shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MirrorPlan {
     pub(crate) keyspace: KeyspaceId,
     pub(crate) zone: ZoneId,
-    /// Where it was to be when this was planned.
+    /// The mirror's target nodes when the plan was made.
     pub(crate) was: Vec<NodeId>,
     pub(crate) nodes: Vec<NodeId>,
 }
 
-/// Mirrors that should begin to move now, or elsewhere than they do.
+/// Returns plans for the mirrors that should start to move now, or whose move in progress should
+/// get a different target.
 pub(crate) fn next(catalog: &Catalog) -> Vec<MirrorPlan> {
     let mut loads = loads(catalog);
     let mirrors = &catalog.members.mirrors;
@@ -67,7 +73,7 @@ pub(crate) fn next(catalog: &Catalog) -> Vec<MirrorPlan> {
     plans
 }
 
-/// How many shards each node is to mirror.
+/// Returns the number of mirror shards that the catalog assigns to each node.
 fn loads(catalog: &Catalog) -> BTreeMap<NodeId, usize> {
     let mut loads = BTreeMap::new();
     let mirrors = catalog.members.mirrors.values();
@@ -78,7 +84,8 @@ fn loads(catalog: &Catalog) -> BTreeMap<NodeId, usize> {
     loads
 }
 
-/// As few shards as can change their nodes, until those that can take any have as much as one another.
+/// Reassigns as few shards as possible so that all are on `eligible` nodes and those nodes are
+/// evenly loaded. Returns the node of each shard, and updates `loads`.
 fn spread(was: &[NodeId], takers: &[NodeId], loads: &mut BTreeMap<NodeId, usize>) -> Vec<NodeId> {
     let mut nodes = was.to_vec();
     let load_of = |loads: &BTreeMap<NodeId, usize>, node| loads.get(&node).copied().unwrap_or(0);
@@ -109,7 +116,8 @@ fn spread(was: &[NodeId], takers: &[NodeId], loads: &mut BTreeMap<NodeId, usize>
     }
 }
 
-/// A mirror is to move, if it still is to be where it was when that was planned.
+/// Starts a mirror move, provided that the mirror's target nodes have not changed since the plan
+/// was made.
 pub(super) fn place(catalog: &mut Catalog, plan: MirrorPlan) {
     let round = catalog.revision.saturating_add(1);
     let is_known = |node: &NodeId| {
@@ -132,14 +140,14 @@ pub(super) fn place(catalog: &mut Catalog, plan: MirrorPlan) {
     });
 }
 
-/// The mirror of a keyspace that is not on its way to another one.
+/// Returns the keyspace's mirror in `zone`, unless the keyspace is being altered or promoted.
 fn at_rest(catalog: &mut Catalog, keyspace: KeyspaceId, zone: ZoneId) -> Option<&mut Mirror> {
     let found = catalog.keyspaces.get(&keyspace);
     found.filter(|found| found.is_at_rest())?;
     catalog.members.mirrors.get_mut(&(keyspace, zone))
 }
 
-/// The holder of a mirror says how far its move is.
+/// Applies the mirror coordinator's report on the progress of a move.
 pub(super) fn report(
     catalog: &mut Catalog,
     (keyspace, zone): (KeyspaceId, ZoneId),
@@ -167,8 +175,11 @@ pub(super) fn report(
     }
 }
 
-/// What follows from any change: new keyspaces have mirrors, and those of keyspaces that are gone go. None is sealed while its keyspace is
-/// altered, and none moves of one that has moved itself.
+/// Reconciles the mirror records after any catalog change.
+///
+/// Adds the mirrors of new keyspaces and removes those of deleted keyspaces. Unseals mirror moves
+/// while their keyspace is being altered, and cancels them once a successor has replaced the
+/// keyspace.
 pub(super) fn tidy(catalog: &mut Catalog) {
     let round = catalog.revision.saturating_add(1);
     let keyspaces = &catalog.keyspaces;
@@ -223,7 +234,7 @@ mod tests {
         catalog.nodes.insert(NodeId(node), record);
     }
 
-    /// A keyspace of twelve shards that a zone of three nodes mirrors.
+    /// Builds a catalog with a keyspace of twelve shards, mirrored by a zone of three nodes.
     fn catalog() -> Catalog {
         let policy = Policy {
             mode: Mode::Snapshot,
@@ -252,7 +263,7 @@ mod tests {
         nodes.filter(|of| **of == NodeId(node)).count()
     }
 
-    /// Does what is planned, and lets the holder tell these steps of it.
+    /// Applies the planned moves, then reports `steps` as the mirror coordinator would.
     fn go(catalog: &mut Catalog, steps: &[MirrorStep]) {
         for plan in next(catalog) {
             place(catalog, plan);

@@ -1,7 +1,8 @@
-//! Nodes that come, move, drain and go; and groups that change their members on that account: what each does to the catalog.
+//! Catalog changes for adding, draining and removing nodes and changing their addresses, and for
+//! the group moves that result.
 //!
-//! Invariants: see [`crate::catalog::members`]. A node is removed only once it is no member of any group, as the groups have said
-//! themselves.
+//! Invariants: those of [`crate::catalog::members`]. In addition, a node is removed only after
+//! every group has itself reported that the node is no longer a member.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ use crate::error::Error;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::limits::{NODE_NAME_BYTES_MAX, NODES_MAX};
 
-/// How many groups an error names.
+/// Maximum number of groups that an error message lists.
 const NAMED_MAX: usize = 3;
 
 pub(super) fn refused(message: impl Into<String>) -> Error {
@@ -25,7 +26,7 @@ pub(super) fn refused(message: impl Into<String>) -> Error {
     }
 }
 
-/// What an operator asks for.
+/// Applies an operator's request to change the nodes or zones.
 pub(super) fn change(catalog: &mut Catalog, ask: NodeAsk) -> Result<Response, Error> {
     if !catalog.has_members() {
         return Err(refused(
@@ -59,7 +60,7 @@ pub(super) fn change(catalog: &mut Catalog, ask: NodeAsk) -> Result<Response, Er
         NodeAsk::WitnessAdd { name } => zones::add(catalog, name, true),
         NodeAsk::ZoneRetire { name, .. } => retire::begin(catalog, &name),
         NodeAsk::ZoneRemove { name } => zones::remove(catalog, &name),
-        // It needs chance, and is an operation of its own.
+        // Admission needs a random nonce, so it has its own command, `ControlOp::Admit`.
         NodeAsk::Admit { .. } => Err(refused(
             "clients cannot send this request: only a starting node sends it, to register its data directory",
         )),
@@ -77,7 +78,8 @@ fn named(catalog: &Catalog, name: &str) -> Result<NodeId, Error> {
     })
 }
 
-/// A node that is to come. It has no replicas until it has told its store, and takes part under a generation that no founder has.
+/// Adds a node that is expected to join. The node gets no replicas until it has registered its
+/// store, and its generation is one that no initial member has.
 fn add(catalog: &mut Catalog, node: NodeAdd) -> Result<Response, Error> {
     let NodeAdd {
         id,
@@ -87,7 +89,7 @@ fn add(catalog: &mut Catalog, node: NodeAdd) -> Result<Response, Error> {
         peer_addr,
     } = node;
     if let Some((known, record)) = catalog.nodes.iter().find(|(_, one)| one.name == name) {
-        // Whoever was not answered asks again.
+        // An identical request is a retry after a lost response, and succeeds.
         let same = (record.zone, &record.addr, &record.peer_addr) == (zone, &addr, &peer_addr);
         if same && id.is_none_or(|id| id == *known) {
             return Ok(Response::NodeChanged(*known));
@@ -140,7 +142,8 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Two nodes cannot be reached at one address.
+/// Rejects any address that belongs to a node other than `except`. Two nodes cannot share an
+/// address.
 fn check_free<'a>(
     catalog: &Catalog,
     own: Option<NodeId>,
@@ -181,13 +184,14 @@ fn is_last_taker(catalog: &Catalog, node: NodeId, zone: Option<ZoneId>) -> bool 
     !takers.any(|(other, _)| other != node)
 }
 
-/// The groups that a node is a member of, as far as it is not on record that it has left.
+/// Returns the groups that have a replica on `node`, including those whose replica is leaving but
+/// has not been recorded as removed.
 fn holds(catalog: &Catalog, node: NodeId) -> impl Iterator<Item = &GroupRecord> {
     let groups = catalog.keyspaces.values().flat_map(|found| &found.groups);
     groups.filter(move |group| catalog.member_on(group, node, 0).is_some())
 }
 
-/// How many mirrors a node has a part in, or is to have one.
+/// Returns the number of mirrors that have shards on `node` or are moving shards to it.
 fn mirrored(catalog: &Catalog, node: NodeId) -> usize {
     let mirrors = catalog.members.mirrors.iter();
     let mirrors = mirrors.filter(|((keyspace, _), _)| {
@@ -243,7 +247,8 @@ fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
     Ok(Response::NodeChanged(node))
 }
 
-/// A group is to stand on other nodes, if it still stands where it did when that was planned.
+/// Starts moving a group to the planned nodes, provided that its voters have not changed since the
+/// plan was made.
 pub(super) fn place(catalog: &mut Catalog, plan: &Plan) {
     let keyspace = catalog.keyspaces.get(&plan.group.keyspace);
     let groups = keyspace.filter(|found| found.is_at_rest());
@@ -275,7 +280,8 @@ pub(super) fn place(catalog: &mut Catalog, plan: &Plan) {
     }
 }
 
-/// A group says who its members are: if they are those wanted, nobody else is needed any more.
+/// Applies a group's report of its voters. If they match the target voters, the move is complete
+/// and the leaving replicas are no longer needed.
 pub(super) fn settled(catalog: &mut Catalog, group: GroupId, voters: &[ReplicaId], revision: u64) {
     let moving = catalog.members.moving.get(&group);
     if moving.is_none_or(|moving| revision < moving.since) {
@@ -295,7 +301,8 @@ pub(super) fn settled(catalog: &mut Catalog, group: GroupId, voters: &[ReplicaId
     }
 }
 
-/// What follows from any change: groups that are gone do not move, and keyspaces have mirrors.
+/// Reconciles the membership records after any catalog change: drops the moves of deleted groups,
+/// and updates the mirror records.
 pub(super) fn tidy(catalog: &mut Catalog) {
     if !catalog.members.moving.is_empty() {
         let groups = catalog.keyspaces.values().flat_map(|found| &found.groups);
@@ -306,7 +313,7 @@ pub(super) fn tidy(catalog: &mut Catalog) {
     mirrors::tidy(catalog);
 }
 
-/// Lets the voters of the control group follow the nodes.
+/// Recomputes the control group's voters for the current nodes, and starts a move if they differ.
 pub(super) fn place_control(catalog: &mut Catalog) {
     if !catalog.has_members() {
         return;

@@ -1,4 +1,5 @@
-//! Which nodes hold what.
+//! Chooses the nodes for the replicas of new keyspaces and for the control group's voters, and
+//! builds the initial catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +17,11 @@ use crate::config::ClusterSeed;
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, NodeId, ReplicaId, ShardId};
 
-/// Most voters of the control group: two may fail without a stop, and more would only slow each change.
+/// Maximum number of voters in the control group. Five voters stay available when two fail, and
+/// more would only slow down every change.
 const CONTROL_VOTERS_MAX: usize = 5;
 
-/// The catalog of a cluster that begins.
+/// Builds the initial catalog of a new cluster.
 pub(crate) fn found(
     seed: &ClusterSeed,
     shards: u16,
@@ -76,7 +78,7 @@ pub(crate) fn found(
     Ok(catalog)
 }
 
-/// A keyspace with its groups: where its mode wants them.
+/// Builds a keyspace and places its groups in the zones that its mode requires.
 pub(super) fn keyspace(
     catalog: &Catalog,
     id: KeyspaceId,
@@ -120,8 +122,11 @@ pub(super) fn keyspace(
     }
 }
 
-/// The replicas of a shard whose group spans zones: one in each, so that no zone has half of them (protocol rule 19). The
-/// first is meant to lead first: in the home zone if there is one, else the zones take turns over the shards.
+/// Chooses the replicas of a shard whose group spans zones: one in each zone, so that no zone has
+/// half of them (protocol rule 19).
+///
+/// The first replica is the intended initial leader. It is in the home zone if the keyspace has
+/// one; otherwise the zones are assigned round-robin over the shards.
 fn spanning_replicas(catalog: &Catalog, shard: ShardId, policy: &Policy) -> Vec<ReplicaId> {
     let zones = &policy.zones;
     let turn = usize::from(shard.0).checked_rem(zones.len()).unwrap_or(0);
@@ -139,13 +144,15 @@ fn spanning_replicas(catalog: &Catalog, shard: ShardId, policy: &Policy) -> Vec<
         .collect()
 }
 
-/// The replicas of a shard in a zone, the one meant to lead first: the nodes take turns over the shards.
+/// Chooses the replicas of a shard within a zone, with the intended initial leader first. Nodes are
+/// assigned round-robin over the shards.
 fn replicas(catalog: &Catalog, shard: ShardId, zone: ZoneId) -> Vec<ReplicaId> {
     let takers = catalog.takers(zone);
     let nodes: Vec<ReplicaId> = takers
         .map(|(id, record)| ReplicaId::new(id, record.generation))
         .collect();
-    // Releases before took two where there were two.
+    // Earlier releases place two replicas in a zone of two nodes, so do the same below the feature
+    // level for membership changes.
     let present = if catalog.has_members() {
         0
     } else {
@@ -162,7 +169,8 @@ fn replicas(catalog: &Catalog, shard: ShardId, zone: ZoneId) -> Vec<ReplicaId> {
         .collect()
 }
 
-/// A new actor for a group: hashed from chance drawn by the proposer, and different from any other of the catalog.
+/// Derives a new incarnation for a group by hashing the proposer's random `nonce`. The result
+/// differs from every incarnation in the catalog.
 pub(super) fn incarnation(catalog: &Catalog, group: GroupId, nonce: u64) -> Incarnation {
     let taken = |candidate: Incarnation| {
         let groups = catalog
@@ -190,10 +198,12 @@ pub(super) fn incarnation(catalog: &Catalog, group: GroupId, nonce: u64) -> Inca
     }
 }
 
-/// The first voters of the control group: an odd number (two nodes: both), taken from the zones in turn.
+/// Returns the initial voters of the control group: an odd number of nodes, taken round-robin from
+/// the zones. In a cluster of two nodes, both vote.
 ///
-/// Every release must compute the same voters from a cluster file, or nodes that bootstrap together could form two quorums. So a large
-/// zone may hold the majority here, until [`spread_control_voters`] corrects that.
+/// Every release must compute the same voters from a cluster file, or nodes that bootstrap together
+/// could form two quorums. So a large zone may hold the majority here, until
+/// [`spread_control_voters`] corrects that.
 pub(crate) fn control_voters(seed: &ClusterSeed) -> Vec<ReplicaId> {
     let nodes = seed.nodes.iter().map(|node| (node.zone, node.id, false));
     let order = in_turn(nodes);
@@ -206,8 +216,11 @@ pub(crate) fn control_voters(seed: &ClusterSeed) -> Vec<ReplicaId> {
     voters.map(|node| ReplicaId::new(node, 0)).collect()
 }
 
-/// The voters that the control group should have with the nodes there are: an odd number, taken from the zones in turn, none that
-/// drains. Present ones stay where others would do no better. With three zones none has a majority: the catalog outlives each of them.
+/// Returns the voters that the control group should have with the current nodes: an odd number of
+/// nodes that are not draining, taken round-robin from the zones.
+///
+/// Current voters are kept unless replacing them improves the placement. With three or more zones,
+/// no zone gets a majority, so the catalog survives the loss of any one zone.
 pub(super) fn control_voters_of(catalog: &Catalog) -> Vec<ReplicaId> {
     let present = |node| catalog.control_voters.iter().any(|id| id.node() == node);
     let zones = catalog.zones.keys();
@@ -231,10 +244,12 @@ pub(super) fn control_voters_of(catalog: &Catalog) -> Vec<ReplicaId> {
     voters.filter_map(|node| catalog.replica_of(node)).collect()
 }
 
-/// The command that recomputes the control group's voters, if one zone holds their majority and another placement avoids that.
+/// Returns a command that recomputes the control group's voters, if one zone holds their majority
+/// and another placement avoids that.
 ///
-/// Resuming a node that is not draining has no other effect, and every release that can move voters applies it identically. So the
-/// correction does not wait for the end of an upgrade. It must not be applied to a later catalog, where that node may be draining.
+/// The command resumes a node that is not draining. That has no other effect, and every release
+/// that can move voters applies it identically, so the correction does not wait for the end of an
+/// upgrade. The command must not be applied to a later catalog, where that node may be draining.
 pub(crate) fn spread_control_voters(catalog: &Catalog) -> Option<ControlOp> {
     let is_due = catalog.has_members()
         && has_majority_zone(catalog, &catalog.control_voters)
@@ -246,7 +261,8 @@ pub(crate) fn spread_control_voters(catalog: &Catalog) -> Option<ControlOp> {
 }
 
 impl Catalog {
-    /// Whether the control group's voters are being changed, or are about to be because one zone holds their majority.
+    /// Whether the control group's voters are being changed, or are about to be because one zone
+    /// holds their majority.
     pub fn is_moving_control_voters(&self) -> bool {
         self.members.moving.contains_key(&GroupId::CONTROL) || spread_control_voters(self).is_some()
     }
@@ -259,7 +275,8 @@ fn has_majority_zone(catalog: &Catalog, voters: &[ReplicaId]) -> bool {
     zones().any(|zone| 2 * zones().filter(|other| *other == zone).count() > voters.len())
 }
 
-/// Nodes by their rank in their zone: first those that need not come.
+/// Orders nodes round-robin across their zones. The flag of each node is `true` if it would be a
+/// new voter; within a zone, current voters come first.
 fn in_turn(nodes: impl Iterator<Item = (ZoneId, NodeId, bool)>) -> Vec<NodeId> {
     let mut sorted: Vec<(ZoneId, bool, NodeId)> = nodes
         .map(|(zone, node, comes)| (zone, comes, node))
@@ -276,7 +293,7 @@ fn in_turn(nodes: impl Iterator<Item = (ZoneId, NodeId, bool)>) -> Vec<NodeId> {
     order.into_iter().map(|(_, _, node)| node).collect()
 }
 
-/// The greatest odd number of voters that so many nodes make.
+/// Returns the largest odd number of voters that `nodes` nodes allow, up to `CONTROL_VOTERS_MAX`.
 fn odd(nodes: usize) -> usize {
     let most = nodes.min(CONTROL_VOTERS_MAX);
     if most.is_multiple_of(2) {
@@ -286,7 +303,8 @@ fn odd(nodes: usize) -> usize {
     }
 }
 
-/// The other nodes, which follow the catalog as learners.
+/// Returns the initial members that are not voters of the control group. They replicate the catalog
+/// as learners.
 pub(crate) fn control_learners(seed: &ClusterSeed) -> Vec<ReplicaId> {
     let voters = control_voters(seed);
     let all = seed.nodes.iter().map(|node| ReplicaId::new(node.id, 0));
@@ -432,7 +450,8 @@ mod tests {
         assert!(found(&seed(2, 1), 6, policy, 7, [0; 32], 9).is_err());
     }
 
-    /// A catalog after bootstrap, the raise of the feature level and the correction of the voters.
+    /// Builds a catalog as it is after bootstrap, raising the feature level and correcting the
+    /// control group's voters.
     fn corrected(sizes: &[u64]) -> Catalog {
         let seed = uneven_seed(sizes);
         let mut catalog = found(&seed, 1, Policy::default(), 7, [0; 32], 9).unwrap();
@@ -444,7 +463,8 @@ mod tests {
         catalog
     }
 
-    /// With three or more zones that can vote, a majority of the voters survives the loss of any one zone.
+    /// Asserts that a majority of the voters survives the loss of any one zone, if three or more
+    /// zones can vote.
     fn assert_survives_any_zone(catalog: &Catalog) {
         let zones = catalog.zones.keys();
         let zones = zones.filter(|zone| catalog.takers(**zone).next().is_some());
@@ -456,7 +476,8 @@ mod tests {
         }
     }
 
-    /// A random change of the nodes or zones. Many are invalid in the given catalog.
+    /// Returns a random change to the nodes or zones. Many of these changes are invalid for the
+    /// given catalog.
     fn random_change(catalog: &Catalog, rng: &mut StdRng) -> ControlOp {
         let nodes = catalog.nodes.iter();
         let (id, node) = nodes.cycle().nth(rng.random_range(0..64)).unwrap();

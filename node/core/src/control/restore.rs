@@ -1,4 +1,5 @@
-//! Keyspaces that are filled from a backup: they get their name, and serve, when everything is there (protocol rule 38).
+//! Catalog changes for restoring a keyspace from a backup. The keyspace gets its name and starts
+//! serving only when all data has been loaded (protocol rule 38).
 
 use serde::{Deserialize, Serialize};
 
@@ -11,13 +12,13 @@ use crate::ids::KeyspaceId;
 /// A step of a restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum RestoreOp {
-    /// A keyspace is made.
+    /// Creates the keyspace under a temporary name.
     Begin {
         create: Box<KeyspaceCreate>,
-        /// Seeds the incarnations of its groups.
+        /// Random seed for the incarnations of the keyspace's groups.
         nonce: u64,
     },
-    /// It has everything, or is given up.
+    /// Opens the fully loaded keyspace, or deletes it if the restore is aborted.
     End { keyspace: KeyspaceId, give_up: bool },
 }
 
@@ -28,7 +29,8 @@ pub(super) fn restore(catalog: &mut Catalog, op: RestoreOp) -> Result<Response, 
     }
 }
 
-/// Whoever began an earlier restore under this name, and has not come to its end, finds its keyspace gone.
+/// Creates the keyspace to restore into. The keyspace of an earlier, unfinished restore to the same
+/// name is deleted.
 pub(super) fn begin(
     catalog: &mut Catalog,
     create: KeyspaceCreate,
@@ -47,14 +49,14 @@ pub(super) fn begin(
 
 fn drop_keyspace(catalog: &mut Catalog, id: KeyspaceId) {
     catalog.keyspaces.remove(&id);
-    // It never was another one: its lineage is its own.
+    // A keyspace that is being restored has no predecessor, so its id is also its lineage.
     catalog.conflicts.remove(&id);
 }
 
 fn end(catalog: &mut Catalog, id: KeyspaceId, give_up: bool) -> Result<Response, Error> {
     let found = catalog.keyspaces.get(&id);
     let Some(name) = found.and_then(|found| found.restores()).map(str::to_owned) else {
-        // Asked again after it had its name.
+        // The request may be a retry after the keyspace already got its name.
         let is_open = found.is_some_and(|found| found.is_open() && !give_up);
         return if is_open {
             Ok(Response::KeyspaceCreated(id))

@@ -1,16 +1,22 @@
-//! A zone that is lost for good leaves the cluster, and the others go on without it (protocol rules 14 and 15).
+//! Catalog changes for retiring a permanently lost zone, so that the other zones continue without
+//! it (protocol rules 14 and 15).
 //!
 //! ```text
-//! retire      its nodes leave the catalog, so that nobody hears them. Its groups stay, and with them what the others keep for it
-//! fencing     each other zone logs that it takes no more of its writes
-//! comparing   each compares with all others, since one may have heard more of it than another
-//! gone        its groups leave the keyspaces: what was kept for it is dropped, tombstones too
+//! retire     The zone's nodes are removed from the catalog, so their links are rejected.
+//!            Its groups stay, and so does the data that other zones retain for them.
+//! fencing    Each other zone logs that it accepts no more writes from the lost zone.
+//! comparing  Each other zone runs anti-entropy with all the others, because one may have
+//!            received more of the lost zone's writes than another.
+//! gone       The zone's groups are removed from the keyspaces. The data retained for them is
+//!            dropped, including tombstones.
 //! ```
 //!
-//! *Why no tombstone goes before all have fenced:* a zone with an old catalog may still hear the lost one, and take a write of a key that the
-//! others have deleted and forgotten. They would differ for ever.
+//! No tombstone is dropped before all zones have fenced. Without this, a zone with an outdated
+//! catalog could still receive from the lost zone a write to a key that the other zones have
+//! deleted and garbage-collected. The zones would then diverge permanently.
 //!
-//! What it is not: it moves no data. Groups do their part in `replication::retired`, and say so.
+//! This module moves no data. Each group performs and reports its part in
+//! `membership::zone_fencing`.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +29,7 @@ use crate::catalog::zones::{Retiring, Stage};
 use crate::catalog::{Catalog, DefaultLevel, Keyspace, Mode};
 use crate::error::Error;
 
-/// Gives a zone up. Whoever was not answered may ask again.
+/// Starts retiring a zone. The request is idempotent, so it can be retried after a lost response.
 pub(super) fn begin(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
     let zone = super::zones::named(catalog, name)?;
     if catalog.is_retiring(zone) {
@@ -56,7 +62,8 @@ pub(super) fn begin(catalog: &mut Catalog, name: &str) -> Result<Response, Error
     Ok(Response::ZoneAdded(zone))
 }
 
-/// What has to be done with a keyspace first, with the command.
+/// If `keyspace` prevents retiring the zone, returns a message that explains why and gives the
+/// command that resolves it.
 fn obstacle(catalog: &Catalog, keyspace: &Keyspace, zone: ZoneId, lost: &str) -> Option<String> {
     let (policy, name) = (&keyspace.policy, keyspace.name.as_str());
     let is_there = policy.zones.contains(&zone) || keyspace.has_groups_in(zone);
@@ -98,11 +105,12 @@ fn obstacle(catalog: &Catalog, keyspace: &Keyspace, zone: ZoneId, lost: &str) ->
     }
 }
 
-/// The ways to continue with a `sync` keyspace that has a voter in the lost zone. Each keeps locks and conditional writes global.
+/// Describes the ways to continue with a `sync` keyspace that has a voter in the lost zone. Each of
+/// them keeps locks and conditional writes global.
 fn sync_obstacle(catalog: &Catalog, keyspace: &Keyspace, zone: ZoneId, lost: &str) -> String {
     let (policy, name) = (&keyspace.policy, &keyspace.name);
     let mut others: Vec<ZoneId> = catalog.peopled_zones().filter(|id| *id != zone).collect();
-    // Its home comes first, then its other zones; further zones only fill the gap.
+    // Prefer the keyspace's home zone, then its other zones. Further zones only fill the gap.
     others.sort_by_key(|id| (policy.home != Some(*id), !policy.zones.contains(id)));
     others.truncate(policy.zones.len());
     let names = others.iter().filter_map(|id| catalog.zones.get(id));
@@ -127,7 +135,7 @@ fn sync_obstacle(catalog: &Catalog, keyspace: &Keyspace, zone: ZoneId, lost: &st
     )
 }
 
-/// The zone's nodes go, and its mirrors.
+/// Removes the zone's nodes and mirrors from the catalog.
 fn leave(catalog: &mut Catalog, zone: ZoneId) {
     let greatest = catalog.nodes.keys().next_back().copied();
     let members = &mut catalog.members;
@@ -152,7 +160,8 @@ fn forget_zone(keyspace: &mut Keyspace, zone: ZoneId) {
     }
 }
 
-/// All groups of the zone `by` are through with a stage.
+/// Records that all groups in the zone `reporter` have completed the stage that started at revision
+/// `since`.
 pub(super) fn report(catalog: &mut Catalog, zone: ZoneId, since: u64, by: ZoneId) {
     let retiring = catalog.zone_states.retiring.get_mut(&zone);
     if let Some(retiring) = retiring.filter(|retiring| retiring.since == since) {
@@ -161,14 +170,16 @@ pub(super) fn report(catalog: &mut Catalog, zone: ZoneId, since: u64, by: ZoneId
     }
 }
 
-/// A zone has a group that has lost what it had: it is not through with anything.
+/// Withdraws the stage reports of the zone `reporter`, because one of its groups has lost its data
+/// and must redo the stage.
 pub(super) fn begin_again(catalog: &mut Catalog, by: ZoneId) {
     for retiring in catalog.zone_states.retiring.values_mut() {
         retiring.ready.remove(&by);
     }
 }
 
-/// Where all zones are ready, the next stage begins, or the zone is gone.
+/// Once all surviving zones have completed the current stage, starts the next stage or removes the
+/// retired zone.
 fn go_on(catalog: &mut Catalog, zone: ZoneId) {
     let (survivors, next) = (catalog.survivors(zone), catalog.revision.saturating_add(1));
     let Some(retiring) = catalog.zone_states.retiring.get_mut(&zone) else {
@@ -246,7 +257,7 @@ mod tests {
         refusal
     }
 
-    /// Reports of both other zones in the stage under way.
+    /// Reports the current stage as complete for both surviving zones.
     fn both_ready(catalog: &mut Catalog) {
         let since = catalog.zone_states.retiring[&LOST].since;
         for by in [ZoneId(1), ZoneId(2)] {

@@ -1,4 +1,4 @@
-//! What each command does to users and roles.
+//! Applies each request that changes users or roles.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ fn refused(message: String) -> Error {
 }
 
 impl Catalog {
-    /// Users and roles as a change would leave them, if it is one that would be made.
+    /// Returns the users and roles that would result from `request`, without applying it, or the
+    /// error with which it would be rejected.
     pub fn users_after(&self, users: &Users, ask: UsersAsk) -> Result<Users, Error> {
         let mut after = users.clone();
         change(&mut after, self, ask)?;
@@ -24,7 +25,7 @@ impl Catalog {
     }
 }
 
-/// Changes `users`, or refuses and leaves them as they are.
+/// Applies `request` to `users`. If the request is rejected, `users` is unchanged.
 pub(super) fn change(users: &mut Users, catalog: &Catalog, ask: UsersAsk) -> Changed {
     let mut after = users.clone();
     match ask {
@@ -45,7 +46,8 @@ pub(super) fn change(users: &mut Users, catalog: &Catalog, ask: UsersAsk) -> Cha
             user.life = user.life.max(life.saturating_add(1));
         }
         UsersAsk::UserDelete { user } => {
-            // Whoever has a certificate needs no record to be let in, so a name that was never created can be closed.
+            // A client with a certificate can authenticate without a user record, so deleting a
+            // name that was never created must also block that name.
             if catalog.level >= Level::AGREED_TIME && !after.users.contains_key(&user) {
                 check_name(&user)?;
                 after.users.insert(user.clone(), User::default());
@@ -80,7 +82,7 @@ fn check_size(users: &Users) -> Changed {
     Ok(())
 }
 
-/// The same as in certificates.
+/// Validates a user or role name by the same rules as names in certificates.
 fn check_name(name: &str) -> Changed {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(plain) {
@@ -108,7 +110,7 @@ fn role_delete(users: &mut Users, role: &str) -> Changed {
     Ok(())
 }
 
-/// A role that can be changed.
+/// Returns the grants of a user-defined role. Fails if the role is built in or does not exist.
 fn own_role<'a>(users: &'a mut Users, role: &str) -> Result<&'a mut Grants, Error> {
     if built_in(role).is_some() {
         let message = format!(
@@ -146,13 +148,14 @@ fn resolved(catalog: &Catalog, on: Where) -> Result<On, Error> {
     Ok(match on {
         Where::Everything => On::Everything,
         Where::Keyspace(name) => On::Keyspace(lineage(&name)?),
-        // All keys begin so.
+        // The empty prefix matches every key.
         Where::Prefix(name, prefix) if prefix.is_empty() => On::Keyspace(lineage(&name)?),
         Where::Prefix(name, prefix) => On::Prefix(lineage(&name)?, prefix),
     })
 }
 
-/// Some rights make sense on the whole of something only.
+/// Rejects permissions that make no sense in a scope this narrow: `metrics` needs the whole
+/// cluster, and `admin` at least a whole keyspace.
 fn check_rights(on: &On, rights: &BTreeSet<Right>) -> Changed {
     let (needs, of) = match on {
         On::Everything => return Ok(()),
@@ -190,7 +193,8 @@ fn grant(users: &mut Users, catalog: &Catalog, asked: RoleRights) -> Changed {
     Ok(())
 }
 
-/// Afterwards the role has none of the rights on any part of what is named; where a wider grant gives them, that is said instead.
+/// Revokes the permissions from every grant of the role within the given scope. If a broader grant
+/// also gives one of them, the request is rejected with an error that names that grant.
 fn revoke(users: &mut Users, catalog: &Catalog, asked: RoleRights) -> Changed {
     let RoleRights { role, rights, on } = asked;
     let on = resolved(catalog, on)?;
@@ -231,7 +235,8 @@ fn said(catalog: &Catalog, on: &On) -> String {
     }
 }
 
-/// Who bears a name after somebody else begins another life: what the one before was given opens nothing.
+/// Creates a user. Reusing the name of a deleted user starts a new life of that name, so the
+/// previous user's credentials stay invalid.
 fn user_create(users: &mut Users, name: String, roles: BTreeSet<String>) -> Changed {
     check_name(&name)?;
     known_roles(users, &roles)?;
@@ -239,7 +244,7 @@ fn user_create(users: &mut Users, name: String, roles: BTreeSet<String>) -> Chan
     let life = match known {
         None => 0,
         Some(known) if known.deleted => known.life.saturating_add(1),
-        // Asked again.
+        // An identical request is a retry, and succeeds.
         Some(known) if known.roles == roles => return Ok(()),
         Some(_) => {
             return Err(refused(format!(

@@ -1,4 +1,4 @@
-//! Zones that an operator adds, and takes back while nothing is in them.
+//! Catalog changes for adding zones and removing empty ones.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ use crate::catalog::level::Level;
 use crate::error::Error;
 use crate::limits::ZONES_MAX;
 
-/// Another zone; one that `is_witness` votes on the catalog and keeps no keys.
+/// Adds a zone. A witness zone votes in the control group but stores no keyspace data.
 pub(super) fn add(
     catalog: &mut Catalog,
     name: String,
     is_witness: bool,
 ) -> Result<Response, Error> {
     if let Ok(zone) = named(catalog, &name) {
-        // Whoever was not answered asks again.
+        // An identical request is a retry after a lost response, and succeeds.
         if catalog.zone_states.witnesses.contains(&zone) == is_witness {
             return Ok(Response::ZoneAdded(zone));
         }
@@ -54,7 +54,8 @@ pub(super) fn named(catalog: &Catalog, name: &str) -> Result<ZoneId, Error> {
     })
 }
 
-/// Takes a zone off the record. Nodes of earlier releases give its number again.
+/// Deletes a zone's record from the catalog. Below the feature level that records the highest zone
+/// id, the id can be reused, as in earlier releases.
 pub(super) fn forget(catalog: &mut Catalog, zone: ZoneId) {
     if catalog.level >= Level::AGREED_TIME {
         let greatest = catalog.zones.keys().next_back().copied();
@@ -65,7 +66,7 @@ pub(super) fn forget(catalog: &mut Catalog, zone: ZoneId) {
     catalog.zones.remove(&zone);
 }
 
-/// Takes back a zone in which nothing is.
+/// Removes a zone that has no nodes and no keyspaces.
 pub(super) fn remove(catalog: &mut Catalog, name: &str) -> Result<Response, Error> {
     let zone = named(catalog, name)?;
     if catalog.is_retiring(zone) {

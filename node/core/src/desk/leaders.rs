@@ -1,6 +1,8 @@
-//! Who leads a group: what this core's own replica knows, else what other nodes have said. Nothing else remembers it.
+//! Caches the leader of each group. It is taken from this core's replica if there is one, and
+//! otherwise from the responses of other nodes. No other component caches leaders.
 //!
-//! A belief may be wrong: whoever is asked in vain names the leader, and after silence the next replica is asked.
+//! An entry may be stale. A node that is not the leader responds with the current one, and after a
+//! timeout the next replica is tried.
 
 use std::collections::BTreeMap;
 
@@ -10,27 +12,29 @@ use crate::error::Error;
 use crate::ids::{GroupId, NodeId};
 use crate::node::Node;
 
-/// Who leads each group.
+/// The known or presumed leader of each group.
 #[derive(Default)]
 pub(super) struct Leaders {
-    /// What the replicas of this core know.
+    /// The leader according to each replica on this core.
     here: BTreeMap<GroupId, Option<NodeId>>,
-    /// Of other groups: who was last heard to.
+    /// The last reported leader of each group that has no replica on this core.
     heard: BTreeMap<GroupId, NodeId>,
 }
 
 impl Desk {
-    /// A group of this core has another leader, or is opened here.
+    /// Records the leader according to a replica on this core, when the replica is opened or the
+    /// leader changes.
     pub(crate) fn is_led_by(&mut self, group: GroupId, leader: Option<NodeId>) {
         self.leaders.here.insert(group, leader);
     }
 
-    /// A group is no longer here.
+    /// Removes the entry of a group whose replica was removed from this core.
     pub(crate) fn is_led_elsewhere(&mut self, group: GroupId) {
         self.leaders.here.remove(&group);
     }
 
-    /// The node believed to lead a group: known for a group of this core, else the last that was heard of, else the nearest replica.
+    /// Returns the presumed leader of a group. For a group on this core, that is the leader that
+    /// the replica knows. Otherwise it is the last reported leader, or else the nearest voter.
     pub(crate) fn leader(&self, node: &Node, group: GroupId) -> Option<NodeId> {
         if let Some(known) = self.leaders.here.get(&group) {
             return *known;
@@ -42,13 +46,14 @@ impl Desk {
             .or_else(|| node.nearest(group, |_| true))
     }
 
-    /// The same, unless it is this very core. Another core of this node is asked like another node.
+    /// Returns the presumed leader of a group, unless that is this core. Another core of this node
+    /// is treated like another node.
     pub(crate) fn leader_elsewhere(&self, node: &Node, group: GroupId) -> Option<NodeId> {
         self.leader(node, group)
             .filter(|leader| !node.is_this_core(*leader, group))
     }
 
-    /// A node that was believed to lead has answered.
+    /// Updates the cache from the response of a node that was presumed to lead `group`.
     pub(crate) fn learn_leader(
         &mut self,
         node: &Node,
@@ -66,7 +71,8 @@ impl Desk {
         }
     }
 
-    /// A node that was believed to lead said nothing, or knows nobody: the next replica is asked.
+    /// Makes the voter after `target` the presumed leader, because `target` did not respond or
+    /// knows no leader.
     pub(super) fn believe_next(&mut self, node: &Node, group: GroupId, asked: NodeId) {
         let Some(record) = node.placed(group) else {
             self.leaders.heard.remove(&group);
@@ -88,12 +94,13 @@ impl Desk {
 }
 
 impl Node {
-    /// Whether a group is asked here when a node is asked.
+    /// Returns whether a request for `group` that is sent to `node` would arrive at this core.
     pub(super) fn is_this_core(&self, node: NodeId, group: GroupId) -> bool {
         node == self.config.node && self.is_own_shard(group.shard)
     }
 
-    /// A replica of this node's zone, else the first of the group, of those that are wanted.
+    /// Returns a voter of `group` that satisfies `is_eligible`: one in this node's zone if
+    /// possible, and otherwise the first.
     pub(super) fn nearest(
         &self,
         group: GroupId,
@@ -113,7 +120,8 @@ impl Node {
     }
 }
 
-/// Whether a node that says this leads no group that it is asked for.
+/// Returns whether `error` shows that the responding node does not lead the requested group,
+/// without naming another leader.
 const fn surely_leads_nothing(error: &Error) -> bool {
     matches!(
         error,

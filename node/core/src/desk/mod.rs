@@ -1,9 +1,11 @@
-//! The desk: who waits for an answer, whom we believe to lead, what was forwarded, and what is to leave. Nobody else answers, or asks
-//! another node.
+//! Tracks a core's in-flight requests: the waiters, the presumed leader of each group, the
+//! forwarded requests and the pending outputs. All responses, and all requests to other nodes, are
+//! sent through the tracker.
 //!
-//! What it is not: it decides nothing. Where a request goes, and what becomes of it, is in `calls`.
+//! The tracker only keeps records. Routing and request handling are in `requests`.
 //!
-//! Read `pending` (what is waited for), `waiting`, `leaders`, `send`.
+//! `wait_reason` defines the events that a request can wait for, `waiters` stores the waiting
+//! requests, `leader_cache` tracks leaders, and `forward` sends requests to other nodes.
 
 pub(crate) mod leaders;
 pub(crate) mod pending;
@@ -26,36 +28,38 @@ use crate::error::Error;
 use crate::ids::{GroupId, NodeId, RequestId};
 use crate::node::Node;
 
-/// See the module.
+/// Tracks the in-flight requests of one core, and sends their responses.
 pub(crate) struct Desk {
     pub(crate) waiting: Waiting,
     leaders: Leaders,
-    /// What other nodes have forwarded.
+    /// The requests that each peer has recently forwarded to this core, to detect duplicates.
     heard: BTreeMap<NodeId, Heard>,
-    /// Answers that the core has given itself.
+    /// The undelivered responses to requests that the core sent to itself.
     inner: Vec<(RequestId, Result<Response, Error>)>,
-    /// What is to leave, for the time of a call; empty between calls.
+    /// The driver's output buffer, for the duration of one call into the core. Empty between calls.
     pub(crate) out: Outputs,
 }
 
-/// A request on its way to a group.
+/// The origin, deadline and target group of a request that has been routed.
 pub(crate) struct Routed {
     pub(crate) origin: Origin,
     pub(crate) deadline_ns: u64,
-    /// The deadline is the core's own ([`Waiter::bounded`]).
+    /// Whether the core has shortened the client's deadline. See [`Waiter::deadline_capped`].
     pub(crate) bounded: bool,
     pub(crate) group: GroupId,
 }
 
-/// A read that may be served: for whom, from which state, and what its group had applied; 0 for a view.
+/// A read that is ready to be served: its origin, the read, the pinned state to read from, and the
+/// applied index of its group (0 for a view).
 pub(crate) type Ready = (Origin, Read, (Option<Pinned>, u64));
 
-/// Something that the core asks for its own sake.
+/// A request that the core sends on its own behalf.
 pub(crate) struct Question {
     pub(crate) to: To,
     pub(crate) request: Request,
-    /// What for, and until when the answer is waited for: there is one, at worst by then. `None`: it is only said, and whoever needs to
-    /// know asks again.
+    /// The purpose of the call and its deadline in monotonic nanoseconds. A result is always
+    /// delivered, at the deadline at the latest. `None` marks a one-way message: if it is lost, the
+    /// side that needs the information requests it again.
     pub(crate) own: Option<(Own, u64)>,
 }
 
@@ -68,7 +72,7 @@ impl Question {
         }
     }
 
-    /// Something that is only said.
+    /// Creates a call that expects no response.
     pub(crate) fn said(to: To, request: InnerRequest) -> Self {
         Self {
             to,
@@ -78,17 +82,17 @@ impl Question {
     }
 }
 
-/// Who is asked.
+/// The recipient of an internal call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum To {
     /// The leader of a group.
     Leader(GroupId),
-    /// A node; the core there is the one of the request's shard.
+    /// A specific node. The core that owns the request's shard on that node serves the call.
     Node(NodeId),
 }
 
 impl Desk {
-    /// Of a core that was started as `boot` says.
+    /// Creates an empty tracker. `boot_id` is the random id of this start of the core.
     pub(crate) fn of_start(boot: u64) -> Self {
         Self {
             waiting: Waiting::beginning_at(boot),
@@ -99,7 +103,7 @@ impl Desk {
         }
     }
 
-    /// The answer to a request, for whoever has sent it.
+    /// Sends the result of a request to its origin.
     pub(crate) fn answer(&mut self, origin: Origin, result: Result<Response, Error>) {
         match origin {
             Origin::Driver(id) => self.out.replies.push((id, result)),
@@ -113,12 +117,13 @@ impl Desk {
         }
     }
 
-    /// The answers that the core has given itself since this was last asked.
+    /// Removes and returns the pending responses to requests that the core sent to itself.
     pub(crate) fn take_inner(&mut self) -> Vec<(RequestId, Result<Response, Error>)> {
         std::mem::take(&mut self.inner)
     }
 
-    /// Whether a node forwards this for the first time: a link may repeat what it carries.
+    /// Records a request that node `from` has forwarded, and returns whether this is its first
+    /// delivery. A link may deliver a message more than once.
     pub(crate) fn is_new(&mut self, from: NodeId, id: RequestId) -> bool {
         self.heard.entry(from).or_default().is_new(id)
     }
@@ -127,7 +132,8 @@ impl Desk {
         self.enter(Waiter::of(routed, what))
     }
 
-    /// Lets somebody wait; where too many do, they are told.
+    /// Registers a waiter and returns its ticket. If the table is full, fails the request with
+    /// `Error::Overloaded` and returns `None`.
     pub(crate) fn enter(&mut self, waiter: Waiter) -> Option<RequestId> {
         let waiter = match self.waiting.enter(waiter) {
             Ok(ticket) => return Some(ticket),
@@ -136,7 +142,7 @@ impl Desk {
         let what = "the queue of pending requests".to_owned();
         let refusal = Err(Error::Overloaded { what });
         if matches!(waiter.what, What::Own(_)) {
-            // The core hears it with the answers that it gives itself.
+            // The core receives this error together with its other internal responses.
             let ticket = self.waiting.add(waiter);
             self.inner.push((ticket, refusal));
         } else {

@@ -1,4 +1,4 @@
-//! What is pending: every kind of thing that a request, or the core itself, waits for.
+//! Defines every event that a request, or the core itself, can wait for.
 
 use bytes::Bytes;
 use meridian_causal::{OpId, ZoneId};
@@ -11,45 +11,47 @@ use crate::error::{EffectOf, Error};
 use crate::ids::{GroupId, KeyspaceId, NodeId, ShardId};
 use crate::time::Now;
 
-/// What is waited for.
+/// The event that a waiter waits for.
 #[derive(Clone, Debug)]
 pub(crate) enum What {
-    /// A write's commit in a group, and that so many zones hold it.
+    /// The commit of a write in a group. The last field is the number of zones in which the write
+    /// must then be durable.
     Write(GroupId, OpId, u16),
-    /// Other zones, for a write that is committed.
+    /// Acknowledgments from other zones for a committed write.
     Reach(Box<Reach>),
-    /// A read index in a group.
+    /// A read index of a group, for a linearizable read.
     Read(GroupId, Box<Read>),
-    /// The same, for a replica that measures its age.
+    /// A read index of a group, for a replica that measures its staleness.
     Measure(GroupId),
-    /// A change of the catalog.
+    /// The commit of a catalog change.
     Control,
-    /// Another node's answer; this is said when none comes.
+    /// The response of another node. Holds the error to return if none arrives.
     Forwarded(Error),
-    /// What became of a transaction, at the shard that decides.
+    /// A read index of the anchor shard, to report the outcome of a transaction.
     Inquire(GroupId, TransactionId),
-    /// That a group was led by this node all the while since a view was taken.
+    /// A read index that confirms that this node has led the group continuously, in the given term,
+    /// since a view was pinned.
     Confirm(GroupId, u64),
-    /// That what a group holds back, and a view shows, has left.
+    /// The release of delayed responses whose writes are visible in the given view.
     Pin(GroupId, u64),
-    /// The commit of an acquisition in a group.
+    /// The commit of a lease acquisition in a group.
     Acquire(GroupId, Box<LeaseAcquire>),
-    /// A read index in a group, for a renewal.
+    /// A read index of a group, for a lease renewal.
     Renew(GroupId, LeaseRef),
-    /// The commit of a lease's end in a group.
+    /// The commit of the entry that ends a lease in a group.
     EndLease(GroupId),
-    /// What another shard says of leases.
+    /// The response of another shard about the state of its leases.
     LeaseCheck(Box<LeaseCheck>),
-    /// A level of a read or write.
+    /// A replica that is recent enough for a request's consistency level.
     Level(Box<LevelWait>),
-    /// That every mirror shows a cut that is taken from now on.
+    /// The switch of every mirror to a cut that is taken after the request arrived.
     Mirrored,
-    /// For the core's own doing.
+    /// The result of an operation that the core started on its own behalf.
     Own(Own),
 }
 
 impl What {
-    /// The group in which it is waited for.
+    /// Returns the group that the waiter depends on, if any.
     pub(super) const fn group(&self) -> Option<GroupId> {
         match self {
             Self::Write(of, ..)
@@ -69,7 +71,8 @@ impl What {
         }
     }
 
-    /// Whether it may be done though nobody sees it: it is in a log, or on its way there.
+    /// Returns whether the operation is in a log or queued for one, so that it may take effect even
+    /// if its outcome is never observed.
     pub(crate) const fn is_write(&self) -> bool {
         matches!(
             self,
@@ -82,36 +85,36 @@ impl What {
     }
 }
 
-/// What the core itself asked for.
+/// The result that the core waits for after it has started an operation on its own behalf.
 #[derive(Clone, Debug)]
 pub(crate) enum Own {
-    /// The vote of a shard.
+    /// The vote of a shard on a transaction.
     Vote {
         id: TransactionId,
         shard: ShardId,
         attempts: u32,
     },
-    /// The decision, in the log of the group that decides.
+    /// The commit of a transaction's decision in the log of its anchor shard.
     Decision { id: TransactionId, group: GroupId },
-    /// That a shard has followed a decision.
+    /// The acknowledgment that a shard has applied a transaction's decision.
     Settle {
         anchor: GroupId,
         id: TransactionId,
         shard: ShardId,
     },
-    /// What became of a transaction that is prepared in a group.
+    /// The outcome of a transaction that is prepared in `group`.
     Inquiry { group: GroupId, id: TransactionId },
-    /// A shard's part of a view.
+    /// The response to pinning one shard of a view.
     Pin(PinTarget),
-    /// That a shard's part of a view is good.
+    /// The confirmation that the pinned state of one shard of a view is valid.
     Confirm { view: u64, shard: ShardId },
-    /// What an origin of a replica has, for the replica's age.
+    /// The progress of an origin group, from which a replica computes its staleness.
     Measure(Measuring),
-    /// A zone's part of a read.
+    /// The response of one zone to a multi-zone read.
     ZoneRead(ZoneAnswer),
     /// A handover page for this successor group.
     Handover(GroupId, Box<HandoverRequest>),
-    /// Something for the mirrors' sake.
+    /// The response to a call that the mirroring of a keyspace requires.
     Mirror {
         keyspace: KeyspaceId,
         ask: MirrorAsk,
@@ -127,19 +130,20 @@ pub(crate) struct PinTarget {
     pub(crate) node: NodeId,
 }
 
-/// Why a request waits here.
+/// The reason why a request with a consistency level waits on this node.
 #[derive(Clone, Debug)]
 pub(crate) enum LevelWait {
-    /// A read, for the replica of a group to be further.
+    /// A read waits for the local replica of a group to catch up.
     Read(GroupId, Box<Read>),
-    /// What this node holds of a key in a group, once it has applied this entry.
+    /// A request for this node's state of a key waits until the group has applied the given log
+    /// index.
     Held(GroupId, Bytes, u64),
-    /// A read that another node was asked for.
+    /// A read was forwarded to another node.
     Forwarded(GroupId),
 }
 
 impl LevelWait {
-    /// The group whose replica is to be further.
+    /// Returns the group whose replica has to catch up.
     pub(crate) const fn group(&self) -> GroupId {
         match self {
             Self::Read(group, _) | Self::Held(group, ..) | Self::Forwarded(group) => *group,
@@ -147,20 +151,21 @@ impl LevelWait {
     }
 }
 
-/// A committed write that waits for other zones.
+/// A committed write that waits for acknowledgments from other zones.
 #[derive(Clone, Debug)]
 pub(crate) struct Reach {
     pub(crate) group: GroupId,
-    /// In a group that spans zones: whoever holds its log up to here holds the write.
+    /// In a multi-zone group, a replica that has the log up to this index has the write.
     pub(crate) index: u64,
-    /// How many zones are to hold it; 0 where none is waited for, whatever the keyspace asks for.
+    /// The number of zones in which the write must be durable. 0 disables the wait, whatever the
+    /// keyspace requires.
     pub(crate) zones: u16,
-    /// What is said then.
+    /// The response to send once enough zones have the write.
     pub(crate) response: Response,
 }
 
 impl Reach {
-    /// The answer when so many zones were to hold it, and only these do.
+    /// Returns the error for a write that had to reach `need` zones, but reached only `zones`.
     pub(crate) fn not_reached(&self, zones: Vec<ZoneId>, need: u16) -> Error {
         if let Response::Written(receipt) = &self.response {
             return Error::LevelNotReached {
@@ -179,72 +184,73 @@ impl Reach {
     }
 }
 
-/// A question of a replica on its way.
+/// An in-flight request with which a replica measures its staleness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Measuring {
-    /// The replica's group.
+    /// The group of the measuring replica.
     pub(crate) group: GroupId,
-    /// Whose leader was asked.
+    /// The group whose leader received the request.
     pub(crate) origin: GroupId,
-    /// When, by the replica's own clock.
+    /// The time at which the request was sent, by the replica's monotonic clock.
     pub(crate) asked_ns: u64,
 }
 
-/// A zone's part of a read.
+/// Identifies the request that a multi-zone read has sent to one zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ZoneAnswer {
-    /// The read.
+    /// The id of the multi-zone read.
     pub(crate) id: u64,
-    /// The zone.
+    /// The zone that the request was sent to.
     pub(crate) zone: ZoneId,
-    /// Who was asked there.
+    /// The recipient in that zone.
     pub(crate) asked: Asked,
-    /// How often.
+    /// The number of attempts so far.
     pub(crate) attempts: u32,
 }
 
-/// Who is asked in a zone.
+/// The recipient of a multi-zone read within one zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asked {
-    /// The leader of a group, for what is newest in it.
+    /// The leader of a group, which returns the group's latest state.
     Leader(GroupId),
-    /// A node with a replica or a mirror of a shard, for what that holds.
+    /// A node with a replica or mirror of a shard, which returns the state of that copy.
     Holder(NodeId, ShardId),
 }
 
-/// A question to the home shard of some leases.
+/// An in-flight request that checks the state of some leases at the shard that stores them.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaseCheck {
-    /// The group that holds the attached keys.
+    /// The requesting group, which stores the attached keys.
     pub(crate) asking: GroupId,
-    /// The group of the leases.
+    /// The group that stores the leases.
     pub(crate) home: GroupId,
-    /// The leases, in the order of the question.
+    /// The leases, in the order of the request.
     pub(crate) leases: Vec<LeaseRef>,
 }
 
-/// What is asked for the mirrors' sake.
+/// The purpose of an internal call that mirroring makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MirrorAsk {
-    /// A view, to be a cut.
+    /// Opens a view that becomes a cut.
     Opened { began: Now },
-    /// The newest cut of the home zone.
+    /// Polls the home zone for its newest cut.
     Cut { sent_ns: u64 },
-    /// How far a shard's part is.
+    /// Polls the progress of a mirrored shard.
     Part { shard: ShardId },
-    /// A page of a shard.
+    /// Fetches a page of a shard.
     Page { shard: ShardId, view: u64 },
-    /// What the holder shows.
+    /// Queries the generation that the holder of the mirror pointer serves.
     Pointer { sent_ns: u64 },
-    /// What a node of a mirror zone shows.
+    /// Queries the generation that one node of a mirror zone serves.
     Shown { node: NodeId },
-    /// How far a shard's part is on the node that it moves to.
+    /// Polls the progress of a shard on the node that it is relocating to.
     NextPart { shard: ShardId, round: u64 },
-    /// What the node shows that is to hold the pointer.
+    /// Queries the generation that the next holder of the mirror pointer serves.
     NextHolder { round: u64 },
 }
 
-/// What is said when a mirror was not seen to be there in time: it may come yet.
+/// The error for a request whose mirrors did not confirm a cut in time. They may still receive the
+/// cut later.
 pub(crate) const UNSEEN: Error = Error::DeadlineExceeded {
     effect: EffectOf::Unknown,
 };

@@ -1,11 +1,17 @@
-//! Requests on their way to another node, and what comes back: the only place where one is sent.
+//! Forwards requests to other nodes and handles their responses. No other module sends a request to
+//! another node.
 //!
-//! A node passes a request on once, to the node that it believes to lead. Where the group spans zones and another leader was named,
-//! the request goes once more, to that one: it travels between zones at most twice, and only the node that took it from its
-//! client sends it again. Nobody waits longer than [`STRONG_MS_MAX`] for other zones: what was surely not proposed is
-//! answered `NO_QUORUM` then, what may have been `OUTCOME_UNKNOWN` (protocol rule 21).
+//! A node forwards a request once, to the presumed leader. If the group spans zones and the
+//! response names another leader, the request is sent once more, to that leader. A request
+//! therefore crosses zones at most twice, and only the node that received it from the client
+//! resends it.
 //!
-//! What it is not: it does not decide who leads (`leaders`), nor what a leader does (`route`).
+//! No request waits longer than [`MULTI_ZONE_WAIT_MS_MAX`] for other zones. It then fails with
+//! `NO_QUORUM` if it was certainly not proposed, and otherwise with `OUTCOME_UNKNOWN` (protocol
+//! rule 21).
+//!
+//! `leader_cache` selects the presumed leader, and `requests::route` handles a request at the
+//! leader.
 
 use crate::api::message::PeerMessage;
 use crate::api::origin::Origin;
@@ -19,17 +25,18 @@ use crate::limits::{LEVEL_MARGIN_MS, STRONG_MS_MAX};
 use crate::node::Node;
 use crate::time::{MS, Now};
 
-/// A request that a node was sent because it is believed to lead.
+/// A request that was sent to the presumed leader of a group.
 #[derive(Clone, Debug)]
 pub(crate) struct Away {
     pub(crate) group: GroupId,
     pub(crate) asked: NodeId,
-    /// To be sent once more, where another leader is named.
+    /// A copy of the request, to send once more if the response names another leader.
     pub(crate) again: Option<Box<Request>>,
 }
 
 impl Desk {
-    /// Passes a request on to the node that leads; a read of any replica's to the nearest.
+    /// Forwards a request to the leader of its group. An eventual read of a multi-zone group goes
+    /// to the nearest replica instead.
     pub(crate) fn forward(&mut self, node: &Node, routed: &Routed, request: Request) {
         if routed.group.spans_zones() && is_eventual(&request) {
             let own = node.config.node;
@@ -41,7 +48,8 @@ impl Desk {
         }
     }
 
-    /// The same to the node that leads, for somebody who waits in this way.
+    /// Forwards a request to the leader of its group, and registers a waiter with the given wait
+    /// reason.
     pub(crate) fn forward_to_leader(
         &mut self,
         node: &Node,
@@ -67,7 +75,7 @@ impl Desk {
         self.send(node, asked, request, waiter);
     }
 
-    /// Passes a request on to a node, whoever leads.
+    /// Forwards a request to a specific node, which need not be the leader.
     pub(crate) fn forward_to(
         &mut self,
         node: &Node,
@@ -82,7 +90,8 @@ impl Desk {
         }
     }
 
-    /// Sends a request to a node; whoever waits is answered by its answer, or by their deadline.
+    /// Registers `waiter` and sends a request to a node. The waiter completes when the response
+    /// arrives or its deadline passes.
     pub(crate) fn send(&mut self, node: &Node, to: NodeId, request: Request, waiter: Waiter) {
         let deadline_ms = waiter.deadline_ns.saturating_sub(node.now.mono_ns) / MS;
         if let Some(id) = self.enter(waiter) {
@@ -90,7 +99,8 @@ impl Desk {
         }
     }
 
-    /// A request leaves. Nobody waits for the answer to number 0.
+    /// Adds a request for another node to the outputs. Request id 0 means that no response is
+    /// expected.
     pub(crate) fn post(&mut self, to: NodeId, id: RequestId, deadline_ms: u64, request: Request) {
         let message = PeerMessage::Forward {
             id,
@@ -100,7 +110,9 @@ impl Desk {
         self.out.messages.push((to, message));
     }
 
-    /// The node asked has answered: who has waited for that, and what they hear. `None`: nobody, or it is sent once more.
+    /// Handles the response to a forwarded request, and returns the waiter together with its
+    /// result. Returns `None` if the waiter no longer exists, or if the request was resent to
+    /// another leader.
     pub(crate) fn forwarded(
         &mut self,
         node: &Node,
@@ -130,7 +142,8 @@ impl Desk {
         Some((waiter, result))
     }
 
-    /// A request was not answered in time: what is said of it.
+    /// Handles a waiter that got no response in time, and returns its error. If its request was
+    /// forwarded, the next voter becomes the presumed leader.
     pub(crate) fn late(&mut self, node: &Node, waiter: &Waiter) -> Error {
         if let Some(away) = &waiter.away {
             self.believe_next(node, away.group, away.asked);
@@ -140,8 +153,9 @@ impl Desk {
 }
 
 impl Node {
-    /// How long a request may wait: what its client said, and no longer than a node cut off may keep silent. Those that
-    /// wait for a lease wait for its holder, not for zones.
+    /// Returns the deadline of a request, and whether it was shortened. The client's deadline is
+    /// capped so that a partitioned node responds in time. Lease acquisitions are exempt, because
+    /// they wait for the lease's holder and not for other zones.
     pub(crate) fn timeout_of(
         now: Now,
         group: GroupId,
@@ -154,7 +168,8 @@ impl Node {
         Self::bound_deadline(now, group, deadline_ns)
     }
 
-    /// Limits the deadline of a request to a group that spans zones to [`STRONG_MS_MAX`]. Returns the deadline, and whether it was shortened.
+    /// Limits the deadline of a request to a multi-zone group to [`MULTI_ZONE_WAIT_MS_MAX`].
+    /// Returns the deadline, and whether it was shortened.
     pub(crate) fn bound_deadline(now: Now, group: GroupId, deadline_ns: u64) -> (u64, bool) {
         let bound_ns = now.after_ms(STRONG_MS_MAX);
         if !group.spans_zones() || deadline_ns <= bound_ns {
@@ -164,8 +179,9 @@ impl Node {
         }
     }
 
-    /// What is answered where a group is not led from here: a client is told that there is no quorum where none leads, a node
-    /// that asked for one finds out by itself.
+    /// Returns the error for a request to a group that this node does not lead. A client gets
+    /// `NO_QUORUM` if a multi-zone group has no leader. A forwarding node always gets `NOT_LEADER`,
+    /// and decides the client's error itself.
     pub(crate) fn led_elsewhere(group: GroupId, origin: Origin, leader: Option<NodeId>) -> Error {
         match (leader, origin) {
             (None, Origin::Driver(_)) if group.spans_zones() => Error::NoQuorum,
@@ -175,7 +191,8 @@ impl Node {
         }
     }
 
-    /// When whoever waits for something is answered at the latest: a node that has forwarded it is to hear so in time.
+    /// Returns the latest time at which to respond to a waiting request, so that the response
+    /// reaches a forwarding node before `deadline_ns`.
     pub(crate) fn answer_by(now: Now, deadline_ns: u64) -> u64 {
         let left_ns = deadline_ns.saturating_sub(now.mono_ns);
         let margin_ns = LEVEL_MARGIN_MS.saturating_mul(MS).min(left_ns / 2);
@@ -183,7 +200,9 @@ impl Node {
     }
 }
 
-/// Whether a request may be passed on: by the node that took it, and once more where any node may be asked for the control group.
+/// Returns whether a request may be forwarded. Only the node that first received it may do so.
+/// Requests for the control group that can be sent to any node get one more hop, which this
+/// function records in `request`.
 fn may_go_on(origin: Origin, request: &mut Request) -> bool {
     match (origin, request) {
         (Origin::Driver(_) | Origin::Core, _) => true,
@@ -195,7 +214,7 @@ fn may_go_on(origin: Origin, request: &mut Request) -> bool {
     }
 }
 
-/// What is answered to a request that cannot be passed on.
+/// Returns the error for a request that cannot be forwarded.
 const fn nobody(routed: &Routed, leader: Option<NodeId>) -> Error {
     match (leader, routed.origin) {
         (None, Origin::Driver(_)) => Error::NoQuorum,
@@ -205,7 +224,7 @@ const fn nobody(routed: &Routed, leader: Option<NodeId>) -> Error {
     }
 }
 
-/// What is said when no answer comes to a request that went to another node.
+/// Returns the error to report if a forwarded request gets no response.
 fn unheard(request: &Request) -> Error {
     let may_write = match request {
         Request::Write(write)
@@ -244,7 +263,8 @@ fn unheard(request: &Request) -> Error {
     })
 }
 
-/// What had no effect and came to nothing within the bound found no quorum.
+/// Converts a timeout without effect into `NO_QUORUM` if the core had capped the deadline. Returns
+/// any other error unchanged.
 fn said_late(error: Error, bounded: bool) -> Error {
     let none = EffectOf::None;
     if bounded && error == (Error::DeadlineExceeded { effect: none }) {

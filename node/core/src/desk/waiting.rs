@@ -1,7 +1,8 @@
-//! Requests that wait for something: a commit, a read index, another node's answer.
+//! The table of requests that wait for a commit, a read index, another node's response or another
+//! event.
 //!
-//! Bounded by [`WAITING_MAX`]; each has a deadline, after which it is answered according to what is then known of its
-//! effect.
+//! The table holds at most [`WAITERS_MAX`] requests. Each has a deadline, after which it fails with
+//! an error that reports whether it may have taken effect.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,23 +16,25 @@ use crate::ids::{GroupId, NodeId, RequestId};
 use crate::limits::WAITING_MAX;
 use crate::time::Now;
 
-/// Bits of a first number: a driver keeps the uppermost eight of 64 to itself, and there is room to count.
+/// The number of bits in the first ticket. The driver reserves the top 8 of the 64 bits, and the
+/// remaining bit leaves space for tickets to increase.
 const FIRST_BITS: u32 = 55;
 
-/// A request that waits.
+/// A request that waits for an event.
 #[derive(Clone, Debug)]
 pub(crate) struct Waiter {
     pub(crate) origin: Origin,
     pub(crate) deadline_ns: u64,
-    /// The deadline is the core's own, before that of the client: a read not answered by then found no quorum.
+    /// Whether the core has set a deadline earlier than the client's. A read that misses such a
+    /// deadline fails with `NO_QUORUM`.
     pub(crate) bounded: bool,
     pub(crate) what: What,
-    /// Set while another node is asked because it is believed to lead.
+    /// Set while the request is in flight to the presumed leader.
     pub(crate) away: Option<Away>,
 }
 
 impl Waiter {
-    /// Whoever has sent a request that is on its way.
+    /// Creates a waiter for a routed request.
     pub(crate) const fn of(routed: &Routed, what: What) -> Self {
         Self {
             origin: routed.origin,
@@ -42,7 +45,7 @@ impl Waiter {
         }
     }
 
-    /// The core itself.
+    /// Creates a waiter for an operation that the core started on its own behalf.
     pub(crate) const fn own(own: Own, deadline_ns: u64) -> Self {
         Self {
             origin: Origin::Core,
@@ -54,11 +57,14 @@ impl Waiter {
     }
 }
 
-/// Forwarded requests of one node that are remembered: what a link may still repeat.
+/// The number of forwarded request ids that are retained per peer. It covers the messages that a
+/// link may still redeliver.
 const HEARD_MAX: usize = 8_192;
 
-/// Requests that another node has forwarded: a link that repeats one must not have it answered twice, since the second
-/// answer could deny what the first attempt is about to do.
+/// Detects duplicates among the requests that one peer has forwarded.
+///
+/// A request that a link delivers twice must not be handled twice, because the second response
+/// could report a failure while the first attempt is about to take effect.
 #[derive(Default)]
 pub(crate) struct Heard {
     ids: BTreeSet<RequestId>,
@@ -66,7 +72,8 @@ pub(crate) struct Heard {
 }
 
 impl Heard {
-    /// Whether a request is heard for the first time. What expects no answer has no number, and is always new.
+    /// Records `id` and returns whether it is new. One-way requests have id 0, and always count as
+    /// new.
     pub(crate) fn is_new(&mut self, id: RequestId) -> bool {
         if id == RequestId(0) {
             return true;
@@ -84,7 +91,7 @@ impl Heard {
     }
 }
 
-/// The requests of one core that wait, by the core's own number.
+/// The waiting requests of one core, indexed by the ticket that the core assigned to each.
 #[derive(Default)]
 pub(crate) struct Waiting {
     by_ticket: BTreeMap<RequestId, Waiter>,
@@ -92,7 +99,8 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    /// Numbers begin at a place drawn at the start, so that those of two starts of a core differ.
+    /// Creates an empty table. The first ticket is derived from the random `boot_id`, so that
+    /// tickets differ between two starts of a core.
     pub(crate) const fn beginning_at(boot: u64) -> Self {
         Self {
             by_ticket: BTreeMap::new(),
@@ -100,7 +108,7 @@ impl Waiting {
         }
     }
 
-    /// A ticket for a request; it is handed back when too many wait.
+    /// Adds a waiter and returns its ticket. Returns the waiter as the error if the table is full.
     pub(crate) fn enter(&mut self, waiter: Waiter) -> Result<RequestId, Box<Waiter>> {
         if self.by_ticket.len() >= WAITING_MAX {
             return Err(Box::new(waiter));
@@ -108,7 +116,7 @@ impl Waiting {
         Ok(self.add(waiter))
     }
 
-    /// The same, however many wait.
+    /// Adds a waiter and returns its ticket, even if the table is full.
     pub(super) fn add(&mut self, waiter: Waiter) -> RequestId {
         self.next = self.next.saturating_add(1);
         self.by_ticket.insert(RequestId(self.next), waiter);
@@ -119,7 +127,7 @@ impl Waiting {
         self.by_ticket.get(&ticket)
     }
 
-    /// Puts back what was taken: it goes on waiting.
+    /// Reinserts a waiter under its previous ticket, so that it continues to wait.
     pub(crate) fn put_back(&mut self, ticket: RequestId, waiter: Waiter) {
         self.by_ticket.insert(ticket, waiter);
     }
@@ -128,22 +136,24 @@ impl Waiting {
         self.by_ticket.remove(&ticket)
     }
 
-    /// Those whose deadline has passed.
+    /// Removes and returns the waiters whose deadline has passed.
     pub(crate) fn expired(&mut self, now: Now) -> Vec<Waiter> {
         self.extract(|waiter| waiter.deadline_ns <= now.mono_ns)
     }
 
-    /// Everybody who waits in a group.
+    /// Removes and returns the waiters that depend on `group`.
     pub(crate) fn in_group(&mut self, group: GroupId) -> Vec<Waiter> {
         self.extract(|waiter| waiter.what.group() == Some(group))
     }
 
-    /// Those of them whose writes or changes of leases may be done.
+    /// Removes and returns the waiters of `group` whose write or lease change may still take
+    /// effect.
     pub(crate) fn writes_in(&mut self, group: GroupId) -> Vec<Waiter> {
         self.extract(|waiter| waiter.what.group() == Some(group) && waiter.what.is_write())
     }
 
-    /// Those of clients, be it by way of another node than `own`.
+    /// Removes and returns the waiters of client requests, including those that a node other than
+    /// `this_node` has forwarded.
     pub(crate) fn of_clients(&mut self, own: NodeId) -> Vec<Waiter> {
         self.extract(|waiter| match waiter.origin {
             Origin::Driver(_) => true,
@@ -152,7 +162,7 @@ impl Waiting {
         })
     }
 
-    /// Whether another attempt of the same acquisition is on its way through the log.
+    /// Returns whether another attempt of the same lease acquisition is waiting to be committed.
     pub(crate) fn is_asked_again(&self, group: GroupId, attempt: &LeaseAcquire) -> bool {
         let is_another = |waiter: &Waiter| {
             let What::Acquire(of, other) = &waiter.what else {
@@ -164,7 +174,7 @@ impl Waiting {
         self.by_ticket.values().any(is_another)
     }
 
-    /// Everything.
+    /// Removes and returns all waiters.
     pub(crate) fn all(&mut self) -> Vec<Waiter> {
         self.extract(|_| true)
     }
@@ -184,7 +194,7 @@ impl Waiting {
 }
 
 impl What {
-    /// The answer when what is waited for will not be seen.
+    /// Returns the error for a waiter that will never observe the event that it waits for.
     pub(crate) fn unseen(&self) -> Error {
         match self {
             Self::Forwarded(unheard) => unheard.clone(),
@@ -211,7 +221,7 @@ impl What {
                 effect: EffectOf::None,
             },
             Self::Mirrored => crate::desk::pending::UNSEEN,
-            // A decision may be in the log.
+            // The operation may already be in the log.
             Self::Control | Self::EndLease(_) | Self::Own(Own::Decision { .. }) => {
                 Error::DeadlineExceeded {
                     effect: EffectOf::Unknown,

@@ -1,14 +1,23 @@
-//! A bound on lag (`--max-lag` of async keyspaces): how much is lost when a zone is lost is a promise, not a graph.
+//! Enforces the replication lag bound of an async keyspace (`--max-lag`), which guarantees a limit
+//! on the writes that are lost with a zone.
 //!
-//! A leader knows the age of the oldest effect that each other zone lacks. While one is older than the bound, new writes
-//! are refused with `RATE_LIMITED` (`reject`), or kept in a queue that lets half as many through as the slowest zone has
-//! taken in meanwhile (`throttle`): so the backlog shrinks. A zone that is cut off takes nothing in, hence nothing gets
-//! through until it is back; what waits past its deadline is refused as well. Nothing refused here was proposed.
+//! The leader knows the age of the oldest effect that each other zone is missing. While any of
+//! these ages exceeds the bound, the keyspace's policy applies to new writes:
 //!
-//! What it is not exact about: lag is looked at once per tick, so what is proposed between the breach and the next look
-//! goes through. A transaction is held back by the shard that decides it, not by its other shards.
+//! * `reject` fails them with `RATE_LIMITED`.
+//! * `throttle` queues them, and admits one for every two that the slowest zone has acknowledged in
+//!   the meantime, so that the backlog shrinks. A partitioned zone acknowledges nothing, so no
+//!   write is admitted until the zone is back. A queued write that reaches its deadline is rejected
+//!   as well.
 //!
-//! Invariant: a queue is in order; a request enters it only behind what waits already.
+//! A write that is rejected here has never been proposed.
+//!
+//! The bound is not exact in two respects. The lag is sampled once per tick, so writes that are
+//! proposed between a breach and the next sample are admitted. A transaction is throttled only by
+//! its anchor shard, not by its other shards.
+//!
+//! Invariant: the queue is in arrival order; a request is only ever added behind those that already
+//! wait.
 
 use std::collections::VecDeque;
 
@@ -23,33 +32,39 @@ use crate::limits::THROTTLED_MAX;
 use crate::node::Node;
 use crate::time::{MS, Now};
 
-/// When a refused writer may try again, at least, in milliseconds: two looks at the lag.
+/// The minimum time that a rejected client should wait before a retry, in milliseconds. It spans
+/// two lag samples.
 const RETRY_AFTER_MS: u64 = 100;
 
-/// A zone that has taken nothing in for so long lets nothing through, in milliseconds.
+/// If the slowest zone has acknowledged nothing for this many milliseconds, throttled writes count
+/// as blocked.
 const STUCK_MS: u64 = 1_000;
 
-/// Of a group whose keyspace has a bound.
+/// The throttling state of a group whose keyspace has a lag bound.
 #[derive(Default)]
 pub(crate) struct Backpressure {
     on_breach: OnBreach,
-    /// Age of the oldest effect that some zone lacks; `None` while within the bound.
+    /// The age of the oldest effect that some zone is missing, or `None` while the lag is within
+    /// the bound.
     pub(crate) breach_ms: Option<u64>,
-    /// What the slowest zone had acknowledged when that was looked at; `None`: it was not since the last breach.
+    /// The sequence number that the slowest zone had acknowledged at the last sample. `None` if
+    /// there has been no sample since the last breach.
     taken_in: Option<u64>,
-    /// When that was last more than before.
+    /// The time at which `acked` last increased.
     moved_ns: u64,
-    /// Half writes that may go through.
+    /// The budget for admitting queued writes. Each acknowledged write adds one, and each admitted
+    /// write costs two.
     halves: u64,
     queue: VecDeque<(Routed, Request)>,
 }
 
-/// How far the other zones are behind a group, of which the keyspace bounds that.
+/// One measurement of how far the other zones trail a group, together with the keyspace's lag
+/// policy.
 struct Behind {
     lag_ms: u64,
     bound_ms: u64,
     on_breach: OnBreach,
-    /// What every other zone has acknowledged of this group's writes.
+    /// The highest sequence number of this group's writes that every other zone has acknowledged.
     taken_in: u64,
 }
 
@@ -61,7 +76,8 @@ impl Backpressure {
         }
     }
 
-    /// Whether new writes are refused, or wait in vain.
+    /// Returns whether new writes cannot succeed now: they are rejected, or are queued while the
+    /// slowest zone makes no progress.
     pub(crate) fn lets_nothing_through(&self, now: Now) -> bool {
         let stuck_ns = STUCK_MS.saturating_mul(MS);
         self.breach_ms.is_some()
@@ -71,12 +87,13 @@ impl Backpressure {
             }
     }
 
-    /// Who waits.
+    /// Returns the origins of the queued requests.
     pub(super) fn into_origins(self) -> impl Iterator<Item = Origin> {
         self.queue.into_iter().map(|(routed, _)| routed.origin)
     }
 
-    /// Takes a request that must not go on now, at the leader of its group; hands back one that may.
+    /// Applies the lag policy to a request at its group's leader. Returns the request if it may
+    /// proceed now, or `None` if it was queued or rejected.
     pub(crate) fn hold_back(
         &mut self,
         desk: &mut Desk,
@@ -96,12 +113,13 @@ impl Backpressure {
         None
     }
 
-    /// The group has no bound any more, or is led elsewhere.
+    /// Clears the breach, because the keyspace no longer has a bound or this replica is no longer
+    /// the leader.
     pub(crate) const fn end(&mut self) {
         self.breach_ms = None;
     }
 
-    /// Notes how far the other zones are.
+    /// Updates the breach and the admission budget from a new lag sample.
     fn look_at(&mut self, now: Now, behind: &Behind) {
         let before = self.taken_in.unwrap_or_else(|| {
             self.moved_ns = now.mono_ns;
@@ -114,12 +132,13 @@ impl Backpressure {
         if more > 0 {
             self.moved_ns = now.mono_ns;
         }
-        // What was not used is not saved up: it would let a burst through later.
+        // Unused budget is not carried over, because it would admit a burst of writes later.
         self.halves = more.saturating_add(self.halves % 2);
         self.settle();
     }
 
-    /// What may go on now. Who cannot wait any longer is told.
+    /// Removes and returns the queued requests that may proceed now. Rejects those that are close
+    /// to their deadline.
     pub(crate) fn let_through(&mut self, now: Now, desk: &mut Desk) -> VecDeque<(Routed, Request)> {
         let allowed = match self.breach_ms {
             Some(_) => usize::try_from(self.halves / 2).unwrap_or(usize::MAX),
@@ -138,19 +157,19 @@ impl Backpressure {
         std::mem::replace(&mut self.queue, rest)
     }
 
-    /// Nothing is held back.
+    /// Returns whether the lag is within the bound and no write is queued.
     pub(crate) fn is_idle(&self) -> bool {
         self.breach_ms.is_none() && self.queue.is_empty()
     }
 
-    /// Then what was looked at is forgotten.
+    /// Discards the earlier samples if the lag is within the bound and no write is queued.
     pub(crate) fn settle(&mut self) {
         if self.is_idle() {
             *self = Self::default();
         }
     }
 
-    /// Measures the lag, if this replica leads and its keyspace bounds the lag.
+    /// Samples the lag, if this replica is the leader and its keyspace has a lag bound.
     pub(crate) fn look_at_lag(&mut self, progress: &ZoneProgress<'_>) {
         let (node, group) = (progress.node, progress.group);
         let Some((bound_ms, on_breach)) = lag_bound(group, node) else {
@@ -169,7 +188,7 @@ impl Backpressure {
     }
 }
 
-/// Whether a request is a client's write, as far as lag and the placement of leaders are concerned.
+/// Returns whether a request counts as a client write for the lag bound and for leader placement.
 pub(crate) const fn is_new_write(request: &Request) -> bool {
     match request {
         Request::Write(_)
@@ -201,7 +220,8 @@ pub(crate) const fn is_new_write(request: &Request) -> bool {
     }
 }
 
-/// The bound on lag, where this replica leads and its keyspace has one.
+/// Returns the lag bound in milliseconds and the policy for a breach. `None` if the keyspace has no
+/// bound or this replica is not the leader.
 pub(crate) fn lag_bound(group: &Group, node: &Node) -> Option<(u64, OnBreach)> {
     let policy = &node.catalog.keyspaces.get(&group.id.keyspace)?.policy;
     let bound_ms = policy.max_lag_ms.filter(|_| group.leads())?;

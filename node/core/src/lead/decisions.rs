@@ -1,5 +1,9 @@
-//! Decisions on their way to the other shards of a transaction, and prepared parts that wait for one: what outlives a coordinator
-//! (`transactions::recovery`).
+//! The leader's part in completing transactions over several shards, which must continue even if
+//! the coordinator has failed.
+//!
+//! An anchor shard's leader sends each commit decision to the participants until all have applied
+//! it. A participant's leader queries the anchor about prepared transactions that have no decision
+//! yet. `transactions::recovery` describes the protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,33 +24,38 @@ use crate::node::Node;
 use crate::shard::Shard;
 use crate::time::Now;
 
-/// How long a part is waited for before it is told again.
+/// How long the leader waits for a participant's response before it sends the decision again.
 const SETTLE_RETRY_MS: u64 = 500;
 
-/// Decisions followed up, and parts asked for, in one tick of a group: the rest waits for the next.
+/// The maximum number of decisions that are sent, and of inquiries that are made, in one tick of a
+/// group. The rest wait for the next tick.
 const ROUND_MAX: usize = 512;
 
-/// Decisions that one entry forgets.
+/// The number of completed decisions that are batched into one `Forget` entry.
 const FORGET_MAX: usize = 256;
 
-/// What became of an attempt that the lost disk of the shard that decides knew. The client may have been told that it committed, and the
-/// other parts are all that is left of it: they are kept. No entry has index 0.
+/// The verdict on an attempt whose anchor shard has since lost its disk.
+///
+/// The client may already have been notified of a commit, and the participants' prepared writes are
+/// all that remains of the transaction, so they are committed. Index 0 distinguishes this verdict,
+/// because no log entry has that index.
 const LOST: Verdict = Verdict::Committed {
     succeeded: true,
     at: 0,
 };
 
-/// See the module.
+/// The commit decisions that a leader is sending to participants, and the inquiry timers of its own
+/// prepared transactions.
 #[derive(Debug, Default)]
 pub(crate) struct Decisions {
     settling: BTreeMap<TransactionId, Settling>,
-    /// Every part has followed them.
+    /// The decisions that every participant has applied, to be removed by the next `Forget` entry.
     followed: Vec<TransactionId>,
-    /// When it is asked what became of a prepared part.
+    /// For each prepared transaction, the time at which its anchor is next queried for the verdict.
     ask_ns: BTreeMap<TransactionId, u64>,
 }
 
-/// A decision on its way to the other parts.
+/// The progress of sending one commit decision to its participants.
 #[derive(Debug)]
 struct Settling {
     verdict: Verdict,
@@ -66,12 +75,12 @@ impl Settling {
 }
 
 impl Decisions {
-    /// There is none to pass on, or to learn.
+    /// Returns whether there is no decision to send, to forget or to wait for.
     pub(super) fn is_empty(&self) -> bool {
         self.settling.is_empty() && self.followed.is_empty() && self.ask_ns.is_empty()
     }
 
-    /// Begins to carry a decision to the other parts.
+    /// Starts to send a stored decision to its participants. Returns the `Resolve` calls to make.
     fn settle(&mut self, node: &Node, shard: &Shard, id: TransactionId) -> Vec<Question> {
         let Some((at, decided)) = shard.locks().decided().get(&id) else {
             return Vec::new();
@@ -115,7 +124,8 @@ impl Decisions {
         questions.collect()
     }
 
-    /// A part has followed a decision. The entry that forgets those that all have followed, once there are enough.
+    /// Records that a participant has applied a decision. Returns a `Forget` operation once
+    /// `FORGET_MAX` decisions have been applied by all their participants.
     fn part_followed(
         &mut self,
         node: &Node,
@@ -133,13 +143,16 @@ impl Decisions {
         (self.followed.len() >= FORGET_MAX).then(|| self.forget())?
     }
 
-    /// Forgets what all parts have followed.
+    /// Returns the `Forget` operation for the decisions that all participants have applied, if
+    /// there are any.
     fn forget(&mut self) -> Option<Op> {
         let ids = std::mem::take(&mut self.followed);
         (!ids.is_empty()).then_some(Op::Forget { ids })
     }
 
-    /// Takes up decisions of former leaders; what was told in vain is told again. Not those that are `coordinated` still.
+    /// Resumes the delivery of decisions made by former leaders, and resends those that have not
+    /// been acknowledged. Skips the attempts for which `is_coordinated` is true, because their
+    /// coordinator is still active.
     fn follow_up(
         &mut self,
         node: &Node,
@@ -167,7 +180,8 @@ impl Decisions {
         questions
     }
 
-    /// Asks what became of parts that were prepared some time ago.
+    /// Returns the `Inquire` calls for transactions that have been prepared for a while without a
+    /// verdict.
     fn inquire(&mut self, node: &Node, desk: &mut Desk, shard: &Shard) -> Vec<Question> {
         let (group, prepared) = (shard.group(), shard.locks().prepared());
         self.ask_ns.retain(|id, _| prepared.contains_key(id));
@@ -200,7 +214,8 @@ impl Decisions {
         questions
     }
 
-    /// Begins to carry a decision to the other parts: what is to be asked.
+    /// Starts to send a decision that was just applied to its participants. Returns the calls to
+    /// make.
     pub(crate) fn carry(&mut self, group: &Group, node: &Node, id: TransactionId) -> Vec<Question> {
         let Some(shard) = group.shard() else {
             return Vec::new();
@@ -208,7 +223,8 @@ impl Decisions {
         self.settle(node, shard, id)
     }
 
-    /// A part has followed a decision, or cannot be told now.
+    /// Handles the result of a `Resolve` call. Success means that the participant has applied the
+    /// decision; after a failure, a later tick resends it.
     pub(crate) fn followed(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -226,7 +242,8 @@ impl Decisions {
         }
     }
 
-    /// What a leader does with time: what is to be asked.
+    /// Runs the leader's periodic work: forgets completed decisions, resends unacknowledged ones,
+    /// and inquires about prepared transactions. Returns the calls to make.
     pub(crate) fn tick_decisions(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -249,7 +266,8 @@ impl Decisions {
     }
 }
 
-/// The shard that decides has said what became of a transaction.
+/// Handles the anchor shard's response to an inquiry. If the response contains a verdict, proposes
+/// to resolve the prepared transaction with it.
 pub(crate) fn inquired(
     proposer: &mut Proposer<'_>,
     id: TransactionId,
@@ -264,7 +282,8 @@ pub(crate) fn inquired(
         && let InnerResponse::Inquired(Some(verdict)) = **inner
     {
         let verdict = match verdict {
-            // Nobody knows any more whether the comparisons of the others held.
+            // Whether the other shards' comparisons held is no longer known, so use this shard's
+            // result.
             LOST => Verdict::Committed {
                 succeeded: part.holds,
                 at: 0,
@@ -279,7 +298,8 @@ pub(crate) fn inquired(
     }
 }
 
-/// What this node, sure to lead the shard that decides, says of an attempt.
+/// Returns the verdict on an attempt, or `None` while this core is still coordinating it. The
+/// caller must have confirmed that this node leads the anchor shard.
 pub(crate) fn verdict(group: &Group, id: TransactionId, is_coordinated: bool) -> Option<Verdict> {
     let decided = group
         .shard()

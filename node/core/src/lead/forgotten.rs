@@ -1,8 +1,11 @@
-//! Leases that a group has granted and does not know of: it was founded anew on empty disks, or its store is an old copy.
+//! The grace period during which a group that has lost its lease records grants no leases.
 //!
-//! Somebody may hold one. So the leader grants none until the longest that there can be is over, by its own monotonic clock: a wrong wall
-//! clock changes nothing, and another leader, or this one after a restart, counts anew. That there is something to wait for stands in
-//! the catalog (`catalog::leases`).
+//! A group that was recreated on empty disks, or whose store is an old copy, may have granted
+//! leases that it has no record of, and clients may still hold them. Its leader therefore grants no
+//! lease until the maximum lease TTL has passed. The period runs on the leader's monotonic clock,
+//! so a wrong wall clock has no effect, and it starts again after a leader change or a restart.
+//!
+//! The catalog records which groups must wait (`catalog::lease_grace`).
 
 use crate::catalog::LeaseReport;
 use crate::consensus::Group;
@@ -11,58 +14,63 @@ use crate::limits::LEASE_TTL_MS_MAX;
 use crate::node::Node;
 use crate::time::{MS, Now};
 
-/// How long the first lease of a keyspace waits until the catalog has it that there are any. A zone that is cut off goes on.
+/// How long the first lease of a keyspace waits for the catalog to record that the keyspace uses
+/// leases. After this time the lease is granted anyway, so that a partitioned zone stays available.
 const NOTED_MS: u64 = 1_000;
 
-/// Between two times at which the control group is told.
+/// The minimum interval between two reports to the control group.
 const TELL_MS: u64 = 300;
 
-/// Why no lease is granted now.
+/// The reason why a group cannot grant leases now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Withheld {
-    /// The catalog is to note first that there are any.
+    /// The catalog must first record that the keyspace uses leases.
     ToBeNoted,
-    /// Some may be held for so many milliseconds.
+    /// Leases that the group has no record of may still be held for this many milliseconds.
     Forgotten(u64),
 }
 
-/// What a leader knows of leases that its group has forgotten.
+/// A leader's timers for the grace period, and for registering the first lease of a keyspace in the
+/// catalog.
 #[derive(Debug, Default)]
 pub(crate) struct Forgotten {
-    /// Since when it has waited until they are over.
+    /// The time at which this leader started the grace period.
     since: Option<Now>,
-    /// Since when the first lease of the keyspace is wanted.
+    /// The time at which a client first requested the keyspace's first lease.
     wanted: Option<Now>,
     tell_due_ns: u64,
     attempts: usize,
 }
 
 impl Forgotten {
-    /// For how many milliseconds some may still be held, where any were forgotten.
+    /// Returns the remaining grace period in milliseconds, and starts the period if it has not
+    /// started yet.
     fn held_for_ms(&mut self, now: Now) -> u64 {
         let over_ns = self.since.get_or_insert(now).after_ms(LEASE_TTL_MS_MAX);
         over_ns.saturating_sub(now.mono_ns).div_ceil(MS)
     }
 
-    /// The same as far as it is known.
+    /// Returns the remaining grace period in milliseconds, without starting it.
     fn told_held_for_ms(&self, now: Now) -> u64 {
         let since = self.since.unwrap_or(now);
         let over_ns = since.after_ms(LEASE_TTL_MS_MAX);
         over_ns.saturating_sub(now.mono_ns).div_ceil(MS)
     }
 
-    /// Somebody wants the first lease of the keyspace.
+    /// Records that a client has requested the first lease of the keyspace.
     pub(crate) fn want(&mut self, now: Now) {
         self.wanted.get_or_insert(now);
     }
 
-    /// Whether somebody does, and whether the catalog has had its time to note it.
+    /// Returns whether the first lease has waited long enough for the catalog, or `None` if no
+    /// client has requested it.
     fn wanted(&self, now: Now) -> Option<bool> {
         let wanted = self.wanted?;
         Some(now.mono_ns >= wanted.after_ms(NOTED_MS))
     }
 
-    /// Whether it is time to tell the control group, and how often it was told before.
+    /// Returns the attempt number if a report to the control group is due, and schedules the next
+    /// one.
     fn tell(&mut self, now: Now) -> Option<usize> {
         let is_due = now.mono_ns >= self.tell_due_ns;
         is_due.then(|| {
@@ -72,7 +80,8 @@ impl Forgotten {
         })
     }
 
-    /// What the control group is to be told now, and how often it was before; and whether leases are granted.
+    /// Returns the report that is due to the control group, if any, with its attempt number. Also
+    /// returns whether the group may grant leases.
     pub(crate) fn lease_report(
         &mut self,
         group: &Group,
@@ -91,7 +100,7 @@ impl Forgotten {
         (due, may_grant)
     }
 
-    /// What is answered to who has waited for a lease in vain.
+    /// Returns the error for an acquisition that cannot wait any longer for its lease.
     pub(crate) fn not_granted_yet(&mut self, group: &Group, node: &Node) -> Error {
         match self.withheld(group, node) {
             None => Error::LeaseHeld,
@@ -106,7 +115,7 @@ impl Forgotten {
         }
     }
 
-    /// Why the group grants no lease now, if it grants none.
+    /// Returns the reason why the group cannot grant leases now, or `None` if it can.
     pub(crate) fn withheld(&mut self, group: &Group, node: &Node) -> Option<Withheld> {
         if node.catalog.forgot_leases(group.id) && !node.config.planted.lend_forgotten.is_on() {
             let for_ms = self.held_for_ms(node.now);
@@ -117,7 +126,8 @@ impl Forgotten {
         (!is_noted).then_some(Withheld::ToBeNoted)
     }
 
-    /// Until when a group that is led here grants no lease, as some may be held that it has forgotten.
+    /// Returns the wall-clock time at which the grace period ends. `None` if the group has no grace
+    /// period or this replica is not its leader.
     pub(crate) fn leases_from_ms(&self, group: &Group, node: &Node) -> Option<u64> {
         let forgot = group.leads() && node.catalog.forgot_leases(group.id);
         let until_ms = |for_ms| node.now.wall_ms.saturating_add(for_ms);

@@ -1,6 +1,8 @@
-//! The leader of a successor group polls the old groups for handover pages, and proposes the pages that they return.
+//! The leader of a successor group polls the old groups for handover pages, and proposes the pages
+//! that they return.
 //!
-//! The positions are stored in the shard, so a new leader starts with an empty schedule and continues where the log ends.
+//! The positions are stored in the shard, so a new leader starts with an empty schedule and
+//! continues where the log ends.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +22,8 @@ use crate::node::Node;
 use crate::store::keys::HandoverKey;
 use crate::time::Now;
 
-/// The deadline of a request, and the time after which a page that was not applied is requested again.
+/// The deadline of a request, and the time after which a page that was not applied is requested
+/// again.
 const PAGE_TIMEOUT_MS: u64 = 1_000;
 
 /// The pause between two polls of an old group that had no backlog, outside a sealing round.
@@ -34,13 +37,13 @@ pub(crate) struct HandoverPolls {
 
 #[derive(Default)]
 struct Poll {
-    /// The round of the last request.
+    /// The sealing round of the last request.
     round: u64,
     /// The earliest time of the next request.
     due_ns: u64,
     /// The start of the page that was proposed last, and until when to wait for it to be applied.
     proposed: Option<(HandoverPosition, u64)>,
-    /// The last page reached the end of the old group's op ids.
+    /// Whether the last page reached the end of the old group's op ids.
     is_caught_up: bool,
 }
 
@@ -76,13 +79,14 @@ impl HandoverPolls {
         poll.proposed = Some((request.from.clone(), now.after_ms(PAGE_TIMEOUT_MS)));
     }
 
-    /// Whether the last page of `source` reached the end of its op ids.
+    /// Returns whether the last page of `source` reached the end of its op ids.
     fn is_caught_up(&self, source: GroupId) -> bool {
         let poll = self.sources.get(&source);
         poll.is_some_and(|poll| poll.is_caught_up)
     }
 
-    /// The page requests that this group is due to send. Empty unless it leads a successor group.
+    /// Returns the page requests that this group is due to send. Empty unless this replica leads a
+    /// successor group.
     pub(crate) fn handover_requests(
         &mut self,
         group: &Group,
@@ -111,7 +115,8 @@ impl HandoverPolls {
                 ),
                 from: progress.position(source, round),
             };
-            // A group that was recreated during a round has no lease position. The round then times out.
+            // A group that was recreated during a round has no lease position. The round then times
+            // out.
             let is_wanted =
                 round == 0 || !matches!(request.from.leases, None | Some(LeasePosition::End));
             if is_wanted && self.start(&request, node.now) {
@@ -154,7 +159,8 @@ impl HandoverPolls {
         }
     }
 
-    /// Whether so few op ids remain to be fetched that a sealing round can start. True if there is no handover.
+    /// Returns whether so few op ids remain to be fetched that a sealing round can start. True if
+    /// there is no handover.
     pub(crate) fn is_handover_caught_up(&self, group: &Group, node: &Node) -> bool {
         let old = node.catalog.handover_source(group.id.keyspace);
         let sources = old.map(|old| handover_sources(group, old));
@@ -163,7 +169,8 @@ impl HandoverPolls {
     }
 }
 
-/// Whether this group has adopted everything that the old groups held when they were sealed in `round`. True if there is no handover.
+/// Returns whether this group has adopted everything that the old groups held when they were sealed
+/// in `round`. True if there is no handover.
 pub(crate) fn is_handover_complete(group: &Group, node: &Node, round: u64) -> Result<bool, Error> {
     let old = node.catalog.handover_source(group.id.keyspace);
     let Some(old) = old.filter(|_| !node.config.planted.ready_before_handover.is_on()) else {
@@ -176,7 +183,8 @@ pub(crate) fn is_handover_complete(group: &Group, node: &Node, round: u64) -> Re
 
 fn can_adopt(group: &Group) -> bool {
     let level = group.shard().map(|shard| shard.meta().level);
-    // A group that lost its disk first logs its own op id floor; an adopted one would be mistaken for it.
+    // A group that lost its disk must first log its own op id floor, because an adopted floor would
+    // be mistaken for that one.
     group.is_current() && level >= Some(Level::HANDOVER) && !group.is_to_mark_loss()
 }
 

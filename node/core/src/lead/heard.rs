@@ -1,21 +1,25 @@
-//! Who has heard that a lease is theirs, as far as its leader knows.
+//! Tracks which attempts of an acquisition have been notified that the lease was granted.
 //!
-//! A client that has lost an answer asks again under the same op id, by way of any node, and hears of the same lease. So a lease may be
-//! taken back from an attempt whose client is gone only if no other attempt has heard of it.
+//! A client that misses the response retries with the same op id, through any node, and receives
+//! the same lease. The lease of an attempt whose client has disconnected may therefore be revoked
+//! only if no other attempt has received the grant.
 
-/// See the module.
+/// The attempts of an acquisition to which a lease's grant has been sent, as far as the leader
+/// knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Heard {
-    /// Nobody: this leader has granted it.
+    /// This leader granted the lease, and has not sent the grant to any attempt yet.
     Nobody,
-    /// This attempt alone.
+    /// Only the attempt with this number has received the grant.
     One(u64),
-    /// Others, or whoever an earlier leader has told.
+    /// Several attempts have received the grant, the holder has renewed the lease, or an earlier
+    /// leader may have sent the grant to any attempt.
     Others,
 }
 
 impl Heard {
-    /// An attempt hears of it; `None`: a holder that knows of it.
+    /// Adds `attempt` to the recipients. `None` represents a renewal, which proves that a holder
+    /// knows of the lease.
     pub(super) fn and(self, attempt: Option<u64>) -> Self {
         match (self, attempt) {
             (Self::Nobody, Some(attempt)) => Self::One(attempt),
@@ -24,7 +28,7 @@ impl Heard {
         }
     }
 
-    /// Whether nobody but this attempt can know of it.
+    /// Returns whether no attempt other than `attempt` can have received the grant.
     pub(super) fn is_at_most(self, attempt: u64) -> bool {
         match self {
             Self::Nobody => true,

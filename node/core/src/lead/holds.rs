@@ -1,14 +1,18 @@
-//! What a group keeps to itself for a moment: the outcomes and reads of the time in which a view of several shards is
-//! taken.
+//! Delays a group's write outcomes and read responses while a view over several shards is being
+//! pinned.
 //!
-//! A view is one point in time although its parts are taken one after the other, because nothing that happened in a group
-//! after its part was taken is said to anybody before the last part is (`docs/internals/transactions.md`). Held back is what is
-//! *said*; logging, replicating and applying go on.
+//! The shards of a view are pinned one after another. The view still represents one point in time,
+//! because nothing that happens in a group after its pin is exposed before the last shard is pinned
+//! (`docs/internals/transactions.md`). Each view opens a *hold* on the group for that time. Only
+//! responses are delayed; logging, replication and apply continue.
 //!
-//! A second view may be taken meanwhile, and may show what is held back for the first. It is not said to be taken before
-//! that has left: whoever reads from it must not learn what the first view hides before the first is complete.
+//! A second view may be pinned in the meantime, and may include writes whose outcomes are held back
+//! for the first. Its pin is acknowledged only after those outcomes have been released. Otherwise a
+//! reader of the second view could see a write that the first view excludes before the first view
+//! is complete.
 //!
-//! Invariant: what is held leaves in order, at the latest when the last hold that was open when it came has gone.
+//! Invariant: responses are released in order, at the latest when the last hold that was open on
+//! their arrival has ended.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,24 +20,26 @@ use crate::consensus::Outcome;
 use crate::ids::RequestId;
 use crate::time::Now;
 
-/// See the module.
+/// The open holds of one group, and the responses that they delay.
 #[derive(Debug, Default)]
 pub(crate) struct Holds {
-    /// By the order in which they began: the view, and when the hold ends by itself.
+    /// The open holds by hold number, which is the order in which they began. Each value is the
+    /// view id and the time at which the hold expires.
     open: BTreeMap<u64, (u64, u64)>,
     begun: u64,
     held: VecDeque<Held>,
 }
 
-/// What came while holds were open.
+/// Responses that became ready while holds were open.
 #[derive(Debug)]
 struct Held {
-    /// The last hold that had begun by then.
+    /// The number of the newest hold at that time. The responses are released once all holds up to
+    /// this one have ended.
     through: u64,
     said: Said,
 }
 
-/// What a group has to say.
+/// The write outcomes and read tickets for which a group is ready to respond.
 #[derive(Debug, Default)]
 pub(crate) struct Said {
     pub(crate) outcomes: Vec<Outcome>,
@@ -41,13 +47,14 @@ pub(crate) struct Said {
 }
 
 impl Holds {
-    /// Begins to hold back, for a view.
+    /// Starts to hold back responses for `view`, at most until `until_ns`.
     pub(crate) fn begin(&mut self, view: u64, until_ns: u64) {
         self.begun = self.begun.saturating_add(1);
         self.open.insert(self.begun, (view, until_ns));
     }
 
-    /// The views for which outcomes are kept back that came before the hold of `view` began.
+    /// Returns the views with older holds, if these still delay outcomes from before the hold of
+    /// `view` began.
     pub(crate) fn ahead_of(&self, view: u64) -> Vec<u64> {
         let own = self.number_of(view);
         let shown = |held: &Held| held.through < own && !held.said.outcomes.is_empty();
@@ -57,7 +64,8 @@ impl Holds {
         self.open.range(..own).map(|(_, (of, _))| *of).collect()
     }
 
-    /// Keeps a ticket until what came before the hold of `view` began has left.
+    /// Delays the pin response with `ticket` until all responses from before the hold of `view`
+    /// have been released.
     pub(crate) fn defer(&mut self, view: u64, ticket: RequestId) {
         let own = self.number_of(view);
         let place = self.held.partition_point(|held| held.through < own);
@@ -76,12 +84,13 @@ impl Holds {
         open.map_or(0, |(number, _)| *number)
     }
 
-    /// The view needs no more.
+    /// Ends the hold of `view`.
     pub(crate) fn end(&mut self, view: u64) {
         self.open.retain(|_, (of, _)| *of != view);
     }
 
-    /// Ends holds that have lasted too long; their views are no good.
+    /// Ends the holds that have lasted too long. Returns the ids of their views, which are now
+    /// invalid.
     pub(crate) fn expire(&mut self, now: Now) -> Vec<u64> {
         let late = self
             .open
@@ -94,13 +103,16 @@ impl Holds {
         late
     }
 
-    /// No more leader: nothing is held any longer, as it is all committed. Views that counted on it are refused when they are confirmed.
+    /// Ends all holds, because this replica is no longer the leader. The delayed responses may be
+    /// sent, since all of them are committed. Views that relied on the holds are rejected at their
+    /// confirmation.
     pub(super) fn released(mut self) -> Self {
         self.open.clear();
         self
     }
 
-    /// Takes what a group has to say, and hands out what may be said now.
+    /// Passes new responses through the barrier. Returns the responses, earlier or new, that no
+    /// hold delays any longer.
     pub(crate) fn pass(&mut self, said: Said) -> Said {
         if self.open.is_empty() && self.held.is_empty() {
             return said;
@@ -118,12 +130,12 @@ impl Holds {
         free
     }
 
-    /// Nothing is held back, or will be.
+    /// Returns whether no hold is open and no response is delayed.
     pub(super) fn is_empty(&self) -> bool {
         self.open.is_empty() && self.held.is_empty()
     }
 
-    /// Something is held that may be said now.
+    /// Returns whether any delayed response may be released now.
     pub(crate) fn is_due(&self) -> bool {
         let first_open = self.open.keys().next().copied().unwrap_or(u64::MAX);
         self.held

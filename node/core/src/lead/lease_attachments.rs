@@ -1,6 +1,8 @@
-//! Finds the leases to which keys of this shard are attached, and proposes the removal of the keys whose lease has ended.
+//! Finds the leases to which keys of this shard are attached, and proposes the removal of the keys
+//! whose lease has ended.
 //!
-//! `leases::asks` sends the queries to the leases' home shards.
+//! `leases::attachment_checks` sends the queries to each lease's home shard, which is the shard
+//! that stores the lease.
 
 use std::ops::ControlFlow;
 
@@ -19,11 +21,12 @@ use crate::log::command::Op;
 use crate::node::Node;
 use crate::store::keys::{LeasedKey, Place};
 
-/// Time between two rounds of questions.
+/// The interval between two rounds of lease checks.
 const ASK_MS: u64 = 1_000;
 
 impl Leases {
-    /// The next leases with attached keys here, when it is time to ask about them.
+    /// Returns the checks for the next batch of leases that have attached keys in this shard. Empty
+    /// if no round is due.
     pub(crate) fn leases_to_check(&mut self, group: &Group, node: &Node) -> Vec<LeaseCheck> {
         if self.ask_due_ns > node.now.mono_ns || is_adopting(group, node) {
             return Vec::new();
@@ -37,7 +40,8 @@ impl Leases {
     }
 }
 
-/// A home shard has answered.
+/// Handles a home shard's response to a lease check, and proposes `LeaseGone` for each lease that
+/// has ended.
 pub(crate) fn leases_checked(
     proposer: &mut Proposer<'_>,
     check: LeaseCheck,
@@ -55,7 +59,8 @@ pub(crate) fn leases_checked(
 }
 
 impl LeaseCheck {
-    /// The leases that an answer says have ended.
+    /// Returns the checked leases that have ended: those for which `records` has no record with the
+    /// same token.
     fn gone(self, answer: &[Option<LeaseRecord>]) -> Vec<LeaseRef> {
         let stands = |(lease, held): &(LeaseRef, &Option<LeaseRecord>)| {
             held.as_ref().is_some_and(|held| held.token == lease.token)
@@ -68,7 +73,8 @@ impl LeaseCheck {
 }
 
 impl Node {
-    /// Leases that keys of a shard are attached to, in order, from the one behind `after`.
+    /// Returns, in order, the next batch of leases to which keys of group `id` are attached,
+    /// starting after the lease `after`.
     fn with_attached_keys(&self, id: GroupId, after: Option<&LeaseRef>) -> Vec<LeaseRef> {
         let place = Place::from(id);
         let (mut from, to) = LeasedKey::all(place);
@@ -94,7 +100,7 @@ impl Node {
         leases
     }
 
-    /// One question per home shard.
+    /// Groups `leases` into one check per home shard.
     fn checks(&self, asking: GroupId, leases: Vec<LeaseRef>) -> Vec<LeaseCheck> {
         let mut checks: Vec<LeaseCheck> = Vec::new();
         for lease in leases {

@@ -1,4 +1,5 @@
-//! How a leader handles requests for leases: acquisitions, renewals, releases and withdrawals. The invariants are in `leases`.
+//! The leader's handling of lease requests: acquisitions, renewals, releases and withdrawals. The
+//! parent module lists the invariants.
 
 use bytes::Bytes;
 
@@ -19,7 +20,9 @@ use crate::node::Node;
 use crate::shard::leases;
 
 impl Leases {
-    /// Hands a request for a lease back that may be proposed, if leases are granted now.
+    /// Handles an acquisition or its withdrawal. Returns the acquisition if the caller should
+    /// propose it, provided that the group may grant leases now. Returns `None` if the request was
+    /// rejected, queued or a withdrawal.
     pub(crate) fn ask_for_lease(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -42,7 +45,8 @@ impl Leases {
             deadline_ns: routed.deadline_ns,
             acquire,
         };
-        // Whoever does not wait may be the owner that has lost the answer: the log knows.
+        // A request that is not queued may be a retry by an owner that missed the response. Apply
+        // detects that case.
         if held && waits.acquire.wait && !node.owns(proposer.id(), &waits.acquire) {
             self.wait_for_lease(desk, waits);
             return None;
@@ -66,8 +70,9 @@ impl Leases {
         }
         let keyspace = node.catalog.keyspaces.get(&group.id.keyspace);
         if !keyspace.is_some_and(Keyspace::is_open) {
-            // A node with a newer catalog has forwarded the request. The change that opens a successor also says whether earlier
-            // holders may exist that this group does not know.
+            // A node with a newer catalog has forwarded the request. Reject it, because the catalog
+            // change that opens a successor also specifies whether holders may exist that are
+            // unknown to this group.
             return Err(Error::KeyspaceMoving);
         }
         group.gate(node, Asked::Lease)?;
@@ -83,7 +88,7 @@ impl Leases {
     pub(crate) fn wait_for_lease(&mut self, desk: &mut Desk, waits: Waits) {
         match self.wait(waits) {
             Ok(earlier) => {
-                // Its client asks elsewhere by now.
+                // The client has retried, and no longer waits for the earlier attempt.
                 if let Some(earlier) = earlier {
                     desk.answer(earlier.origin, Err(Error::LeaseHeld));
                 }
@@ -95,7 +100,8 @@ impl Leases {
         }
     }
 
-    /// The read index of a renewal is confirmed, applied and written.
+    /// Completes a renewal whose read index is confirmed, applied and written. Restarts the lease's
+    /// TTL, or fails with `LEASE_LOST`.
     pub(crate) fn renewed(
         &mut self,
         group: &Group,
@@ -118,7 +124,7 @@ impl Leases {
         confirmed.map(Response::LeaseHeld).ok_or(Error::LeaseLost)
     }
 
-    /// A holder gives its lease up.
+    /// Proposes to end a lease that its holder has released.
     pub(crate) fn end_lease(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -128,7 +134,8 @@ impl Leases {
         lease: LeaseRef,
     ) {
         if !self.take_over_leases(proposer.group(), node) {
-            // Its end could not be told from a renewal that is on its way.
+            // Until this leader has loaded the leases, it could not stop a renewal in flight from
+            // being confirmed after the release.
             desk.answer(routed.origin, Err(Error::NoQuorum));
             return;
         }
@@ -141,7 +148,8 @@ impl Leases {
         }
     }
 
-    /// What became of an operation on a lease is known and written.
+    /// Responds to a lease request whose entry has been applied and written, or queues an
+    /// acquisition that must wait.
     pub(crate) fn lease_outcome(
         &mut self,
         group: &Group,
@@ -157,7 +165,8 @@ impl Leases {
             {
                 Ok(Response::LeaseHeld(holding))
             }
-            // Granted to an earlier attempt whose end is on its way: it will be free.
+            // Either another owner holds the lease, or it was granted to an earlier attempt and its
+            // end has been proposed, so it will become free.
             (LeaseOutcome::Granted(_) | LeaseOutcome::Held, _) => {
                 self.not_granted(desk, waiter);
                 return;
@@ -185,7 +194,7 @@ impl Leases {
     }
 }
 
-/// Queues the acquisition of a lease, and registers the request to wait for its outcome.
+/// Proposes an acquisition, and registers the request to wait for the outcome.
 pub(crate) fn propose_acquire(
     proposer: &mut Proposer<'_>,
     node: &Node,
@@ -215,7 +224,7 @@ pub(crate) fn propose_acquire(
 }
 
 impl Node {
-    /// Whether the lease is stored with this acquisition as its owner.
+    /// Returns whether the stored lease is owned by this acquisition's op id.
     pub(crate) fn owns(&self, group: GroupId, acquire: &LeaseAcquire) -> bool {
         let held = leases::load(&*self.engine, group.into(), &acquire.name);
         let held = self.reported(held).flatten();

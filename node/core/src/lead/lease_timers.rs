@@ -8,14 +8,15 @@ use crate::log::command::Op;
 use crate::node::Node;
 use crate::store::keys::Place;
 
-/// Time between two looks for versions that are due.
+/// The interval between two scans for expired versions.
 const EXPIRE_MS: u64 = 1_000;
 
-/// The same after a look that found more than it could take.
+/// The shorter interval after a scan that reached its limit.
 const EXPIRE_MORE_MS: u64 = 100;
 
 impl Leases {
-    /// Ends what has had its time: the waiting of requests, and leases. Whether this replica leads and grants any.
+    /// Rejects queued acquisitions that have timed out, and proposes to end expired leases. Returns
+    /// whether this replica is a leader that may act on leases.
     pub(crate) fn tend_leases(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -43,8 +44,8 @@ impl Leases {
         leads
     }
 
-    /// Gives each lease that stands its full time, once per leadership. False for a group that does not lead, or does
-    /// not know yet what it leads.
+    /// Loads the stored leases and gives each its full TTL, once per leadership. Returns false if
+    /// this replica is not the leader, or does not yet know the group's current state.
     pub(super) fn take_over_leases(&mut self, group: &Group, node: &Node) -> bool {
         let place = Place::from(group.id);
         group.is_current()
@@ -55,7 +56,8 @@ impl Leases {
                 .is_some()
     }
 
-    /// Proposes the expiry of versions whose TTL is over, at most `clears_left` of them, and subtracts their number.
+    /// Proposes the expiry of versions whose TTL has passed, for at most `cleanup_budget` keys, and
+    /// subtracts the number of keys from the budget.
     pub(crate) fn expire_due(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -83,8 +85,9 @@ impl Leases {
     }
 }
 
-/// Whether this is a successor group that has not opened. Its leases are incomplete and the old groups may renew them, so it must
-/// neither time them nor look for keys whose lease has ended.
+/// Returns whether this is a successor group that has not opened. Its leases are incomplete and the
+/// old groups may renew them, so it must neither expire them nor search for keys whose lease has
+/// ended.
 pub(super) fn is_adopting(group: &Group, node: &Node) -> bool {
     node.catalog.handover_source(group.id.keyspace).is_some()
 }

@@ -1,14 +1,20 @@
-//! What a leader knows of its shard's leases: when the time of each is over, and who waits for them.
+//! The leader's in-memory table of a shard's leases: the deadline of each lease, and the
+//! acquisitions that wait for it.
 //!
-//! Volatile, and a leader's only. A lease gets its full time when it is granted, when a renewal is confirmed, and when a
-//! leader takes over; its end is an entry of the log. Why a holder that counts from before it asked gives up in time:
-//! `docs/internals/leases.md`.
+//! The table is volatile and exists only on the leader. A lease gets its full TTL when it is
+//! granted, when a renewal is confirmed, and when a new leader takes over. Only a log entry ends a
+//! lease. The holder counts the TTL from before it sent its request; `docs/internals/leases.md`
+//! explains why it therefore stops using the lease in time.
 //!
 //! Invariants:
-//! * no renewal is confirmed after the end was proposed: the holder is told that the lease is lost, though it may stand
-//!   for a moment longer;
-//! * the time is moved only forward while a lease stands;
-//! * nothing here outlives the leadership.
+//! * no renewal is confirmed after the lease's end was proposed: the holder receives `LEASE_LOST`,
+//!   although the lease may exist for a moment longer;
+//! * the deadline of an active lease only moves forward;
+//! * nothing in the table outlives the leadership.
+//!
+//! `requests` and `withdrawal` handle client requests, with the help of `grant_recipients`.
+//! `timers` expires leases and versions, `attachments` removes the keys of ended leases, and
+//! `grace_period` delays grants after a loss of data.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,23 +30,25 @@ use crate::limits::{LEASE_WAIT_MARGIN_MS, LEASE_WAITERS_MAX, LEASES_ENDED_MAX};
 use crate::store::keys::{LeaseKey, Place};
 use crate::time::{MS, Now};
 
-/// After this time without an effect, the end of a lease is proposed again.
+/// If a proposal to end a lease has not taken effect after this time, it is proposed again.
 const END_AGAIN_MS: u64 = 1_000;
 
-/// After this time a lease that was offered to one and is still free is offered to the next.
+/// If a lease that was offered to one waiter is still free after this time, it is offered to the
+/// next.
 const OFFER_AGAIN_MS: u64 = 1_000;
 
-/// A lease that stands.
+/// The leader's state for a lease that has been granted and has not ended.
 #[derive(Clone, Debug)]
 struct Held {
     token: u64,
-    /// Its time is over; or, if it is ending, its end is to be proposed again.
+    /// The time at which the lease expires or, if `is_ending` is set, at which its end is proposed
+    /// again.
     due_ns: u64,
     ending: bool,
     heard: Heard,
 }
 
-/// A request that waits for a lease.
+/// An acquisition that waits for a lease, or is about to be proposed.
 #[derive(Clone, Debug)]
 pub(crate) struct Waits {
     pub(crate) origin: Origin,
@@ -48,46 +56,49 @@ pub(crate) struct Waits {
     pub(crate) acquire: LeaseAcquire,
 }
 
-/// See the module.
+/// The active leases of one shard, their wait queues, and the timers of the leader's periodic work.
 #[derive(Default)]
 pub(crate) struct Leases {
     held: BTreeMap<Bytes, Held>,
-    /// The leases that stood when the leadership began are among `held`.
+    /// Whether the leases that were stored when this leadership began have been loaded into
+    /// `active`.
     loaded: bool,
-    /// First come, first served, per name; no queue is empty.
+    /// A FIFO queue of acquisitions for each lease name. No queue is empty.
     queues: BTreeMap<Bytes, VecDeque<Waits>>,
     waiting: usize,
-    /// Names whose lease has ended in the turn under way.
+    /// The names of the leases that have ended in the current turn.
     freed: Vec<Bytes>,
-    /// Names offered to the first that waited, and when they may be offered to the next if nobody has taken them.
+    /// The names that were offered to their first waiter, each with the time at which it may be
+    /// offered to the next waiter if it is still free.
     offered: BTreeMap<Bytes, u64>,
-    /// When other shards are asked again.
+    /// The time at which the next round of checks with other shards is due.
     pub(super) ask_due_ns: u64,
-    /// The last lease of another shard that was asked about.
+    /// The last lease of the previous round of checks, if the next round must continue after it.
     pub(super) asked: Option<LeaseRef>,
-    /// When versions are expired again.
+    /// The time at which the next scan for expired versions is due.
     pub(super) expire_due_ns: u64,
-    /// Of leases from before the group lost its disks.
+    /// The wait for leases that were granted before the group lost its disks.
     pub(crate) forgotten: Forgotten,
 }
 
 impl Leases {
-    /// Leases that stand, as far as is known.
+    /// Returns the number of active leases in the table.
     pub(super) fn len(&self) -> usize {
         self.held.len()
     }
 
-    /// No lease stands, and nobody waits for one.
+    /// Returns whether the table is loaded and has neither active leases nor queued acquisitions.
     pub(super) fn is_empty(&self) -> bool {
         self.loaded && self.held.is_empty() && self.waiting == 0
     }
 
-    /// Somebody has the lease, and it is not about to end.
+    /// Returns whether the lease has a holder and its end has not been proposed.
     pub(super) fn is_held(&self, name: &Bytes) -> bool {
         self.held.get(name).is_some_and(|held| !held.ending)
     }
 
-    /// A leader takes over: each lease that stands gets its full time. Once per leadership.
+    /// Loads the stored leases for a new leader, and gives each its full TTL. Has an effect only
+    /// once per leadership.
     pub(super) fn take_over(
         &mut self,
         now: Now,
@@ -105,7 +116,9 @@ impl Leases {
         Ok(())
     }
 
-    /// An entry was applied; `is_own`: of this leadership, so that nobody else can have told of it.
+    /// Updates the table after an entry has granted or ended a lease. `is_own_term` means that this
+    /// leader proposed the entry in its current term, so no other leader can have sent the grant to
+    /// a client.
     pub(crate) fn changed(&mut self, change: LeaseChange, is_own: bool, now: Now) {
         match change {
             LeaseChange::Granted(holding) => {
@@ -127,9 +140,12 @@ impl Leases {
         }
     }
 
-    /// The holder has asked, and this leader was the leader after it did: the lease has its full time again. `holding` is
-    /// what the store says now, `attempt` the acquisition that hears of it, if it is not renewed. False: its end was proposed, so it is
-    /// lost.
+    /// Restarts a lease's full TTL on a request from its holder. The caller must have confirmed its
+    /// leadership after the request arrived.
+    ///
+    /// `holding` is the lease as it is stored now. `attempt` is the acquisition attempt that will
+    /// receive the grant, or `None` for a renewal. Returns false if the lease is lost because its
+    /// end has been proposed.
     pub(super) fn confirm(&mut self, holding: &Holding, attempt: Option<u64>, now: Now) -> bool {
         let fresh = Held::from_now(holding, now);
         let held = self
@@ -144,7 +160,8 @@ impl Leases {
         true
     }
 
-    /// Whether a lease stands of which nobody but this attempt can know.
+    /// Returns whether `lease` is active and no attempt other than `attempt` can have received its
+    /// grant.
     pub(super) fn is_unheard(&self, lease: &LeaseRef, attempt: u64) -> bool {
         let held = self.held.get(&lease.name);
         held.is_some_and(|held| {
@@ -152,7 +169,8 @@ impl Leases {
         })
     }
 
-    /// The end of a lease is being proposed: nothing is confirmed from now on.
+    /// Records that the end of `lease` is being proposed. From now on, no request for it is
+    /// confirmed.
     pub(super) fn ending(&mut self, lease: &LeaseRef, now: Now) {
         if let Some(held) = self.held.get_mut(&lease.name)
             && held.token == lease.token
@@ -162,7 +180,7 @@ impl Leases {
         }
     }
 
-    /// Leases whose end is to be proposed now.
+    /// Returns the leases whose end must be proposed now, and marks them as ending.
     pub(super) fn due(&mut self, now: Now) -> Vec<LeaseRef> {
         let over = self
             .held
@@ -181,8 +199,9 @@ impl Leases {
         due
     }
 
-    /// Lets a request wait, in the place of an earlier attempt of the same acquisition. Hands back that one, or the request itself when
-    /// too many wait.
+    /// Adds an acquisition to its lease's queue. If an earlier attempt of the same acquisition is
+    /// queued, replaces and returns that attempt. Returns the new acquisition as the error if too
+    /// many are waiting.
     pub(super) fn wait(&mut self, waits: Waits) -> Result<Option<Waits>, Waits> {
         let queue = self.queues.get_mut(&waits.acquire.name);
         let mut queue = queue.into_iter().flatten();
@@ -199,7 +218,7 @@ impl Leases {
         Ok(None)
     }
 
-    /// Takes out an attempt that nobody waits for any more.
+    /// Removes a withdrawn attempt from its queue, and returns it.
     pub(super) fn leave(&mut self, attempt: &LeaseAcquire) -> Option<Waits> {
         let queue = self.queues.get_mut(&attempt.name)?;
         let place = queue
@@ -213,7 +232,8 @@ impl Leases {
         left
     }
 
-    /// The first that waits for a lease.
+    /// Removes and returns the first acquisition that waits for the lease `name`, and records that
+    /// the lease has been offered.
     pub(crate) fn first(&mut self, name: &Bytes, now: Now) -> Option<Waits> {
         let queue = self.queues.get_mut(name)?;
         let first = queue.pop_front();
@@ -226,12 +246,13 @@ impl Leases {
         first
     }
 
-    /// Names of leases that have ended since this was last asked.
+    /// Returns the names of the leases that have ended since the last call.
     pub(crate) fn take_freed(&mut self) -> Vec<Bytes> {
         std::mem::take(&mut self.freed)
     }
 
-    /// Names that are waited for and that nobody has: a request that was let go first may have failed.
+    /// Returns the names that have waiters but neither a holder nor a recent offer. This happens if
+    /// the acquisition to which the lease was offered has failed.
     pub(crate) fn free_and_wanted(&mut self, now: Now) -> Vec<Bytes> {
         self.offered.retain(|_, due_ns| *due_ns > now.mono_ns);
         let free = self
@@ -241,7 +262,7 @@ impl Leases {
         free.cloned().collect()
     }
 
-    /// Requests that have waited for as long as they may.
+    /// Removes and returns the queued acquisitions that are close to their deadline.
     pub(super) fn overdue(&mut self, now: Now) -> Vec<Waits> {
         let margin_ns = LEASE_WAIT_MARGIN_MS.saturating_mul(MS);
         let mut overdue = Vec::new();
@@ -257,7 +278,7 @@ impl Leases {
         overdue
     }
 
-    /// Who waits for a lease.
+    /// Returns the origins of all queued acquisitions.
     pub(super) fn into_origins(self) -> impl Iterator<Item = Origin> {
         let queues = self.queues.into_values().flatten();
         queues.map(|waits| waits.origin)
@@ -275,7 +296,7 @@ impl Held {
     }
 }
 
-/// The leases that stand in a shard.
+/// Reads all leases that are stored in a shard.
 fn standing(read: &dyn Read, place: Place) -> Result<Vec<Holding>, Error> {
     let (from, to) = LeaseKey::all(place);
     let mut standing = Vec::new();

@@ -1,11 +1,15 @@
-//! What the leader of a group knows, and none of its other replicas: each part is a type of its own, which is lent what it needs.
+//! The state that only the leader of a group keeps. Each component is a separate type, and borrows
+//! its dependencies per call.
 //!
-//! What it is not: durable. The next leader finds everything in the group's records, or asks for it.
+//! None of this state is durable. The next leader rebuilds it from the group's records, or requests
+//! it from other groups.
 //!
-//! Invariant: a replica that does not lead has none of it, but for what was committed and is held back for a view, and for writers that
-//! are still to hear from the next leader.
+//! Invariant: on a replica that is not the leader this state is empty, with two exceptions:
+//! committed outcomes that the view barrier still holds back, and throttled writes that have yet to
+//! be passed to the next leader.
 //!
-//! What zones have said that they hold is with what else replication knows (`replication`): that outlives the lead.
+//! The version vectors that other zones have reported are kept in `replication` instead, because
+//! they outlive a leadership.
 
 pub(crate) mod backpressure;
 pub(crate) mod decisions;
@@ -30,7 +34,8 @@ use zone_acks::ZoneAckWaiters;
 
 use crate::api::origin::Origin;
 
-/// See the module.
+/// The volatile state of a group's leader: leases, view barrier, transaction decisions,
+/// backpressure, handover polls, and writes that wait for other zones.
 #[derive(Default)]
 pub(crate) struct Lead {
     pub(crate) leases: Leases,
@@ -42,7 +47,10 @@ pub(crate) struct Lead {
 }
 
 impl Lead {
-    /// The lead came or went. Who waits for a lease is handed back: nobody else waits here without a ticket.
+    /// Resets the state after this replica gained or lost the leadership.
+    ///
+    /// Returns the origins of the requests that were queued for a lease, which the caller must
+    /// respond to. Every other request that is dropped here has a ticket in the request tracker.
     pub(crate) fn end(&mut self) -> Vec<Origin> {
         let former = std::mem::take(self);
         self.holds = former.holds.released();
@@ -50,14 +58,16 @@ impl Lead {
         former.leases.into_origins().collect()
     }
 
-    /// Nobody is served any more: everybody who waits here without a ticket.
+    /// Removes all requests that wait here without a ticket, and returns their origins. Called when
+    /// the replica stops serving.
     pub(crate) fn give_up(&mut self) -> Vec<Origin> {
         let for_leases = std::mem::take(&mut self.leases).into_origins();
         let held_back = std::mem::take(&mut self.backpressure).into_origins();
         for_leases.chain(held_back).collect()
     }
 
-    /// Nobody waits here, and nothing is under way.
+    /// Returns whether no lease is active or awaited, no response is held back for a view, and no
+    /// transaction decision is pending.
     pub(crate) fn is_idle(&self) -> bool {
         self.leases.is_empty() && self.holds.is_empty() && self.decisions.is_empty()
     }

@@ -1,10 +1,12 @@
-//! Requests for leases that nobody waits for any more: their client was stopped, is cut off, or has given up.
+//! Withdraws acquisitions whose client has stopped, disconnected or given up.
 //!
-//! The node that had taken such a request says so. It waits no longer; a lease that was granted to it meanwhile ends at once, and the next
-//! one that waits gets it.
+//! The node that accepted the acquisition sends the withdrawal. The leader removes the acquisition
+//! from its queue. If the lease was granted to it in the meantime, the lease ends immediately and
+//! passes to the next waiter.
 //!
-//! Invariant: no lease ends here that another attempt of the same acquisition has heard of, or is about to. Its client has lost an answer
-//! and asked again: it is the holder.
+//! Invariant: a withdrawal never ends a lease whose grant another attempt of the same acquisition
+//! has received, or is about to receive. In that case the client has missed a response and retried,
+//! and is the rightful holder.
 
 use super::leases::Leases;
 use crate::api::lease::{LeaseAcquire, LeaseRef};
@@ -15,7 +17,8 @@ use crate::node::Node;
 use crate::shard::leases;
 
 impl Leases {
-    /// Answered as the end of a lease: with `LEASE_LOST` where there is none to end.
+    /// Withdraws an attempt. The response is that of a release, so it is `LEASE_LOST` if there is
+    /// no lease to end.
     pub(super) fn withdraw(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -33,7 +36,7 @@ impl Leases {
         }
     }
 
-    /// The lease that was granted to an attempt, if nobody else can know of it.
+    /// Returns the lease that was granted to `attempt`, if no other attempt can know of the grant.
     fn unheard(
         &self,
         group: &Group,

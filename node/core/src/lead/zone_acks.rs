@@ -1,4 +1,5 @@
-//! Committed writes whose responses wait until enough zones hold them. `calls::acks` describes which writes wait.
+//! Committed writes whose responses wait until enough zones hold them. `requests::zone_acks`
+//! describes which writes wait.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -19,17 +20,18 @@ use crate::time::{MS, Now};
 /// The committed writes of a group that wait for other zones.
 #[derive(Default)]
 pub(crate) struct ZoneAckWaiters {
-    /// Their tickets at the desk, oldest first.
+    /// The writes' tickets in the request tracker, oldest first.
     tickets: BTreeSet<RequestId>,
 }
 
 impl ZoneAckWaiters {
-    /// Whether no write waits.
+    /// Returns whether no write is waiting.
     pub(crate) fn is_empty(&self) -> bool {
         self.tickets.is_empty()
     }
 
-    /// Tells those who wait for a transaction what was decided.
+    /// Sends the result of a decided transaction to each of `origins`, once enough zones hold the
+    /// decision.
     pub(crate) fn say_decided(
         &mut self,
         progress: &ZoneProgress<'_>,
@@ -43,7 +45,8 @@ impl ZoneAckWaiters {
         }
     }
 
-    /// Something has taken effect: that is said now, or once so many zones hold it.
+    /// Responds to a request that has taken effect: immediately if enough zones hold it, and
+    /// otherwise once they do. `zones` is the requested number of zones.
     pub(crate) fn say_reached(
         &mut self,
         progress: &ZoneProgress<'_>,
@@ -64,7 +67,8 @@ impl ZoneAckWaiters {
             desk.answer(origin, Ok(held_by(reach.response, held)));
             return;
         }
-        // Who asked for a level is told in time what was reached; else all of the time is for reaching it.
+        // A client that requested a write level must learn before its deadline which zones were
+        // reached. Any other request may wait for all of its remaining time.
         let deadline_ns = if zones > 1 {
             reach_by(progress.node.now, group.id, origin, deadline_ns)
         } else {
@@ -86,7 +90,8 @@ impl ZoneAckWaiters {
         }
     }
 
-    /// Other zones may hold more than they did, or count as missing now: writes that waited for that are answered.
+    /// Responds to the waiting writes that enough zones now hold. Called when another zone may have
+    /// made progress, or has started to count as missing.
     pub(crate) fn say_held(&mut self, progress: &ZoneProgress<'_>, desk: &mut Desk) {
         let mut last = RequestId(0);
         while let Some(ticket) = after(&self.tickets, last) {
@@ -104,31 +109,33 @@ impl ZoneAckWaiters {
                     desk.answer(waiter.origin, Ok(held_by(reach.response, held)));
                 }
             } else if progress.group.waits_for_all() {
-                // What came later has all zones to wait for as well.
+                // Every later write also waits for all zones, so none of them can be ready.
                 break;
             }
         }
     }
 }
 
-/// The next of those that wait.
+/// Returns the first ticket that is greater than `last`.
 fn after(reaching: &BTreeSet<RequestId>, last: RequestId) -> Option<RequestId> {
     let after = (Bound::Excluded(last), Bound::Unbounded);
     reaching.range(after).next().copied()
 }
 
-/// When whoever waits for other zones is answered at the latest: before whoever asked gives up.
+/// Returns the latest time at which to respond to a write that waits for other zones, so that the
+/// response arrives before the sender times out.
 fn reach_by(now: Now, group: GroupId, origin: Origin, deadline_ns: u64) -> u64 {
     let by_ns = Node::answer_by(now, deadline_ns);
     if !group.spans_zones() || !matches!(origin, Origin::Peer(..)) {
         return by_ns;
     }
-    // It came from another zone, perhaps, and whoever forwarded it waits no longer than it said.
+    // The request may have come from another zone, and the forwarding node waits only until the
+    // deadline that it sent.
     let margin_ns = LEVEL_MARGIN_ACROSS_MS.saturating_mul(MS);
     by_ns.saturating_sub(margin_ns).max(now.mono_ns)
 }
 
-/// What is said of a write that these zones hold.
+/// Adds to a write's response the zones that hold the write, and whether the group was degraded.
 fn held_by(mut response: Response, held: (Vec<ZoneId>, bool)) -> Response {
     if let Response::Written(receipt) = &mut response {
         (receipt.zones, receipt.degraded) = held;

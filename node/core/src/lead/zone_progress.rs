@@ -1,6 +1,7 @@
-//! How far the other zones are with a group's writes.
+//! Reports how far the other zones have replicated a group's writes.
 //!
-//! A group that spans zones knows it from Raft, and any other group from the vectors that replication has received.
+//! A group that spans zones takes this from Raft. Any other group takes it from the version vectors
+//! that replication has received.
 
 use meridian_causal::{VersionVector, ZoneId};
 
@@ -13,7 +14,7 @@ use crate::node::Node;
 use crate::replication::Replicator;
 use crate::shard::{Shard, outbox};
 
-/// A read-only view of which zones hold a group's writes, and of how far the others lag.
+/// Read-only access to the zones that hold a group's writes, and to the lag of the other zones.
 pub(crate) struct ZoneProgress<'a> {
     pub(super) node: &'a Node,
     pub(super) group: &'a Group,
@@ -21,7 +22,7 @@ pub(crate) struct ZoneProgress<'a> {
 }
 
 impl<'a> ZoneProgress<'a> {
-    /// Creates the view over the components of one replica.
+    /// Creates a `ZoneProgress` that borrows the components of one replica.
     pub(crate) const fn new(node: &'a Node, group: &'a Group, replication: &'a Replicator) -> Self {
         Self {
             node,
@@ -30,7 +31,8 @@ impl<'a> ZoneProgress<'a> {
         }
     }
 
-    /// The zones that hold a write, once they are enough, and whether a majority was for want of the others.
+    /// Returns the zones that hold a write, or `None` if they are too few. The flag is set if the
+    /// group is degraded, that is, accepts a majority because other zones are missing.
     pub(super) fn enough(&self, reach: &Reach) -> Option<(Vec<ZoneId>, bool)> {
         if self.group.waits_for_all() && !(self.group.leads() && self.group.all_hold(reach.index)) {
             return None;
@@ -42,7 +44,7 @@ impl<'a> ZoneProgress<'a> {
         Some((zones, !self.group.degraded().is_empty()))
     }
 
-    /// The zones that are known to hold a write durably.
+    /// Returns the zones that are known to hold a write durably.
     fn zones_with(&self, reach: &Reach) -> Vec<ZoneId> {
         if self.group.id.spans_zones() {
             let holders = self.group.leads().then(|| self.group.holders(reach.index));
@@ -63,7 +65,8 @@ impl<'a> ZoneProgress<'a> {
         zones
     }
 
-    /// What is said of a write whose time is over, or whose group is led from here no longer.
+    /// Returns the error for a waiting write whose deadline has passed, or whose group this replica
+    /// no longer leads.
     pub(crate) fn not_reached(&self, reach: &Reach) -> Error {
         let all = self
             .group
@@ -73,7 +76,7 @@ impl<'a> ZoneProgress<'a> {
         reach.not_reached(self.zones_with(reach), need)
     }
 
-    /// How far the other zones are behind.
+    /// Returns the replication lag of each other zone.
     pub(crate) fn lag(&self) -> Result<Vec<ZoneLag>, Error> {
         let now = self.node.now;
         let Some(meta) = self.group.shard().map(Shard::meta) else {
@@ -108,7 +111,8 @@ impl<'a> ZoneProgress<'a> {
             .collect()
     }
 
-    /// What every other zone has acknowledged of this group's writes.
+    /// Returns the highest sequence number of this group's writes that every other zone has
+    /// acknowledged.
     pub(super) fn taken_in(&self) -> u64 {
         let Some(own) = self.group.shard().map(|shard| shard.meta().incarnation) else {
             return 0;

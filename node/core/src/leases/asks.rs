@@ -1,8 +1,11 @@
-//! Keys attached to leases of other shards: their leader asks the leases' home shards, about once a second, which of
-//! the leases still stand, and lets vanish what is attached to those that do not.
+//! Checks the leases of keys that are attached to a lease in another shard.
 //!
-//! The question is a linearizable read. A token is known only once its acquisition is committed, so a lease that is not
-//! there has ended; and what has ended does not come back. Answers may be lost or come twice.
+//! About once a second, the leader of the keys' shard queries each lease's home shard (the shard
+//! that stores the lease), and deletes the keys whose lease has ended.
+//!
+//! The query is a linearizable read. A token is known only after its acquisition is committed, so a
+//! lease that is absent has ended, and an ended lease never returns. Responses may be lost or
+//! duplicated.
 
 use crate::api::origin::Origin;
 use crate::api::request::{Query, Read, ReadLevel, Request, Response};
@@ -13,7 +16,7 @@ use crate::error::Error;
 use crate::node::Node;
 use crate::reads;
 
-/// How long an answer is waited for.
+/// How long a lease check waits for its response.
 const ANSWER_MS: u64 = 900;
 
 impl LeaseCheck {
@@ -52,7 +55,8 @@ impl Core {
 }
 
 impl Node {
-    /// What a home shard of this core says, whose read index is there.
+    /// Serves a lease check from a home shard on this core. The shard's read index must have been
+    /// applied.
     pub(crate) fn check_leases(&self, check: &LeaseCheck) -> Result<Response, Error> {
         let keyspace = check.home.keyspace;
         let shards = self.shards_of(keyspace);

@@ -1,7 +1,11 @@
-//! Leases that nobody remembers: while some may still be held, their group grants none. And the first lease of a keyspace, which the
-//! catalog notes before it is granted: where there never was one, a disk that is lost has taken none with it.
+//! Blocks lease grants while clients may still hold leases whose records were lost with a disk.
 //!
-//! Read `catalog::leases` and `lead::forgotten`; `docs/internals/leases.md`, "Leases that nobody remembers".
+//! This module also delays the first lease of a keyspace until the catalog has recorded that the
+//! keyspace uses leases. A keyspace that never had a lease cannot have lost one, and so needs no
+//! grace period.
+//!
+//! `catalog::lease_grace` stores which groups must wait, and `leader::leases::grace_period` runs
+//! the timers. `docs/internals/leases.md` describes the protocol.
 
 use crate::catalog::AlterReport;
 use crate::core::Core;
@@ -10,12 +14,13 @@ use crate::lead::forgotten::Withheld;
 use crate::lead::leases::Waits;
 
 impl Core {
-    /// Lets a request wait, or refuses it, where no lease is granted now. Else it is handed back.
+    /// Returns the acquisition if it may be proposed. If the group cannot grant leases now, queues
+    /// or rejects the acquisition and returns `None`.
     pub(super) fn withhold(&mut self, id: GroupId, waits: Waits) -> Option<Waits> {
         let withheld = self.in_group(id, |replica, node, _| {
             replica.lead.leases.forgotten.withheld(&replica.group, node)
         });
-        // An owner has lost the answer.
+        // A retry by an owner that missed the response is never blocked.
         let Some(withheld) = withheld.filter(|_| !self.node.owns(id, &waits.acquire)) else {
             return Some(waits);
         };
@@ -37,7 +42,8 @@ impl Core {
         None
     }
 
-    /// Whether a group grants leases now. What the catalog is to know of them, the control group is told.
+    /// Returns whether a group may grant leases now. Also sends the control group any lease report
+    /// that is due.
     pub(super) fn may_grant(&mut self, id: GroupId) -> bool {
         let (report, may_grant) = self.in_group(id, |replica, node, _| {
             replica

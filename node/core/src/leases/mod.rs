@@ -1,15 +1,17 @@
-//! What a core does about leases and expiry beside the log: requests for leases, their times, and who is next.
+//! The core's handling of leases and expiry outside the log: it processes lease requests, runs the
+//! timers, and offers free leases to waiters.
 //!
-//! Not here: what an entry does (`shard::leases`, `shard::expiry`), and what a leader remembers and decides (`lead::leases`,
-//! `lead::lease_requests`, `lead::lease_timers`).
+//! `shard::leases` and `shard::expiry` apply the log entries. `leader::leases` contains the
+//! leader's in-memory state and its decisions, including the withdrawal of requests whose client
+//! has disconnected.
 //!
 //! Invariants:
-//! * who is told that it holds a lease was told so by a leader that was one after the request arrived: by a commit, or
-//!   by a read index;
+//! * a grant or renewal is confirmed to a client only by a leader that has proved its leadership
+//!   after the request arrived, by a commit or by a read index;
 //! * a request that waits for a lease is proposed only when the lease is free.
 //!
-//! Read `asks` for keys attached to leases of other shards, `lead::withdrawn` for requests whose client is gone, `forgotten` for leases that
-//! were granted on a disk that is lost.
+//! `attachment_checks` handles keys that are attached to leases of other shards. `grace_period`
+//! handles leases that were granted on a disk that has been lost.
 
 mod asks;
 mod forgotten;
@@ -23,7 +25,7 @@ use crate::ids::GroupId;
 use crate::lead::lease_requests::propose_acquire;
 
 impl Core {
-    /// A request for a lease, at its leader.
+    /// Handles a lease acquisition at the leader of the lease's shard.
     pub(crate) fn lease_acquire(&mut self, routed: &Routed, acquire: LeaseAcquire) {
         let id = routed.group;
         let waits = self.in_group(id, |replica, node, desk| {
@@ -40,7 +42,7 @@ impl Core {
         }
     }
 
-    /// Leases that have ended in a turn are offered to those that wait.
+    /// Offers the leases that have ended in this turn to their first waiters.
     pub(crate) fn offer_freed(&mut self, id: GroupId) {
         let freed = self.groups.get_mut(&id);
         let freed = freed.map(|replica| replica.lead.leases.take_freed());
@@ -49,7 +51,7 @@ impl Core {
 
     fn offer(&mut self, id: GroupId, names: Vec<Bytes>) {
         if names.is_empty() || !self.may_grant(id) {
-            // Those that wait are found again.
+            // The waiters stay queued, and a later tick finds them again.
             return;
         }
         self.in_group(id, |replica, node, desk| {
@@ -61,7 +63,8 @@ impl Core {
         });
     }
 
-    /// Time passed: what a leader does about leases and expiry.
+    /// Runs a leader's periodic work for leases and expiry: ends expired leases, offers free ones,
+    /// expires versions, and checks the leases of attached keys.
     pub(crate) fn tend(&mut self, id: GroupId) {
         let now = self.node.now;
         let grants = self.in_group(id, |replica, node, desk| {

@@ -1,7 +1,7 @@
-//! What stands in the log of a data group: commands, each a list of operations.
+//! The commands in the log of a data group. Each command is a list of operations.
 //!
-//! A command is proposed by a leader and applied by every replica. Everything `apply` may depend on stands in the
-//! command or in the shard's state; no clock, no chance (invariant 10).
+//! A leader proposes a command, and every replica applies it. `apply` may depend only on the
+//! command and on the shard's state, never on a clock or on randomness (invariant 10).
 
 use bytes::Bytes;
 use meridian_causal::{
@@ -20,27 +20,32 @@ use crate::error::Error;
 use crate::log::two_phase::{DecideOp, PrepareOp, ResolveOp, TransactOp};
 use crate::store::record;
 
-/// Version of the stored form of a [`Command`] that bears the agreed time.
+/// Format version of a [`Command`] that contains the agreed time.
 pub const COMMAND_FORMAT: u8 = 2;
 
-/// That of one that does not: of the levels before [`Level::AGREED_TIME`], and of a leader that is not certain of the time.
+/// Format version of a command without the agreed time. Used below feature level `AGREED_TIME`, and
+/// by a leader whose time is not confirmed by a majority of the nodes.
 const FORMAT_WITHOUT_TIME: u8 = 1;
 
 /// One entry of a data group's log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Command {
-    /// The leader's hybrid time when it proposed this; strictly growing along a log.
+    /// The leader's hybrid logical clock at the time of the proposal. Strictly increasing along a
+    /// log.
     pub hlc: Hlc,
-    /// What most nodes' clocks said then, in milliseconds since 1970; `None`: the leader was not certain of it. Unlike the hybrid time it
-    /// may go back, and a clock that was wrong leaves no trace in it.
+    /// The wall-clock time on which a majority of the nodes agreed at the time of the proposal, in
+    /// milliseconds since 1970. `None` if the leader had no such agreement.
+    ///
+    /// Unlike `hlc`, this time may go backwards, so a clock that was once wrong has no lasting
+    /// effect on it.
     #[serde(skip)]
     pub agreed_ms: Option<u64>,
-    /// Applied in order, atomically.
+    /// The operations, which are applied in order and atomically.
     pub ops: Vec<Op>,
 }
 
 impl Command {
-    /// The bytes that stand in the log: the format, then the command in postcard.
+    /// Encodes the command for the log: the format byte, followed by the postcard encoding.
     pub fn encode(&self) -> Vec<u8> {
         let mut entry = Vec::with_capacity(
             self.ops
@@ -57,12 +62,12 @@ impl Command {
         record::append(entry, &(agreed_ms, self))
     }
 
-    /// Whether the bytes of an entry begin with the agreed time.
+    /// Whether an encoded command begins with the agreed time.
     pub(crate) fn has_time(entry: &[u8]) -> bool {
         entry.first() == Some(&COMMAND_FORMAT)
     }
 
-    /// Reads what [`Command::encode`] wrote.
+    /// Decodes the output of [`Command::encode`].
     pub fn decode(entry: &[u8]) -> Result<Self, Error> {
         let damaged = |reason: &dyn std::fmt::Display| Error::Corruption {
             detail: format!("cannot decode a log entry: {reason}"),
@@ -88,7 +93,8 @@ impl Command {
 }
 
 impl Op {
-    /// About how many bytes it takes in the log, rather too many than too few: what an entry is filled by.
+    /// Returns an upper estimate of the encoded size in bytes. Used to decide how many operations
+    /// fit in one entry.
     pub fn encoded_bytes(&self) -> usize {
         let variable = match self {
             Self::Write(write) => write.variable_bytes(),
@@ -151,10 +157,10 @@ impl Op {
     }
 }
 
-/// Bytes of everything in an operation or effect that has a fixed size, with lengths and tags.
+/// Size allowance for all fixed-size fields of an operation or effect, including lengths and tags.
 const FIXED_BYTES: usize = 128;
 
-/// Bytes of a dot, or of an entry of a vector.
+/// Size allowance for a dot, or for one entry of a version vector.
 const DOT_BYTES: usize = 20;
 
 fn joined_bytes(
@@ -189,12 +195,13 @@ impl WriteOp {
 }
 
 impl Effect {
-    /// Whether it belongs to the same transaction as the effect before it: the two travel together.
+    /// Whether this effect belongs to the same transaction as the `previous` one. Such effects are
+    /// replicated together.
     pub fn continues(&self, before: &Self) -> bool {
         self.transaction.is_some() && self.transaction == before.transaction
     }
 
-    /// About how many bytes it takes, rather too many than too few.
+    /// Returns an upper estimate of the encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
         FIXED_BYTES + self.key.len() + content_bytes(&self.content) + context_bytes(&self.replaced)
     }
@@ -205,248 +212,275 @@ impl Effect {
 pub enum Op {
     /// A client's put or delete.
     Write(WriteOp),
-    /// Effects of one incarnation received from another zone, contiguous from counter `first` (protocol rule 8).
+    /// Merges consecutive effects of one incarnation, received from another zone (protocol rule 8).
     Merge {
-        /// Whose effects.
+        /// The incarnation that produced the effects.
         incarnation: Incarnation,
-        /// Counter of the first effect.
+        /// The counter of the first effect.
         first: u64,
-        /// Effects of the counters `first, first + 1, …`.
+        /// The effects with the counters `first, first + 1, …`.
         effects: Vec<Effect>,
     },
-    /// This shard starts to catch up by comparing with `source`, whose view holds `snapshot` (protocol rule 11).
-    /// Until [`Op::CompareEnd`], merges of incarnations that `snapshot` is ahead of have no effect.
+    /// Starts an anti-entropy round with the zone `source` (protocol rule 11). Until
+    /// [`Op::AntiEntropyEnd`], merges have no effect for the incarnations in which `snapshot` is
+    /// ahead of this shard.
     CompareBegin {
-        /// The zone compared with.
+        /// The zone from which this shard catches up.
         source: ZoneId,
-        /// What that zone's view had received.
+        /// The version vector of the source's view.
         snapshot: VersionVector,
     },
-    /// Joins the whole key states that `source` holds in `[from, to)`; a key of ours in the range that is not among
-    /// `states` is joined with an empty set. No effect unless anti-entropy with this `snapshot` is under way.
+    /// Joins the source's complete key states in `[from, to)` with the local ones. A local key in
+    /// the range that is not in `states` is joined with an empty set. Has no effect unless the
+    /// anti-entropy round `snapshot` is in progress.
     CompareJoin {
-        /// Names the round of anti-entropy.
+        /// Identifies the anti-entropy round.
         snapshot: VersionVector,
-        /// First key of the range.
+        /// The first key of the range.
         from: Bytes,
-        /// End of the range, exclusive; empty means to the end of the shard.
+        /// The exclusive end of the range. Empty means the end of the shard.
         to: Bytes,
-        /// Key and encoded sibling set, sorted by key.
+        /// Each key with its encoded sibling set, sorted by key.
         states: Vec<(Bytes, Bytes)>,
     },
-    /// Every range is joined: the shard's vector becomes the maximum of itself and `snapshot`.
+    /// Ends an anti-entropy round after every range is joined. The shard's version vector becomes
+    /// the maximum of itself and `snapshot`.
     CompareEnd {
-        /// Names the round of anti-entropy.
+        /// Identifies the anti-entropy round.
         snapshot: VersionVector,
     },
-    /// Drops outbox effects at or below `through`: every zone has them, or the outbox is past its bound.
+    /// Drops the outbox effects at or below `through`, because every zone has them or the outbox
+    /// exceeds its bound.
     Trim {
-        /// Per incarnation, the last counter to drop.
+        /// The last counter to drop, for each incarnation.
         through: VersionVector,
     },
-    /// Drops keys that hold nothing but these tombstones, known to every zone (protocol rule 13).
+    /// Drops keys that contain only the listed tombstones, which every zone has received (protocol
+    /// rule 13).
     DropTombstones {
-        /// Keys and the dots of all their tombstones.
+        /// Each key with the dots of all its tombstones.
         keys: Vec<(Bytes, Vec<Dot>)>,
     },
-    /// Forgets op ids that entered at or before log index `through_index`. The shard's floor rises to
-    /// `floor_ms` first (protocol rule 16).
+    /// Evicts the op ids that were recorded at or before the log index `through_index`. The shard's
+    /// op id floor is first raised to `floor_ms` (protocol rule 16).
     EvictOpIds {
-        /// Last log index whose op ids go.
+        /// The last log index whose op ids are evicted.
         through_index: u64,
-        /// Stamps below this are answered `OUTCOME_UNKNOWN` from now on.
+        /// From now on, an op id with a timestamp below this gets `OUTCOME_UNKNOWN`.
         floor_ms: u64,
     },
-    /// The store under this group is an old copy: writes of `incarnation` beyond `resume` were made here after it came
-    /// back, and other zones may hold others with the same dots (protocol rule 5).
+    /// Records that this group's store is an old copy. The writes of `incarnation` after `resume`
+    /// were made since the copy was restored, and other zones may have different writes with the
+    /// same dots (protocol rule 5).
     Quarantine {
-        /// The incarnation this is said of; no effect on a group that has another.
+        /// The affected incarnation. The operation has no effect if the group has a different one.
         incarnation: Incarnation,
-        /// The last counter of the copy.
+        /// The last counter that the old copy contained.
         resume: u64,
     },
-    /// A group in quarantine goes on as `new`, and so do its writes since it came back.
+    /// Moves a quarantined group to the incarnation `new`, together with the writes that it has
+    /// made since the copy was restored.
     TakeIncarnation {
-        /// The incarnation left; no effect on a group that has another.
+        /// The incarnation to replace. The operation has no effect if the group has a different
+        /// one.
         old: Incarnation,
-        /// The one the control group gave.
+        /// The incarnation that the control group assigned.
         new: Incarnation,
     },
-    /// A transaction in this shard alone.
+    /// Executes a transaction that involves only this shard.
     Transact(Box<TransactOp>),
-    /// A part of a transaction that another shard decides.
+    /// Prepares this shard's part of a transaction that another shard decides.
     Prepare(Box<PrepareOp>),
-    /// The part of the shard that decides.
+    /// Executes the anchor shard's part of a transaction, and records the decision.
     Decide(Box<DecideOp>),
-    /// What becomes of a prepared part.
+    /// Commits or aborts a prepared part.
     Resolve(ResolveOp),
-    /// Decisions that every part has followed.
+    /// Removes the decisions that every participating shard has applied.
     Forget {
-        /// The attempts.
+        /// The ids of the transaction attempts.
         ids: Vec<TransactionId>,
     },
-    /// Somebody wants a lease.
+    /// Requests a lease.
     LeaseAcquire(AcquireOp),
-    /// Leases end: their holders give them up, or their time is over. Those that stand no longer are left alone.
+    /// Ends leases that were released or have expired. Leases that have already ended are ignored.
     LeaseEnd {
-        /// The leases.
+        /// The leases to end.
         leases: Vec<LeaseRef>,
-        /// Who waits for the outcome; nobody when the time was over.
+        /// The request that waits for the outcome. `None` if the leases expired.
         waiter: Option<Waiter>,
     },
-    /// A client's write that is to vanish with a lease.
+    /// A client write that is attached to a lease, and is deleted when the lease ends.
     LeasedWrite {
-        /// The lease.
+        /// The lease to which the write is attached.
         lease: LeaseRef,
-        /// The lease is one of this shard.
+        /// Whether the lease is stored in this shard.
         home: bool,
         /// The write.
         write: WriteOp,
     },
-    /// A lease of another shard stands no longer: what was attached to it here vanishes.
+    /// Deletes this shard's keys that are attached to a lease of another shard, because that lease
+    /// has ended.
     LeaseGone {
-        /// The lease.
+        /// The lease that has ended.
         lease: LeaseRef,
     },
-    /// The keyspace moves on: no more writes of clients (`shard::seal`). Repeated until nothing is attached to a lease.
+    /// Stops accepting client writes, because the keyspace is being altered (`shard::seal`).
+    /// Proposed repeatedly until no key is attached to a lease.
     Seal {
-        /// The round of sealing ([`Alter::sealing`](crate::catalog::Alter)).
+        /// The sealing round ([`Alter::sealing`](crate::catalog::Alter)).
         round: u64,
     },
-    /// It does not move on after all.
+    /// Resumes accepting client writes after a sealing round was abandoned.
     Unseal {
-        /// A later revision of the catalog, by which no such round is under way. No effect on a shard that was sealed by
-        /// that one or a later one.
+        /// A later catalog revision in which that round is no longer in progress. The operation has
+        /// no effect on a shard that was sealed at this revision or a later one.
         revision: u64,
     },
-    /// These versions are past their time, by the leader's clock (protocol rule 4).
+    /// Expires versions whose expiry time has passed according to the leader's clock (protocol rule
+    /// 4).
     Expire {
-        /// Keys and the dots of the versions.
+        /// Each key with the dots of its expired versions.
         keys: Vec<(Bytes, Vec<Dot>)>,
     },
-    /// `ack = all` is relaxed to a majority while these zones are missing; none: it is in force again (protocol rule 20).
+    /// Relaxes `ack = all` to a quorum while `zones` are unreachable. An empty list restores it
+    /// (protocol rule 20).
     Degrade {
-        /// The zones, ascending.
+        /// The degraded zones, in ascending order.
         short: Vec<ZoneId>,
     },
-    /// Operations that the view compared with remembers, and this shard may not. No effect unless anti-entropy with this
-    /// `snapshot` is under way.
+    /// Adds op ids that the anti-entropy source remembers and this shard may not have. Has no
+    /// effect unless the anti-entropy round `snapshot` is in progress.
     CompareRemember {
-        /// Names the round of anti-entropy.
+        /// Identifies the anti-entropy round.
         snapshot: VersionVector,
-        /// Stamps below this are forgotten from now on.
+        /// The source's op id floor. From now on, op ids with a timestamp below this count as
+        /// evicted.
         floor_ms: u64,
-        /// Op ids, 16 bytes each, and the records of what they did.
+        /// Each op id (16 bytes) with the record of its result.
         operations: Vec<(Bytes, Bytes)>,
     },
-    /// The shard was made of a promoted mirror and holds all of it: whatever comes from elsewhere beyond this vector is a
-    /// write that the mirror lacked, and is listed (`shard::returned`). No effect on a shard that has a base.
+    /// Records that the shard was created from a promoted mirror and has all of the mirror's data.
+    /// A write beyond `base` that arrives from another zone is one that the mirror had missed, and
+    /// is listed as recovered (`shard::recovered_writes`). Has no effect if the shard already has a
+    /// base.
     Found {
-        /// What the mirror's generation had received.
+        /// The version vector of the mirror's generation.
         base: VersionVector,
     },
-    /// The cluster has risen to this feature level, and the log follows: entries after this one are applied by it.
+    /// Raises the log to the cluster's feature level. Later entries are applied according to that
+    /// level.
     Rise {
-        /// The level.
+        /// The new feature level.
         level: Level,
     },
-    /// As [`Op::CompareJoin`]; and what one side has expired too early lives on as the other side has it (protocol rule 4).
+    /// Like [`Op::AntiEntropyJoin`], but also restores versions that one side expired too early,
+    /// from the other side's copy (protocol rule 4).
     CompareJoinAt(Box<JoinAt>),
-    /// What a backup tells the shard. No effect below the feature level of backups.
+    /// Records the start or completion of a backup. Has no effect below the feature level that
+    /// introduced backups.
     Backup(BackupNote),
-    /// What writers are shown of conflicts from here on.
+    /// Sets the conflict policy, which determines the versions that later writes see.
     Conflicts(Conflicts),
-    /// Versions that have lost, and were kept for their time. No effect on those that have not lost.
+    /// Drops LWW losers whose retention time has passed. Has no effect on versions that are not
+    /// losers.
     DropLost {
-        /// Keys and the dots of the versions.
+        /// Each key with the dots of the versions to drop.
         keys: Vec<(Bytes, Vec<Dot>)>,
     },
-    /// These versions have lost, and every zone has what has won: the time for which they are kept begins. No effect on those that have
-    /// not lost, nor below [`Level::AGREED_TIME`].
+    /// Starts the retention time of LWW losers, once every zone has the winning version. Has no
+    /// effect on versions that are not losers, or below feature level `AGREED_TIME`.
     Lost {
-        /// Keys and the dots of the versions.
+        /// Each key with the dots of its losing versions.
         keys: Vec<(Bytes, Vec<Dot>)>,
     },
-    /// What was done before this was done on a disk that is lost, or after this store was copied.
+    /// Records that the group may have forgotten earlier operations, because they were executed on
+    /// a lost disk or after this store was copied.
     Forgot {
-        /// Operations stamped before this that are not remembered are answered `OUTCOME_UNKNOWN` from now on.
+        /// From now on, an unknown op id with a timestamp before this gets `OUTCOME_UNKNOWN`.
         before_ms: u64,
     },
-    /// A zone is lost for good (`shard::retired`).
+    /// Advances the fencing of a zone that is permanently lost (`shard::zone_fencing`).
     Fence {
-        /// The last incarnation of its group.
+        /// The last incarnation of the lost zone's group.
         incarnation: Incarnation,
-        /// What is known of its writes.
+        /// The stage that the fencing has reached.
         fence: Fence,
     },
-    /// Like [`Op::Seal`], but keys stay attached to their leases, which the successor adopts. From [`Level::HANDOVER`] on.
+    /// Like [`Op::Seal`], but keys stay attached to their leases, which the successor adopts.
+    /// Requires feature level `HANDOVER`.
     SealKeepingLeases {
         /// The sealing round.
         round: u64,
     },
-    /// Adopts a page of an old group's transaction op ids and leases (`shard::handover`). From [`Level::HANDOVER`] on.
+    /// Adopts a page of an old group's transaction op ids and leases (`shard::handover`). Requires
+    /// feature level `HANDOVER`.
     Adopt(Box<AdoptOp>),
 }
 
-/// What is known of the writes of a zone that is lost for good.
+/// A stage in fencing off the writes of a zone that is permanently lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fence {
-    /// No more of them are taken, but by comparing with zones that are left.
+    /// The zone's writes are no longer accepted, except through anti-entropy with the surviving
+    /// zones. Its final counter is still open.
     Open,
-    /// What has been received is all that anybody has.
+    /// This shard has every write of the zone that survived anywhere, so the zone's counter is
+    /// final.
     Last,
-    /// All zones have that, and nobody keeps anything for the lost one. No effect before [`Fence::Last`].
+    /// All zones have those writes, and nothing is retained for the lost zone. Has no effect before
+    /// [`FenceStage::Final`].
     Gone,
 }
 
-/// What a backup tells a shard (`shard::gone`).
+/// A backup's notification to a shard, which controls the shard's deletion log
+/// (`shard::deletion_log`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupNote {
-    /// One begins: keys that go are noted from now on.
+    /// A backup has started. Deleted keys are logged from now on.
     Begins,
-    /// One is whole.
+    /// A backup has completed.
     Whole {
-        /// What went by this log index is forgotten.
+        /// Deletions up to this log index are removed from the deletion log.
         through: u64,
-        /// When its cut was taken, in milliseconds since 1970.
+        /// The time of the backup's cut, in milliseconds since 1970.
         cut_ms: u64,
     },
 }
 
-/// The whole key states that another zone holds in a range, and what time it is.
+/// Another zone's complete key states in a range, with the time that determines which versions
+/// expired too early.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct JoinAt {
-    /// Versions that end later than this, by the agreed clock, were to live on.
+    /// Versions that expire after this agreed time should still be live.
     pub ends_after_ms: u64,
-    /// Names the round of anti-entropy.
+    /// Identifies the anti-entropy round.
     pub snapshot: VersionVector,
-    /// First key of the range.
+    /// The first key of the range.
     pub from: Bytes,
-    /// End of the range, exclusive; empty means to the end of the shard.
+    /// The exclusive end of the range. Empty means the end of the shard.
     pub to: Bytes,
-    /// Key and encoded sibling set, sorted by key.
+    /// Each key with its encoded sibling set, sorted by key.
     pub states: Vec<(Bytes, Bytes)>,
 }
 
-/// A client's write as it stands in the log.
+/// A client write as it is stored in the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WriteOp {
     /// The key.
     pub key: Bytes,
     /// The value, or a tombstone for a delete.
     pub content: Content,
-    /// What it replaces, and on which condition.
+    /// The versions that the write replaces, and its condition.
     pub intent: WriteIntent,
-    /// Makes retries take effect once.
+    /// The idempotency key, which makes retries take effect only once.
     pub op_id: OpId,
     /// Absolute wall-clock milliseconds at which the version expires.
     pub expires_at_ms: Option<u64>,
-    /// Who waits for the outcome. Replicas other than that node ignore it.
+    /// The request that waits for the outcome. Replicas on other nodes ignore it.
     pub waiter: Waiter,
 }
 
 impl WriteOp {
-    /// A write that is proposed, and who waits for it.
+    /// Creates the log operation for a client's `write`, whose outcome goes to `waiter`.
     pub(crate) fn of(write: Write, waiter: Waiter) -> Self {
         Self {
             key: write.key,
@@ -459,43 +493,47 @@ impl WriteOp {
     }
 }
 
-/// What became of one [`Op::Write`], decided in apply.
+/// The result of applying one [`Op::Write`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum WriteOutcome {
-    /// It took effect now, or a write with the same op id did before: `repeated`.
+    /// The write took effect, either now or in an earlier attempt with the same op id.
     Written {
-        /// The dot it got.
+        /// The dot assigned to the write.
         dot: Dot,
-        /// The context the client may go on with (protocol rule 1).
+        /// The causal context for the client's next write of the key (protocol rule 1).
         context: CausalContext,
         /// True when an earlier attempt had already taken effect.
         repeated: bool,
-        /// Of an add: the sum, as this zone knows it.
+        /// For a counter increment, the resulting value as known in this zone.
         number: Option<i64>,
     },
-    /// The condition did not hold. No effect.
+    /// The write's condition did not hold. The write had no effect.
     VersionMismatch {
-        /// Context of what was found.
+        /// The causal context of the key's current versions.
         found: CausalContext,
     },
-    /// The op id's stamp is below the shard's floor: whether an earlier attempt took effect is forgotten.
+    /// The op id's timestamp is below the shard's floor, so the shard no longer knows whether an
+    /// earlier attempt took effect.
     OutcomeUnknown,
-    /// The same op id was used for another key before. No effect of this one.
+    /// The op id was already used for another key. This write had no effect.
     OpIdReused,
-    /// Nothing can be added to what the key holds, or kept of it. No effect.
+    /// The key's current value cannot be incremented or kept, as the write required. The write had
+    /// no effect.
     NotCounted(NotCounted),
-    /// The key would hold more siblings than the limit, or larger ones. No effect.
+    /// The key's siblings would exceed the limit on their number or size. The write had no effect.
     Crowded(Crowding),
-    /// The key is part of a prepared transaction. No effect; to be proposed again once that is resolved.
+    /// A prepared transaction has locked the key. The write had no effect, and must be proposed
+    /// again once the transaction is resolved.
     Locked,
-    /// The lease it was to be attached to does not stand. No effect.
+    /// The lease to which the write was to be attached is not active. The write had no effect.
     LeaseNotFound,
-    /// The shard is sealed. No effect here.
+    /// The shard is sealed. The write had no effect in this group.
     Moving,
 }
 
 impl WriteOutcome {
-    /// What the key held has decided it, just now.
+    /// Whether the outcome was just determined from the key's current versions, as opposed to a
+    /// retry or a rejection before the key was examined.
     pub(crate) const fn is_judged(&self) -> bool {
         match self {
             Self::Written { repeated, .. } => !*repeated,

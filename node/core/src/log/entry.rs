@@ -1,11 +1,11 @@
-//! The stored form of an entry of a Raft log; its index is in the key.
+//! The stored form of a Raft log entry.
 
 use serde::{Deserialize, Serialize, Serializer};
 
-/// Its version.
+/// Format version of `EntryRecord`.
 pub(crate) const ENTRY_FORMAT: u8 = 1;
 
-/// See the module.
+/// A Raft log entry as it is stored in the engine. Its index is part of the record's key.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct EntryRecord<'a> {
     pub(crate) format: u8,
@@ -17,7 +17,8 @@ pub(crate) struct EntryRecord<'a> {
     pub(crate) context: &'a [u8],
 }
 
-/// The same bytes as a sequence of single ones would give, copied at once.
+/// Serializes a byte slice with a single copy. The output is the same as for a sequence of
+/// individual bytes.
 fn whole<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }

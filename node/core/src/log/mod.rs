@@ -1,4 +1,4 @@
-//! What stands in the logs of data groups.
+//! The contents and encoding of the Raft log entries of data groups.
 
 pub mod command;
 pub(crate) mod entry;

@@ -1,14 +1,16 @@
-//! What stands in logs and records of transactions: a shard's part, prepares, decisions, resolutions.
+//! The log operations of transactions, including the steps of two-phase commit.
 //!
-//! A transaction in one shard is one [`TransactOp`]. Across shards each shard but the anchor logs a [`PrepareOp`], which
-//! checks the part and locks its keys; the anchor logs the [`DecideOp`], which checks its own part and is the point where
-//! the transaction takes effect; then the others log a [`ResolveOp`]. The anchor forgets the decision when all have.
+//! A transaction in one shard is a single [`TransactOp`]. In a transaction over several shards,
+//! each shard except the anchor logs a [`PrepareOp`], which validates its part and locks its keys.
+//! The anchor then logs the [`DecideOp`], which validates the anchor's own part and is the commit
+//! point. The other shards then log a [`ResolveOp`]. Once all have done so, the anchor removes the
+//! decision.
 //!
-//! What it is not: it says nothing of who sends what when; that is `coordinator`. What the operations do is in
-//! `shard::transact`.
+//! `transactions::coordinator` sends these operations, and `shard::transact` applies them.
 //!
-//! Source: presumed abort after Mohan, Lindsay, Obermarck, "Transaction Management in the R* Distributed Database
-//! Management System" (1986); one part decides, as in the last-agent optimisation of Gray and Reuter (1993), 10.6.
+//! Source: presumed abort after Mohan, Lindsay, Obermarck, "Transaction Management in the R*
+//! Distributed Database Management System" (1986). One participant decides, as in the last-agent
+//! optimization of Gray and Reuter (1993), 10.6.
 
 use meridian_causal::{CausalContext, OpId};
 use serde::{Deserialize, Serialize};
@@ -21,67 +23,68 @@ use crate::store::promises::Intent;
 /// A transaction in one shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TransactOp {
-    /// Makes retries take effect once.
+    /// The idempotency key, which makes retries take effect only once.
     pub op_id: OpId,
-    /// All of it.
+    /// The transaction's comparisons and actions.
     pub part: Part,
-    /// Who waits for the outcome.
+    /// The request that waits for the outcome.
     pub waiter: Waiter,
 }
 
-/// A part is checked and its keys are locked.
+/// The first phase of a commit: validates this shard's part of a transaction and locks its keys.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PrepareOp {
-    /// The attempt.
+    /// The id of this attempt of the transaction.
     pub id: TransactionId,
-    /// Of the transaction.
+    /// The transaction's op id.
     pub op_id: OpId,
-    /// The shard that decides.
+    /// The shard that decides whether the transaction commits.
     pub anchor: ShardId,
-    /// Shards that take part.
+    /// The number of participating shards.
     pub parts: u16,
-    /// This shard's part.
+    /// This shard's part of the transaction.
     pub part: Part,
-    /// The transaction has nothing to do when a comparison does not hold: refuse at once.
+    /// Whether a failed comparison aborts the transaction immediately, because it has no
+    /// `otherwise` actions.
     pub refuse: bool,
-    /// Who waits for the vote.
+    /// The request that waits for this shard's vote.
     pub waiter: Waiter,
 }
 
-/// The anchor's part is checked and done, and with it the transaction is decided.
+/// The commit point: validates and executes the anchor shard's part, which decides the transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DecideOp {
-    /// The attempt.
+    /// The id of this attempt of the transaction.
     pub id: TransactionId,
-    /// Of the transaction.
+    /// The transaction's op id.
     pub op_id: OpId,
-    /// The anchor's own part.
+    /// The anchor shard's part of the transaction.
     pub part: Part,
-    /// The other shards, all of them prepared.
+    /// The other participating shards, all of which are prepared.
     pub others: Vec<ShardId>,
-    /// All comparisons of the others hold.
+    /// Whether all comparisons in the other shards hold.
     pub others_hold: bool,
-    /// The transaction has nothing to do when a comparison does not hold.
+    /// Whether a failed comparison aborts the transaction, because it has no `otherwise` actions.
     pub refuse: bool,
-    /// Who waits for the outcome.
+    /// The request that waits for the outcome.
     pub waiter: Waiter,
 }
 
-/// A prepared part takes effect, or does not.
+/// The second phase of a commit: commits or aborts a prepared part.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ResolveOp {
-    /// The attempt.
+    /// The id of this attempt of the transaction.
     pub id: TransactionId,
-    /// What the anchor says.
+    /// The anchor shard's decision.
     pub verdict: Verdict,
-    /// Who waits until it is done.
+    /// The request that waits until the part is resolved.
     pub waiter: Waiter,
 }
 
-/// Bytes of everything in a comparison, action or lock that has a fixed size.
+/// Size allowance for all fixed-size fields of a comparison, action or lock.
 const FIXED_BYTES: usize = 64;
 
-/// Bytes of a dot, or of an entry of a vector.
+/// Size allowance for a dot, or for one entry of a version vector.
 const DOT_BYTES: usize = 20;
 
 fn context_bytes(context: &CausalContext) -> usize {
@@ -89,7 +92,7 @@ fn context_bytes(context: &CausalContext) -> usize {
 }
 
 impl Compare {
-    /// About how many bytes it takes, rather too many than too few.
+    /// Returns an upper estimate of the encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
         let variable = match self {
             Self::Unchanged { key, .. } | Self::Absent { key } | Self::Exists { key } => key.len(),
@@ -102,7 +105,7 @@ impl Compare {
 }
 
 impl Action {
-    /// About how many bytes it takes, rather too many than too few.
+    /// Returns an upper estimate of the encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
         let variable = match self {
             Self::Get { key } => key.len(),
@@ -127,7 +130,7 @@ impl Action {
 }
 
 impl Intent {
-    /// About how many bytes it takes.
+    /// Returns an estimate of the encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
         let writes = self.then.iter().chain(&self.otherwise).map(|write| {
             FIXED_BYTES
@@ -141,14 +144,15 @@ impl Intent {
 }
 
 impl Part {
-    /// About how many bytes it takes, rather too many than too few.
+    /// Returns an upper estimate of the encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
         let compared: usize = self.compare.iter().map(Compare::encoded_bytes).sum();
         let actions = self.then.iter().chain(&self.otherwise);
         compared + actions.map(Action::encoded_bytes).sum::<usize>()
     }
 
-    /// The list that is done.
+    /// Returns the actions to execute: `then` if the comparisons hold, and `otherwise` if they do
+    /// not.
     pub fn list(&self, holds: bool) -> &[Action] {
         if holds { &self.then } else { &self.otherwise }
     }

@@ -1,7 +1,9 @@
-//! Where the values of clients stand in stored records, for an engine that keeps large ones by themselves.
+//! Locates client values inside stored records, so that the engine can move large values to its
+//! value log.
 //!
-//! A value stands in the log's entry, in the key's version, in what other zones get of it, and in what mirrors hold. What is not found
-//! here stays in its record.
+//! A value appears in the Raft log entry, in the key's version record, in the outbox effect for
+//! other zones, and in the records of mirrors. A value that is not located here stays inline in its
+//! record.
 
 use std::ops::Range;
 
@@ -16,7 +18,8 @@ use crate::log::command::Command;
 use crate::log::entry::{ENTRY_FORMAT, EntryRecord};
 use crate::store::keys::{Kind, OutboxKey, VersionKey};
 
-/// Calls `found` with the place of each string of at least so many bytes that may be a value, in their order.
+/// Calls `found`, in order, with the range of each byte string in `record` that may be a value and
+/// is at least `bytes_min` long.
 pub fn locate(key: &[u8], record: &Bytes, bytes_min: usize, found: &mut dyn FnMut(Range<usize>)) {
     let kind = key.first().and_then(|kind| Kind::from_number(*kind));
     let ranges = match kind {
@@ -56,14 +59,16 @@ fn in_entry(record: &Bytes) -> Option<Vec<Range<usize>>> {
     }
 }
 
-/// Where a part of a record stands in it.
+/// Returns the range that `part` occupies within `record`, or `None` if it is not a subslice of
+/// `record`.
 pub(crate) fn place_in(record: &[u8], part: &[u8]) -> Option<Range<usize>> {
     let start = part.as_ptr().addr().checked_sub(record.as_ptr().addr())?;
     let end = start.checked_add(part.len())?;
     (end <= record.len()).then_some(start..end)
 }
 
-/// All strings of bytes in a value that stands in a record in postcard.
+/// Decodes `body`, a postcard-encoded `T` inside `record`, and returns the ranges of all its byte
+/// strings within `record`.
 fn strings<'de, T: Deserialize<'de>>(
     record: &'de [u8],
     body: &'de [u8],
@@ -77,7 +82,7 @@ fn strings<'de, T: Deserialize<'de>>(
     reader.finalize().ok()
 }
 
-/// Reads bytes, and notes where strings stand.
+/// A postcard input that records the range of each byte string that is read from it.
 struct Noting<'de> {
     record: &'de [u8],
     rest: &'de [u8],

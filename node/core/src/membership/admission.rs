@@ -1,24 +1,31 @@
-//! Admission: may this node found the cluster, or was its store wiped?
+//! The hello protocol, which decides whether a node with an empty store is an initial member of the
+//! cluster or has been wiped.
 //!
-//! A node that returns with an empty store under its old replica id could vote a second time in a term, and an entry
-//! that was acknowledged be lost (protocol rule 6). So an empty store asks before it takes part:
+//! A node that returns with an empty store under its old replica id could vote twice in one term,
+//! and an acknowledged entry could be lost (protocol rule 6). So a node with an empty store queries
+//! the other nodes before it participates:
 //!
-//! 1. It draws a random identity, stores it, and says hello to all nodes of the cluster file.
-//! 2. A node that hears an identity stores the first one it ever heard per node, then answers with it.
-//! 3. Where a majority of the other nodes answer with the asker's own identity, and none with another, it founds: it was
-//!    never here before, since a former self had its identity stored by such a majority too, and two majorities share a
+//! 1. The node generates a random store id, persists it, and sends it in a hello to all nodes in
+//!    the cluster file.
+//! 2. Each node persists the first store id that it ever receives from a given node, and then
+//!    responds with that id.
+//! 3. If a majority of the other nodes respond with the sender's own store id, and none with a
+//!    different one, the sender becomes an initial member. It cannot have been a member before: its
+//!    earlier store id would also have been persisted by a majority, and any two majorities share a
 //!    node.
-//! 4. Where any answers with another identity, the store was wiped. The node asks the control group, which gives it a
-//!    new generation, hence new replica ids, and places it anew.
+//! 4. If any node responds with a different store id, the store was wiped. The node then registers
+//!    with the control group, which assigns it a new generation, hence new replica ids, and places
+//!    its replicas again.
 //!
-//! A node that joins a cluster that is there counts as wiped from the start. So does one that was given a cluster file instead of
-//! being told to join, as soon as somebody hears it who has a catalog with it. *Else:* some new nodes whose file names all vouch for
-//! one another, and found a second cluster.
+//! A node that joins an existing cluster is treated as wiped from the start. So is a new node that
+//! was started with a cluster file instead of being configured to join, as soon as its hello
+//! reaches a node whose catalog lists it. Without this, new nodes with the same cluster file could
+//! confirm each other's store ids and bootstrap a second cluster.
 //!
-//! Members go on saying hello for as long as they run: until the catalog holds their identity, and then to hear whether it still
-//! does (`clearance`).
+//! Members keep sending hellos for as long as they run: first until the catalog has their store id,
+//! and then to check that it still does (`store_validity`).
 //!
-//! What it is not: membership. Which groups a node is in follows from the catalog.
+//! This module does not decide which groups a node belongs to. That follows from the catalog.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -45,73 +52,78 @@ use crate::store::keys::{DenialKey, NodeIdentity, NodeIdentityKey, PeerStoreKey,
 use crate::store::workspace::Workspace;
 use crate::time::Now;
 
-/// The identity on record of a node that never founded: no store draws it.
+/// The store id reported for a node that cannot be an initial member. No real store has this id.
 const NO_STORE: u128 = 0;
 
-/// Time between two rounds of hello of a node that the catalog does not have.
+/// Interval between rounds of hellos while the node's store is not registered in the catalog.
 pub(super) const HELLO_MS: u64 = 500;
 
-/// What admission needs of the core around it.
+/// The parts of the core that the hello protocol uses.
 pub(crate) struct Around<'a> {
     pub(crate) config: &'a CoreConfig,
     pub(crate) catalog: &'a Catalog,
     pub(crate) clearance: Clearance,
     pub(crate) hearing: &'a mut Hearing,
     pub(crate) contacts: &'a Contacts,
-    /// How far the store is (`copied`), and what tells this start of the node from others.
+    /// The store's progress counter (see `rollback_detection`). `boot_id` distinguishes this start
+    /// of the node from other starts.
     pub(crate) progress: u64,
     pub(crate) run: u64,
     pub(crate) out: &'a mut Outputs,
 }
 
-/// See the module.
+/// A node's state in the hello protocol: its own store id, and the store ids that other nodes have
+/// sent.
 pub(crate) struct Admission {
     identity: NodeIdentity,
-    /// The identity is on disk.
+    /// Whether `identity` is durable.
     written: bool,
     wiped: bool,
     answers: BTreeMap<NodeId, u128>,
     hello_due_ns: u64,
-    /// How far the store was when others were told last, and when they are told that it is further.
+    /// The progress counter sent in the last hello. A newer value is sent no later than the first
+    /// tick after `progress_due_ns`.
     told_progress: u64,
     progress_due_ns: u64,
     pass_on_due_ns: u64,
-    /// First identity heard per node.
+    /// The first store id received from each node.
     stores: BTreeMap<NodeId, u128>,
-    /// Newest hello per node, for the control leader.
+    /// The latest hello from each node, from which the control group's leader registers stores.
     heard: BTreeMap<NodeId, Heard>,
     pub(super) progress: Progress,
-    /// Writes and the answers that wait for them.
+    /// Records to persist in the next turn. `held_responses` are sent only once these are durable.
     unwritten: Vec<(Vec<u8>, Bytes)>,
     answers_held: Vec<(NodeId, PeerMessage)>,
 }
 
-/// A store that the catalog should take over.
+/// A store that the catalog should register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Unregistered {
     pub(crate) node: NodeId,
     pub(crate) store: u128,
     pub(crate) wiped: bool,
-    /// The node's generation on record when it said so.
+    /// The node's generation in the catalog when its hello was received.
     pub(crate) generation: Generation,
 }
 
-/// What a node has said of its store.
+/// The state of a peer's store, according to the peer's latest hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Heard {
     store: u128,
     standing: Standing,
-    /// The node's generation on record then. Once it has another one, this is out of date.
+    /// The peer's generation in the catalog when the hello was received. This record is outdated
+    /// once that generation changes.
     generation: Generation,
-    /// How far this store was known.
+    /// The highest progress counters received for this store.
     known: Known,
 }
 
 impl Admission {
-    /// Reads what the store knows of itself; an empty one gets an identity.
+    /// Loads the node's identity and the store ids of its peers. An empty store gets a new random
+    /// id.
     ///
     /// # Errors
-    /// A store of another cluster or node, or one that does not read.
+    /// Fails if the store belongs to another cluster or node, or cannot be read.
     pub(crate) fn open(
         read: &dyn Read,
         synced_to: u64,
@@ -161,7 +173,7 @@ impl Admission {
         Ok(admission)
     }
 
-    /// The replica this node is, once it is a member.
+    /// Returns this node's replica id, once its membership is durable.
     pub(crate) fn replica(&self, node: NodeId) -> Option<ReplicaId> {
         let generation = self.identity.admitted.filter(|_| self.written)?;
         Some(ReplicaId::new(node, generation))
@@ -179,32 +191,34 @@ impl Admission {
         ));
     }
 
-    /// Something waits to be written.
+    /// Returns whether any records are waiting to be persisted.
     pub(crate) fn has_writes(&self) -> bool {
         !self.unwritten.is_empty()
     }
 
-    /// Puts what must be on disk into the turn's writes; the turn must be synced.
+    /// Adds the pending records to the turn's writes. The caller must sync that turn.
     pub(crate) fn collect(&mut self, work: &mut Workspace<'_>) {
         for (key, value) in self.unwritten.drain(..) {
             work.put(key, value);
         }
     }
 
-    /// The turn is on disk.
+    /// Records that the turn's writes are durable, and sends the responses that were waiting for
+    /// them.
     pub(crate) fn settle(&mut self, out: &mut Outputs) {
         self.written = true;
         self.progress.settle();
         out.messages.append(&mut self.answers_held);
     }
 
-    /// This store is served from no more; to be on disk, for starts at which nobody is there to say so.
+    /// Persists that this store must not serve any more, so that the rejection also holds after a
+    /// restart at which no peer is reachable.
     pub(super) fn deny(&mut self, denial: Denial) {
         self.unwritten
             .push((DenialKey::encode(), DenialKey::encode_record(denial)));
     }
 
-    /// Says hello where it is due. True if it was time to look who has answered, too.
+    /// Sends a round of hellos if one is due. Returns `true` if a reachability check also ran.
     pub(crate) fn tick(&mut self, now: Now, around: &mut Around<'_>) -> bool {
         self.found_if_unknown(around);
         self.unwritten.extend(self.progress.tick(now));
@@ -244,7 +258,11 @@ impl Admission {
         has_looked
     }
 
-    /// A message of a node of the cluster. What it says of this store, if that is asked, and how far it has known it.
+    /// Handles a hello, or a response to a hello, from another node.
+    ///
+    /// If this node is a member and the message is a response about its store, returns the peer's
+    /// report on that store, and the highest progress counter that the peer received from earlier
+    /// starts of this node.
     pub(crate) fn receive(
         &mut self,
         from: NodeId,
@@ -252,7 +270,8 @@ impl Admission {
         around: &mut Around<'_>,
     ) -> Option<(Testimony, u64)> {
         match message {
-            // What an old disk knows of others is old, too.
+            // A rejected store does not respond, because its information about other nodes is
+            // outdated too.
             Message::Hello { .. } if matches!(around.clearance, Clearance::Denied(_)) => None,
             Message::Hello {
                 cluster,
@@ -264,7 +283,8 @@ impl Admission {
                 run,
             } => {
                 let mut seed = around.config.seed.nodes.iter();
-                // Who joins a cluster that is there knows nothing of stores before it has the catalog, and vouches for none.
+                // A node that joins an existing cluster knows no store ids until it has the
+                // catalog, so it must not confirm any.
                 let is_founding = around.catalog.revision == 0 && !around.config.joins;
                 let known = around.catalog.nodes.contains_key(&from)
                     || is_founding && seed.any(|node| node.id == from);
@@ -280,7 +300,8 @@ impl Admission {
                         known,
                     };
                     self.heard.insert(from, heard);
-                    // Who is no member yet may have no catalog, and answers nobody then; that it is heard has to do.
+                    // A node that is not a member yet may have no catalog, and then responds to no
+                    // hello. Its own hello therefore counts as a response.
                     if standing != Standing::Member {
                         around.hearing.answers(from);
                     }
@@ -313,7 +334,8 @@ impl Admission {
                 }
                 around.hearing.answers(from);
                 if let Some(own) = self.identity.admitted {
-                    // By this alone a node of an earlier release tells that a later store than the first is on record.
+                    // A node of an earlier release has only this way to indicate that a later store
+                    // than the node's first one is registered.
                     let later = (on_record == NO_STORE).then_some(1);
                     let instead = instead.or(later.filter(|_| own == 0));
                     let earlier = if run == around.run { earlier } else { 0 };
@@ -325,8 +347,11 @@ impl Admission {
         }
     }
 
-    /// Who joins and has no catalog yet tells members that it hears them, and vouches for no store. *Else:* they take it for unheard, and it
-    /// gets no catalog by way of them while it is cut off from the leader of the control group.
+    /// Returns whether this node is joining `cluster` and has no catalog yet.
+    ///
+    /// Such a node responds to the hellos of members without vouching for any store. Without this,
+    /// members would consider it unreachable and would not relay the catalog to it while it is
+    /// partitioned from the control group's leader.
     fn lacks_catalog(&self, cluster: &str, around: &Around<'_>) -> bool {
         let is_new = around.config.joins && around.catalog.revision == 0;
         is_new && self.written && cluster == around.config.seed.cluster
@@ -340,7 +365,8 @@ impl Admission {
         let new = !self.stores.contains_key(&from);
         let first = *self.stores.entry(from).or_insert(store);
         let may_found = record.is_none_or(|record| record.generation == 0);
-        // Who came later than that node has heard of its newest store first; the catalog knows better.
+        // Prefer the catalog's record: if this node joined later than the sender, the first store
+        // id that it received was the sender's newest one.
         let registered = record.and_then(|record| record.store);
         let first = registered.unwrap_or(first);
         let on_record = if may_found { first } else { NO_STORE };
@@ -390,7 +416,8 @@ impl Admission {
         }
     }
 
-    /// Founds when a majority of the other nodes never heard of another store of this node.
+    /// Makes this node an initial member if a majority of the other nodes have never seen a
+    /// different store id for it.
     fn found_if_unknown(&mut self, around: &mut Around<'_>) {
         let others = around
             .config
@@ -417,7 +444,8 @@ impl Admission {
         out.notices.push(Notice::Admitted);
     }
 
-    /// Whether it is time to pass on what was heard: as often as nodes say hello.
+    /// Returns whether unregistered stores are due to be forwarded to the control group's leader,
+    /// and if so restarts the timer. The interval equals that of hellos.
     pub(crate) fn may_pass_on(&mut self, now: Now) -> bool {
         let due = now.mono_ns >= self.pass_on_due_ns;
         if due {
@@ -426,8 +454,9 @@ impl Admission {
         due
     }
 
-    /// For the control leader: the nodes whose store the catalog should take over, whether they were wiped, and which generation was on
-    /// record when they said so.
+    /// Returns the stores that the control group's leader should register. Each entry includes
+    /// whether the node was wiped, and the node's generation in the catalog when its hello was
+    /// received.
     pub(crate) fn unregistered(&self, config: &CoreConfig, catalog: &Catalog) -> Vec<Unregistered> {
         let own = self.identity.admitted.map(|_| {
             let record = catalog.nodes.get(&config.node);
@@ -459,7 +488,8 @@ impl Admission {
     }
 }
 
-/// The age of the last contact with each node that counts as unreachable although that contact is recent.
+/// Returns the age of the last contact with each node that counts as unreachable although that
+/// contact is recent.
 fn contact_ages_ms(now: Now, around: &Around<'_>) -> BTreeMap<NodeId, u64> {
     if around.catalog.level < Level::CONTACT_AGES {
         return BTreeMap::new();
@@ -468,7 +498,7 @@ fn contact_ages_ms(now: Now, around: &Around<'_>) -> BTreeMap<NodeId, u64> {
     around.hearing.unheard().filter_map(age).collect()
 }
 
-/// The other nodes: those of the catalog, or of the cluster file while there is none.
+/// Returns all other nodes: from the catalog, or from the cluster file while there is no catalog.
 fn others(config: &CoreConfig, catalog: &Catalog) -> Vec<NodeId> {
     let mut nodes: Vec<NodeId> = catalog.nodes.keys().copied().collect();
     if catalog.revision == 0 {

@@ -1,18 +1,24 @@
-//! Clearance: may this node serve from its store, or has the cluster gone on with another one?
+//! Decides whether this node may serve from its store, or whether the cluster has replaced that
+//! store with another one.
 //!
-//! A node that returns with an empty disk gets a new generation (`admission`). If its old disk is put in again, that is a whole store of a
-//! member, with groups in it that need nobody's vote: it would serve what was true then. So a node that starts with a store asks all
-//! others which one is on record, and serves once
+//! A node that returns with an empty disk gets a new generation (`bootstrap`). If its old disk is
+//! then put back, the node has the complete store of a member. Groups in that store that need no
+//! other node's vote would serve outdated data. So a node that starts with an existing store
+//! queries all other nodes for the store that is registered, and starts serving once
 //!
-//! * every other node has answered, or
-//! * nobody has said otherwise for a while: it may be cut off, and an `async` zone that is cut off goes on.
+//! * every other node has responded, or
+//! * a timeout has passed and no node has reported a different store. The node may be partitioned,
+//!   and an `async` zone must keep serving during a partition.
 //!
-//! It asks for as long as it runs, since it may have been cut off while another store took its place. Who has a later one on record
-//! ends its service at once and for good; so does its own catalog.
+//! The node keeps querying for as long as it runs, because its store may have been replaced during
+//! a partition. It stops serving immediately and permanently if any peer, or its own catalog, has a
+//! later store registered.
 //!
-//! What it is not: a lock. A store that nobody reaches serves, and so may the one that replaced it, elsewhere.
+//! This check is not a lock. A store that no node can reach keeps serving, and its replacement may
+//! be serving elsewhere at the same time.
 //!
-//! A store that is denied keeps its groups: what it has written, and no other zone has yet, they fetch as from any zone.
+//! A rejected store keeps running its groups, so that other zones can fetch the writes that only it
+//! has through normal replication.
 
 use std::collections::BTreeSet;
 
@@ -30,25 +36,29 @@ use crate::node::Node;
 use crate::store::keys::{DenialKey, NodeIdentity};
 use crate::time::Now;
 
-/// Time between two rounds of questions while clients wait for the answers.
+/// Interval between rounds of hellos while the node is waiting for responses before it serves
+/// clients.
 const ASK_MS: u64 = 100;
 
-/// The same while they are served: who does not answer is not heard (`hearing`).
+/// Interval between rounds of hellos while the node is serving. A peer that does not respond
+/// becomes unreachable (`reachability`).
 const ASK_AGAIN_MS: u64 = 1_000;
 
-/// What a node says of the store of the one that asks.
+/// A peer's report on the store of the node that sent it a hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Testimony {
-    /// It is on record.
+    /// The store is registered in the peer's catalog.
     OnRecord,
-    /// It knows none, or only one from before it.
+    /// The peer's catalog has no store for the node, or only an earlier one.
     Unknown,
-    /// Another one has taken its place.
+    /// Another store has replaced this one.
     Replaced,
 }
 
-/// What is said of a store that was admitted under the generation `own`: that it is on record (`admitted`), or which generation of its node has
-/// another one.
+/// Interprets a peer's response about a store that was admitted with the generation `own`.
+///
+/// `admitted` is set if the peer's catalog has this store. `replacement` is the node's generation
+/// if that catalog has a different store.
 pub(super) fn testimony(
     own: Generation,
     admitted: Option<Generation>,
@@ -56,14 +66,14 @@ pub(super) fn testimony(
 ) -> Testimony {
     match (admitted, instead) {
         (Some(_), _) => Testimony::OnRecord,
-        // The catalog of who says so is behind.
+        // The peer's catalog is outdated.
         (None, Some(other)) if other < own => Testimony::Unknown,
         (None, Some(_)) => Testimony::Replaced,
         (None, None) => Testimony::Unknown,
     }
 }
 
-/// When a node says hello again, if it does.
+/// Returns the interval until the next round of hellos, or `None` if the node sends no more hellos.
 pub(super) const fn hello_after_ms(clearance: Clearance, is_registered: bool) -> Option<u64> {
     match clearance {
         Clearance::Asked => Some(ASK_MS),
@@ -73,14 +83,15 @@ pub(super) const fn hello_after_ms(clearance: Clearance, is_registered: bool) ->
     }
 }
 
-/// Who has answered since the start.
+/// The peers that have responded about this node's store since the node started.
 #[derive(Debug, Default)]
 pub(crate) struct Asked {
     since: Now,
     answered: BTreeSet<NodeId>,
 }
 
-/// Whether a catalog has another store of a node on record than the one that it has, and no earlier one.
+/// Returns whether the catalog has a different store registered for the node, with a generation
+/// that is not earlier than that of `identity`.
 pub(super) fn is_replaced(identity: &NodeIdentity, catalog: &Catalog) -> bool {
     let record = catalog.nodes.get(&identity.node);
     let other = record.filter(|record| record.store.is_some_and(|store| store != identity.store));
@@ -90,7 +101,9 @@ pub(super) fn is_replaced(identity: &NodeIdentity, catalog: &Catalog) -> bool {
 }
 
 impl Members {
-    /// At the start: a store that was there before is asked about, unless there is nobody to ask.
+    /// Initializes the store's validity at startup. Loads a persisted rejection if there is one.
+    /// Otherwise, if the stored catalog lists other nodes, the store must be checked with them
+    /// before the node serves.
     pub(crate) fn begin_clearance(&mut self, node: &Node) -> Result<(), Error> {
         if node.config.planted.old_disk_serves.is_on() {
             return Ok(());
@@ -110,7 +123,7 @@ impl Members {
         Ok(())
     }
 
-    /// Serves once all others have answered, or had their time.
+    /// Declares the store valid once all other nodes have responded or the timeout has passed.
     pub(crate) fn tick_clearance(&mut self, node: &Node, desk: &mut Desk) {
         let (own, asked) = (node.config.node, &self.asked);
         let mut others = node.catalog.nodes.keys().filter(|other| **other != own);
@@ -124,7 +137,8 @@ impl Members {
         }
     }
 
-    /// Lends what the admission needs of all this.
+    /// Calls `action` with the hello protocol's state and its context. Returns `None` on every core
+    /// except core 0.
     fn admit<T>(
         &mut self,
         node: &Node,
@@ -146,7 +160,7 @@ impl Members {
         Some(act(admission, &mut around))
     }
 
-    /// Says hello where it is due, and looks who has answered.
+    /// Sends hellos if they are due, and updates the relay routes after each reachability check.
     pub(crate) fn tick_admission(&mut self, node: &Node, desk: &mut Desk) {
         let ticked = self.admit(node, &mut *desk, |admission, around| {
             admission.tick(node.now, around)
@@ -158,7 +172,9 @@ impl Members {
         }
     }
 
-    /// A node has said something of a store: what of this one, and how far it knew that before.
+    /// Handles a hello or a response to one. For a response about this node's store, returns the
+    /// peer's report and the highest progress counter that the peer received from earlier starts of
+    /// this node.
     pub(super) fn hear(
         &mut self,
         node: &Node,
@@ -166,7 +182,7 @@ impl Members {
         from: NodeId,
         said: Said,
     ) -> Option<(Testimony, u64)> {
-        // Who answers is reached directly, whatever way led there before.
+        // A node that responds is directly reachable, so any earlier relay route to it is obsolete.
         if matches!(said, Said::Known { .. }) {
             self.strangers.remove(&from);
         }
@@ -181,7 +197,8 @@ impl Members {
         heard
     }
 
-    /// Records a message as a contact with its sender, and the sender's own contacts if it is a hello.
+    /// Records a message as a contact with its sender, and the sender's own contacts if it is a
+    /// hello.
     fn record_contact(&mut self, node: &Node, from: NodeId, message: &Said) {
         if !node.catalog.nodes.contains_key(&from) {
             return;
@@ -198,7 +215,7 @@ impl Members {
         }
     }
 
-    /// There is no way back from a denial. False: nothing changes.
+    /// Sets the store's validity, and returns whether it changed. A rejection is final.
     pub(super) fn learn_clearance(
         &mut self,
         node: &Node,
@@ -214,7 +231,8 @@ impl Members {
         }
         self.clearance = clearance;
         if let Some(admission) = &mut self.admission {
-            // Whoever was removed hears so at every start.
+            // Only a replacement is persisted. A removed node is notified of its removal again at
+            // every start.
             if clearance == Clearance::Denied(Denial::Replaced) {
                 admission.deny(Denial::Replaced);
             }
@@ -223,7 +241,8 @@ impl Members {
         true
     }
 
-    /// Whether somebody may be served. How the node is may always be asked, and its own groups go on.
+    /// Returns whether a request may be served, given the store's validity. Status requests and
+    /// this node's internal requests are always accepted, so that its groups keep running.
     pub(crate) fn may_take(&self, node: &Node, origin: Origin, request: &Request) -> bool {
         let is_own = match origin {
             Origin::Driver(_) => false,

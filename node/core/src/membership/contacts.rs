@@ -1,22 +1,25 @@
-//! The last contact with each node, of this node and of its peers: the evidence that a zone is alive when an operator retires it.
+//! Tracks when this node and its peers last had contact with each node. This is the evidence that a
+//! zone is still alive when an operator tries to retire it.
 //!
-//! `hearing` classifies links for routing, so it treats a link that flaps or has just recovered as down. Here any hello or response
-//! counts, because a retirement cannot be undone.
+//! `reachability` classifies links for routing, so it treats a link that flaps or has just
+//! recovered as down. Here any hello or response counts, because a retirement cannot be undone.
 //!
-//! Bound: one timestamp and one report for each node of the cluster.
+//! Memory bound: one timestamp and one report for each node of the cluster.
 
 use std::collections::BTreeMap;
 
 use crate::ids::NodeId;
 use crate::time::{MS, Now};
 
-/// A contact is recent for this long.
+/// How long a contact counts as recent.
 pub(super) const RECENT_MS: u64 = 5_000;
 
-/// Minimum age of the last contact when a peer first reports a node as unreachable: two rounds of hellos had no response.
+/// Minimum age of the last contact when a peer first reports a node as unreachable: two rounds of
+/// hellos had no response.
 const NEWLY_UNREACHABLE_MS: u64 = 2_000;
 
-/// The nodes that a peer reports as unreachable, each with the monotonic time of the peer's last contact, if that is known.
+/// The nodes that a peer reports as unreachable, each with the monotonic time of the peer's last
+/// contact, if that is known.
 type Report = BTreeMap<NodeId, Option<u64>>;
 
 /// Direct contacts of this node, and the latest report of each peer. Only core 0 has any.
@@ -37,8 +40,8 @@ impl Contacts {
         self.direct.insert(node, now.mono_ns);
     }
 
-    /// Records the nodes that `peer` reports as unreachable. `ages_ms` has the age of its last contact with some of them; it is empty
-    /// below [`Level::CONTACT_AGES`](crate::catalog::level::Level::CONTACT_AGES).
+    /// Records the nodes that `peer` reports as unreachable. `ages_ms` has the age of the peer's
+    /// last contact with some of them; it is empty below `FeatureLevel::CONTACT_AGES`.
     pub(super) fn record_report(
         &mut self,
         now: Now,
@@ -65,13 +68,14 @@ impl Contacts {
         self.reports.retain(|node, _| is_member(node));
     }
 
-    /// The age of this node's last contact with `node`, if that contact is recent.
+    /// Returns the age of this node's last contact with `node`, if that contact is recent.
     pub(super) fn recent_age_ms(&self, now: Now, node: NodeId) -> Option<u64> {
         let age_ms = age_ms(now, *self.direct.get(&node)?);
         (age_ms < RECENT_MS).then_some(age_ms)
     }
 
-    /// Whether `peer`, by its latest report, reaches `node` or has reached it recently.
+    /// Returns whether `peer`, according to its latest report, reaches `node` or has reached it
+    /// recently.
     pub(super) fn has_reached(&self, now: Now, peer: NodeId, node: NodeId) -> bool {
         let is_recent = |contact_ns| age_ms(now, contact_ns) < RECENT_MS;
         self.reports.get(&peer).is_some_and(|report| {

@@ -1,14 +1,19 @@
-//! Is the store of this node an old copy of itself? Its folder was put back from a backup of files, or its machine from a snapshot.
+//! Detects that this node's store has been rolled back to an outdated copy, for example by
+//! restoring its directory from a file backup or its machine from a snapshot.
 //!
-//! Every store counts what is durable in it (`Engine::synced_to`), and nodes tell that with each hello. Whoever hears one remembers how
-//! far that store was, and answers how far it had come by earlier starts of its node. One that was not as far at its last start has gone
-//! back.
+//! Every store has a progress counter that grows with its durable writes (`Engine::synced_to`), and
+//! nodes send this counter in each hello. The receiver remembers the counter, and responds with the
+//! highest value that it received from earlier starts of the sender. If the store's counter was
+//! lower than that at its latest start, the store has been rolled back.
 //!
-//! Then every group whose only voter is here is in quarantine (`replication::quarantine`), and goes on as another one: of what it did
-//! since the copy was made it knows nothing. Other zones would find that out by its writes, and not by its leases.
+//! Every group whose only voter is on this node then enters quarantine (`replication::quarantine`)
+//! and continues under a new incarnation, because it has no record of anything that it did after
+//! the copy was made. Other zones could detect the rollback from the group's writes, but not from
+//! its leases.
 //!
-//! What it is not: for a store that the cluster has replaced (`clearance`). Nor does it see what nobody was told: what was done in the
-//! last second or two, or before all other nodes were started anew.
+//! A rollback goes undetected if no running peer received the lost progress: that is, progress from
+//! the last second or two, or from before all other nodes restarted. A store that the cluster has
+//! replaced is handled by `store_validity`.
 
 use bytes::Bytes;
 
@@ -21,16 +26,19 @@ use crate::replica::groups::Groups;
 use crate::store::keys::StoreOffsetKey;
 use crate::time::Now;
 
-/// How long a store that has gone back says so at each start: until then every group has it in its log.
+/// How long a rolled-back store keeps its low progress counter, so that a restart detects the
+/// rollback again. By the end of this period every group has logged the rollback.
 const NOTED_MS: u64 = 10_000;
 
-/// Between two times at which so many other nodes hear how far a store is: half a second, and more in large clusters, where each tells many.
+/// Returns the interval at which a changed progress counter is sent to `peer_count` peers. It is
+/// half a second, and longer in large clusters, where each node sends to many peers.
 pub(super) fn progress_after_ms(others: usize) -> u64 {
     let others = u64::try_from(others).unwrap_or(u64::MAX);
     others.saturating_mul(50).clamp(500, 2_000)
 }
 
-/// How far a store was known, by two starts of its node, each with its number: of more, the two greatest alone matter.
+/// The highest progress counters received for a peer's store, as `(boot id, counter)` pairs from
+/// two different starts of that peer. Only the two starts with the highest counters matter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Known {
     greatest: (u64, u64),
@@ -38,7 +46,7 @@ pub(crate) struct Known {
 }
 
 impl Known {
-    /// The node that was started as `run` says how far its store is.
+    /// Records the progress counter that the peer sent during the start `boot_id`.
     pub(super) fn hear(&mut self, run: u64, progress: u64) {
         let before = [self.greatest, self.next].into_iter();
         let before = before.filter(|(known, _)| *known == run);
@@ -53,7 +61,7 @@ impl Known {
         }
     }
 
-    /// How far it had come by other starts than this one.
+    /// Returns the highest counter received from any start other than `boot_id`.
     pub(super) const fn earlier(&self, run: u64) -> u64 {
         if self.greatest.0 == run {
             self.next.1
@@ -63,21 +71,24 @@ impl Known {
     }
 }
 
-/// How far the store of a node is, as it tells others.
+/// The progress counter of this node's store, which the node sends to its peers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
-    /// At the start of this process.
+    /// The counter when this process started.
     began: u64,
-    /// Added to what the disk counts: a store that has gone back counts on beyond what it was.
+    /// Added to the engine's counter, so that a rolled-back store continues above its highest
+    /// earlier value.
     offset: u64,
-    /// The same, while that is being written.
+    /// The new offset while it is being persisted.
     next: Option<u64>,
-    /// How far others knew it, if it has gone back, and since when it knows that.
+    /// Set after a rollback: the highest counter that peers have reported for this store, and the
+    /// time of detection.
     furthest: Option<(u64, Now)>,
 }
 
 impl Progress {
-    /// Of a store that was opened, and counts so much.
+    /// Creates the counter of a newly opened store from its persisted `offset` and the engine's
+    /// counter `synced_to`.
     pub(super) fn begin(offset: u64, synced_to: u64) -> Self {
         Self {
             began: offset.saturating_add(synced_to),
@@ -90,13 +101,14 @@ impl Progress {
         self.offset.saturating_add(synced_to)
     }
 
-    /// Others know the store as further than it is.
+    /// Records that a peer has seen this store at the higher counter `highest_seen`.
     fn went_back(&mut self, furthest: u64, now: Now) {
         let (before, since) = self.furthest.unwrap_or((0, now));
         self.furthest = Some((furthest.max(before), since));
     }
 
-    /// What is to be written, once the groups have noted that the store has gone back.
+    /// Returns the record that persists the new offset, once the groups have had time to log the
+    /// rollback.
     pub(super) fn tick(&mut self, now: Now) -> Option<(Vec<u8>, Bytes)> {
         let (furthest, since) = self.furthest?;
         if now.mono_ns < since.after_ms(NOTED_MS) {
@@ -110,20 +122,21 @@ impl Progress {
         ))
     }
 
-    /// That is written.
+    /// Switches to the new offset, now that it is durable.
     pub(super) fn settle(&mut self) {
         self.offset = self.next.take().unwrap_or(self.offset);
     }
 }
 
 impl Members {
-    /// How far the store is, by what is durable.
+    /// Returns the store's current progress counter, which covers only durable writes.
     pub(super) fn progress(&self, node: &Node) -> u64 {
         let progress = self.admission.as_ref().map(|admission| admission.progress);
         progress.unwrap_or_default().of(node.engine.synced_to())
     }
 
-    /// Another node says how far it has known this store before this process was started.
+    /// Checks for a rollback, given `earlier`: the highest counter that a peer received for this
+    /// store before this process started.
     pub(super) fn compare_progress(
         &mut self,
         node: &Node,
@@ -149,7 +162,7 @@ impl Members {
         self.distrust_store(node, desk, groups);
     }
 
-    /// The store is an old copy: groups that nobody else has go into quarantine.
+    /// Marks the store as rolled back, and quarantines the groups that have no other voter.
     pub(crate) fn distrust_store(&mut self, node: &Node, desk: &mut Desk, groups: &mut Groups) {
         if self.copy_since.is_some() {
             return;
@@ -161,8 +174,11 @@ impl Members {
         desk.out.is_old_copy |= self.admission.is_some();
     }
 
-    /// Whether that goes for a group that is opened now. One of which the copy has nothing may be older than this start of the node, if the
-    /// catalog names it as soon as others are heard.
+    /// Returns whether a group that is opened now must be treated as rolled back.
+    ///
+    /// `is_fresh` means that the store has no state for the group. Such a group is affected only
+    /// shortly after the detection: if it appears in the catalog as soon as peers are reachable, it
+    /// may have existed before this start of the node.
     pub(super) fn is_distrusted(&self, now: Now, is_fresh: bool) -> bool {
         let since = self.copy_since;
         since.is_some_and(|since| !is_fresh || now.mono_ns < since.after_ms(NOTED_MS))
@@ -189,7 +205,7 @@ mod tests {
         assert_eq!((known.earlier(1), known.earlier(2)), (0, 100));
         known.hear(2, 70);
         known.hear(3, 80);
-        // A message that was late.
+        // A delayed message from the first start.
         known.hear(1, 60);
         assert_eq!([1, 2, 3].map(|run| known.earlier(run)), [80, 100, 100]);
         known.hear(3, 120);

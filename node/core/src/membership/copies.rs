@@ -1,4 +1,5 @@
-//! Which copies of shards are there, as far as this core can say: of the groups it leads, and of mirrors on this node.
+//! Reports which replicas are complete, for the groups that this core leads and the mirrors on this
+//! node.
 
 use crate::api::copies::{Copies, is_wanted};
 use crate::consensus::Group;
@@ -8,7 +9,8 @@ use crate::membership::moving::wanted_members;
 use crate::node::Node;
 
 impl Core {
-    /// See [`crate::api::copies`].
+    /// Returns this core's report on complete and missing replicas. `api::replica_health` describes
+    /// how the reports of all cores and nodes are combined.
     pub fn copies(&self) -> Copies {
         let node = &self.node;
         let mut copies = Copies {
@@ -37,13 +39,14 @@ impl Core {
     }
 }
 
-/// Whether a group that is led here would not survive the loss of one more disk.
+/// Returns whether a group that this core leads would not survive the loss of one more disk.
 fn needs_every_disk(group: &Group, node: &Node) -> bool {
     let founders = wanted_members(&node.catalog, group.id).founders;
     group.is_fragile(&founders) && !node.config.planted.copies_by_plan.is_on()
 }
 
-/// The nodes that should have all of a group and are not known to; `None` where this replica does not lead.
+/// Returns the nodes that should have a complete replica of the group but are not known to. Returns
+/// `None` unless this replica is the leader and has applied an entry of its term.
 fn missing(group: &Group, node: &Node) -> Option<Vec<NodeId>> {
     if !group.is_current() {
         return None;
@@ -52,12 +55,13 @@ fn missing(group: &Group, node: &Node) -> Option<Vec<NodeId>> {
         return Some(Vec::new());
     }
     let wanted = wanted_members(&node.catalog, group.id);
-    // What the leader itself does not have, nobody has from it.
+    // If the leader itself is missing data, so is every follower.
     let lacks_all = group.disk_lost || group.quarantined();
     let voters = wanted.voters.iter().copied();
     let missing = voters.filter(|voter| lacks_all || !group.knows_whole(*voter));
     let missing: Vec<ReplicaId> = missing.collect();
-    // Who came last may be forgotten again by those who lose power, until that is confirmed.
+    // Until the last configuration change is confirmed, replicas that lose power could forget the
+    // newest voter, so that voter counts as missing.
     let newest = wanted.voters.iter().max_by_key(|voter| voter.generation());
     let newest = newest.filter(|_| missing.is_empty() && !group.is_settled(&wanted));
     let missing = missing.iter().chain(newest);

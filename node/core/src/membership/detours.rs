@@ -1,24 +1,30 @@
-//! Messages for a node that is not heard go by way of a neighbour that hears it: one of this node's zone, or of the other's.
+//! Relays messages for an unreachable node through a node that can reach it, in either the sender's
+//! or the receiver's zone.
 //!
-//! *Else:* one node of a zone loses its link to the other zones. What its groups write reaches nobody there, and what it mirrors or
-//! follows grows old, for as long as that lasts, though the nodes beside it hear everybody. That the lead moved to them would help groups
-//! that have a replica there, and would have leaders wander with every link that flaps.
+//! Without this, a node that loses its links to the other zones would stop replicating its groups'
+//! writes to them, and its mirrors and followers would fall behind for as long as the failure
+//! lasts, even though the other nodes in its zone are fully connected. Transferring leadership to
+//! those nodes would only help groups that have a replica there, and leaders would move whenever a
+//! link flaps.
 //!
 //! ```text
-//!  n1 --/ /-- n4          n1 does not hear n4; n2 says that it does
+//!  n1 --/ /-- n4          n1 cannot reach n4; n2 reports that it can
 //!   |         |
-//!  n2 ------- n4, n5      n1: Detour { from: n1, to: n4, message } to n2, which sends it on
+//!  n2 ------- n4, n5      n1 sends RelayedMessage { from: n1, to: n4, message } to n2,
+//!                         which forwards it
 //! ```
 //!
-//! Where two nodes are cut off, each from the other's zone, a message goes by way of two: n1's neighbour hears the zone, and knows who
-//! there hears n4.
+//! If two nodes are each partitioned from the other's zone, a message passes through two relays:
+//! n1's neighbour reaches the other zone, and knows which node there reaches n4.
 //!
-//! Zones that do not hear one another have no detour: a third one passes no messages on. Replication has its own way there (protocol
-//! rule 10), and a cut that an operator has made stays one.
+//! Messages are never relayed through a third zone, so two zones that cannot reach each other stay
+//! partitioned. Replication has its own path for that case (protocol rule 10), and a partition that
+//! an operator has created stays in effect.
 //!
-//! What it is not: reliable. Links lose, repeat and reorder, and so does a detour.
+//! Relaying is not reliable. Like a link, it can lose, duplicate and reorder messages.
 //!
-//! Invariant: a hello and its answer never take a detour, as they tell who is heard (`hearing`).
+//! Invariant: hellos and their responses are never relayed, because they measure direct
+//! reachability (`reachability`).
 
 use std::sync::Arc;
 
@@ -37,12 +43,14 @@ use crate::ids::NodeId;
 use crate::limits::NODES_MAX;
 use crate::node::Node;
 
-/// Whether every node knows what a detour is, so that hellos may say whom their sender does not hear.
+/// Returns whether every node supports relayed messages, so that hellos may list the nodes that
+/// their sender cannot reach.
 pub(super) fn are_known(catalog: &Catalog) -> bool {
     catalog.level >= Level::AGREED_TIME
 }
 
-/// By way of whom each node is reached that is not heard here, as far as there is a way.
+/// Chooses a relay for each node that is unreachable from `own`. Nodes for which there is no relay
+/// are omitted.
 fn find(catalog: &Catalog, own: NodeId, hearing: &Hearing, unfit: &Unfit) -> Detours {
     let detour = |to: NodeId| {
         let able = able_to_reach(catalog, own, to, hearing);
@@ -51,7 +59,7 @@ fn find(catalog: &Catalog, own: NodeId, hearing: &Hearing, unfit: &Unfit) -> Det
     hearing.unheard().filter_map(detour).collect()
 }
 
-/// Who can pass on what `own` has for a node that it does not hear.
+/// Returns the nodes that can relay messages from `own` to the unreachable node `to`.
 fn able_to_reach(catalog: &Catalog, own: NodeId, to: NodeId, hearing: &Hearing) -> Vec<NodeId> {
     let zone_of = |node| catalog.nodes.get(&node).map(|record| record.zone);
     let (Some(here), Some(there)) = (zone_of(own), zone_of(to)) else {
@@ -72,8 +80,8 @@ fn able_to_reach(catalog: &Catalog, own: NodeId, to: NodeId, hearing: &Hearing) 
     nodes(here).filter(hears_any).collect()
 }
 
-/// Another one for each node that is reached so, that none has to pass all on; of those that are not about to end, nor wait for their
-/// disks, if there are any.
+/// Chooses the relay for `to` from `candidates`. The choice depends on `to`, so that no single node
+/// relays all traffic. If possible, nodes that are shutting down or have disk problems are avoided.
 fn one_of(able: &[NodeId], to: NodeId, unfit: &Unfit) -> Option<NodeId> {
     let is_fit = |node: &&NodeId| !unfit.contains_key(node);
     let fit: Vec<NodeId> = able.iter().filter(is_fit).copied().collect();
@@ -83,7 +91,10 @@ fn one_of(able: &[NodeId], to: NodeId, unfit: &Unfit) -> Option<NodeId> {
 }
 
 impl Members {
-    /// At core 0, after a look at who is heard. The own catalog may be behind: where others say whom they hear, all know of detours.
+    /// Recomputes the relay routes on core 0 after a reachability check.
+    ///
+    /// The feature level is not checked, because this node's catalog may be outdated. If peers list
+    /// their unreachable nodes in hellos, all nodes support relaying.
     pub(super) fn find_detours(&mut self, node: &Node, desk: &mut Desk) {
         let found = find(&node.catalog, node.config.node, &self.hearing, &self.unfit);
         let nodes = &node.catalog.nodes;
@@ -94,7 +105,7 @@ impl Members {
         }
     }
 
-    /// By way of whom a node is reached, if not directly.
+    /// Returns the relay for messages to `to`, or `None` if they are sent directly.
     fn detour_to(&self, node: &Node, to: NodeId) -> Option<NodeId> {
         let known = self.detours.get(&to);
         let is_stranger = || !node.catalog.nodes.contains_key(&to);
@@ -102,7 +113,8 @@ impl Members {
         known.or_else(answered).copied()
     }
 
-    /// Whatever leaves for nodes that are not heard takes its detour. To be called whenever a driver may take messages out.
+    /// Redirects all outgoing messages for unreachable nodes to their relays. Must be called before
+    /// every point at which a driver may collect the outgoing messages.
     pub(crate) fn take_detours(&self, node: &Node, desk: &mut Desk) {
         if self.detours.is_empty() && self.strangers.is_empty() {
             return;
@@ -112,7 +124,8 @@ impl Members {
         desk.out.messages = messages.collect();
     }
 
-    /// A message, and the node that it is sent to.
+    /// Returns the next hop of a message for `to`, and the message to send there, wrapped for
+    /// relaying if needed.
     fn on_its_way(&self, node: &Node, to: NodeId, message: PeerMessage) -> (NodeId, PeerMessage) {
         let Some(by) = self.detour_to(node, to) else {
             return (to, message);
@@ -142,7 +155,8 @@ impl Members {
         (by, PeerMessage::Detour(detour))
     }
 
-    /// A message that `by` has passed on: what it holds for this node, and from whom; or it is passed on once more.
+    /// Handles a relayed message received from the node `via`. If the message is for this node,
+    /// returns its original sender and its content. Otherwise forwards it and returns `None`.
     pub(crate) fn detoured(
         &mut self,
         node: &Node,
@@ -150,7 +164,7 @@ impl Members {
         by: NodeId,
         detour: Detour,
     ) -> Option<(NodeId, PeerMessage)> {
-        // Links of a node that was removed are refused, and so is what it sends by way of others.
+        // Links from a removed node are rejected, so its relayed messages are dropped too.
         if node.catalog.has_removed(detour.from) {
             return None;
         }

@@ -1,10 +1,14 @@
-//! What a group does when another zone is lost for good: it fences that zone's late writes, compares with every group that is left, and
-//! drops what it kept for the lost one (`control::retire` has the order, `shard::retired` what is logged).
+//! A group's part in retiring a permanently lost zone.
 //!
-//! *Why it compares, and does not ask for effects:* anti-entropy with the lost zone that was cut short leaves versions and contexts that no
-//! effect carries.
+//! The group fences off the lost zone's late writes, runs anti-entropy with every surviving group
+//! of its shard, and drops the data that it retained for the lost zone. `control::retire` defines
+//! the order of the stages, and `shard::zone_fencing` applies the log entries.
 //!
-//! Invariant: a comparison counts only if it was begun when all had fenced: what the other one has is final then.
+//! The group runs anti-entropy rather than requesting effects, because an interrupted anti-entropy
+//! round with the lost zone leaves versions and contexts that no effect carries.
+//!
+//! Invariant: an anti-entropy round counts only if it started after all zones had fenced, because
+//! only then is the peer's set of writes from the lost zone final.
 
 use meridian_causal::{Incarnation, ZoneId};
 
@@ -18,14 +22,15 @@ use crate::log::command::{Fence, Op};
 use crate::replication::{ReplicationContext, Replicator};
 use crate::shard::Shard;
 
-/// Whether a zone that has a part in the shard, or had one, is lost for good.
+/// Returns whether this replica may have retirement work to do: it is an established leader outside
+/// quarantine, and either a zone is being retired or the shard has fenced one.
 pub(crate) fn misses_zone(group: &Group, catalog: &Catalog) -> bool {
     let is_there = group.established() && !group.quarantined();
     let has_fenced = |shard: &Shard| !shard.meta().finals.is_empty();
     is_there && (!catalog.zone_states.retiring.is_empty() || group.shard().is_some_and(has_fenced))
 }
 
-/// The next step for each zone that is lost for good.
+/// Takes the group's next step in the retirement of each lost zone.
 pub(crate) fn tend_retired(
     replication: &mut Replicator,
     proposer: &mut Proposer<'_>,
@@ -54,7 +59,7 @@ pub(crate) fn tend_retired(
     drop_gone(replication, proposer, context);
 }
 
-/// Of zones that the catalog has no more: nothing is kept for them.
+/// Drops the data retained for fenced zones that have been removed from the catalog.
 fn drop_gone(
     replication: &mut Replicator,
     proposer: &mut Proposer<'_>,
@@ -74,7 +79,8 @@ fn drop_gone(
         {
             fence(proposer, incarnation, Fence::Gone);
         } else {
-            // An old copy of the store, from before it had compared.
+            // The store is an outdated copy from before the group finished anti-entropy, so that
+            // step must be repeated.
             compare_with_all(replication, proposer, incarnation, 0, context);
         }
     }
@@ -90,7 +96,8 @@ fn has_fenced(group: &Group, zone: ZoneId) -> bool {
         .is_some_and(|shard| shard.meta().has_fenced(zone))
 }
 
-/// Compares with the next group that is left, or notes that nobody has more.
+/// Starts anti-entropy with the next surviving group. Once all rounds are complete, logs that no
+/// surviving group has more writes from the lost zone.
 fn compare_with_all(
     replication: &mut Replicator,
     proposer: &mut Proposer<'_>,
@@ -117,7 +124,8 @@ fn compare_with_all(
     }
 }
 
-/// That this group is through with a stage, for the leader of the control group to hear.
+/// Returns the report for the control group's leader if this group has completed the current stage
+/// of a retirement.
 pub(super) fn retired_report(group: &Group, catalog: &Catalog) -> Option<AlterReport> {
     let meta = group
         .shard()
@@ -128,7 +136,7 @@ pub(super) fn retired_report(group: &Group, catalog: &Catalog) -> Option<AlterRe
         Stage::Comparing => meta.has_last_of(zone),
     };
     let mut lost = catalog.retiring_beside(group.id).filter(|(_, retiring)| {
-        // The whole zone has said so already.
+        // Skip retirements for which this group's whole zone has already reported the stage.
         !retiring.ready.contains(&group.id.zone)
     });
     let (lost, retiring) =

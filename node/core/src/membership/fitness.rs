@@ -1,9 +1,11 @@
-//! What each node has to offer to its groups: whether it should lead them, and what clients are refused meanwhile.
+//! Tracks the condition of each node, which determines whether the node should lead groups and
+//! which client requests it rejects.
 //!
-//! A node whose disk runs full, or that is stopping, hands over what it leads (`consensus/handover`) and is handed nothing. Every node
-//! tells the others how it is, so each core knows of all.
+//! A node that is running out of disk space or is shutting down transfers its leaderships to other
+//! nodes (`consensus::leader_transfer`), and no leadership is transferred to it. Every node sends
+//! its condition to the others, so each core knows the condition of all nodes.
 //!
-//! What it is not: the measure. The driver says how full a disk is.
+//! Disk usage is measured by the driver, not here.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +21,7 @@ use crate::node::Node;
 use crate::replica::groups::Groups;
 
 impl Members {
-    /// A node has said how it is, this one too.
+    /// Records the condition that a node has reported. The node may be this one.
     pub(crate) fn learn_fitness(&mut self, node: NodeId, fitness: Fitness) {
         let unfit = Arc::make_mut(&mut self.unfit);
         match fitness {
@@ -30,7 +32,8 @@ impl Members {
         };
     }
 
-    /// To every group. A node that drains is as one that is stopping.
+    /// Passes the current set of ineligible nodes to every group. A draining node is treated like
+    /// one that is shutting down.
     pub(crate) fn share_fitness(&self, node: &Node, groups: &mut Groups) {
         let mut unfit = Arc::clone(&self.unfit);
         for drained in &node.catalog.members.draining {
@@ -43,7 +46,8 @@ impl Members {
         }
     }
 
-    /// Begins to hand over what others should lead, a bounded number at once: each costs its group a moment without a leader.
+    /// Starts leadership transfers for the groups that another node should lead. The number of
+    /// concurrent transfers is limited, because each one briefly leaves its group without a leader.
     pub(crate) fn tick_handovers(&self, node: &Node, groups: &mut Groups, awake: &[GroupId]) {
         self.share_fitness(node, groups);
         let under_way = awake.iter().filter_map(|id| groups.group(*id));
@@ -58,13 +62,17 @@ impl Members {
         }
     }
 
-    /// Whether this node's disk has room for nothing. What would be stored is dropped then, as a link may drop it: who sent it
-    /// does so again, and this core goes on reading, which it could not while it waits for the engine to find room.
+    /// Returns whether this node's disk is completely full.
+    ///
+    /// Messages that would have to be stored are then dropped, as a link could drop them, and their
+    /// senders retry. This lets the core keep serving reads, which it could not do while blocked on
+    /// the engine waiting for free space.
     pub(crate) fn is_full(&self, node: &Node) -> bool {
         self.unfit.get(&node.config.node) == Some(&Fitness::Full)
     }
 
-    /// Returns the nodes that are in contact with a peer that this node is in contact with. Only core 0 tracks this.
+    /// Returns the nodes that are in contact with a peer that this node is in contact with. Only
+    /// core 0 tracks this.
     pub(crate) fn reached_by_peers(&self, node: &Node) -> BTreeSet<NodeId> {
         let nodes = || node.catalog.nodes.keys().copied();
         let is_reached =
@@ -72,14 +80,15 @@ impl Members {
         nodes().filter(is_reached).collect()
     }
 
-    /// Whether this node's disk has no room to spare.
+    /// Returns whether this node's disk is low on space or full.
     pub(crate) fn has_little_room(&self, node: &Node) -> bool {
         let own = self.unfit.get(&node.config.node);
         matches!(own, Some(Fitness::Low | Fitness::Full))
     }
 }
 
-/// Whether every receiver writes down what this holds. What comes from another zone only a leader does.
+/// Returns whether every receiver of this message writes its content to disk. Replication messages
+/// from another zone are excluded, because only a leader stores them.
 pub(crate) fn is_stored(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Raft { message, .. } => {
@@ -95,7 +104,7 @@ pub(crate) fn is_stored(message: &PeerMessage) -> bool {
     }
 }
 
-/// Whether a leader would log this.
+/// Returns whether a leader would append the content of this replication message to its log.
 pub(crate) const fn is_merged(body: &Replication) -> bool {
     matches!(
         body,

@@ -1,4 +1,4 @@
-//! Which groups this core holds: those that the catalog places on this replica.
+//! Opens and closes this core's groups so that they match the placement in the catalog.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ use crate::store::keys::{NodeIdentity, NodeIdentityKey};
 use crate::time::Now;
 
 impl Core {
-    /// At the start: the catalog and the groups that the store holds.
+    /// Loads the catalog from the store at startup, and opens the groups that it places on this
+    /// core.
     pub(crate) fn open_groups(&mut self) -> Result<(), Error> {
         let identity = self.node.identity()?;
         let admitted = identity.as_ref().and_then(|identity| identity.admitted);
@@ -47,7 +48,8 @@ impl Core {
         self.erase_leftovers()
     }
 
-    /// A member has its place in the control group; called until it has.
+    /// Opens the control group once this node has become a member. Called repeatedly, and does
+    /// nothing once the group is open.
     pub(crate) fn join_cluster(&mut self) {
         if self.groups.contains_key(&GroupId::CONTROL) || self.members.admission.is_none() {
             return;
@@ -98,7 +100,8 @@ impl Core {
         Ok(())
     }
 
-    /// The control group applied something: takes over the catalog.
+    /// Installs the control group's current catalog and users on this core, after that group has
+    /// applied entries.
     pub(crate) fn read_catalog(&mut self) -> Result<(), Error> {
         let (catalog, users) = match self
             .groups
@@ -115,7 +118,8 @@ impl Core {
         if let Some(admission) = &self.members.admission
             && is_replaced(admission.identity(), &catalog)
         {
-            // By it, groups would be opened under ids that another store bears (rule 6), and those here be erased.
+            // Following this catalog would open groups under replica ids that belong to another
+            // store (rule 6), and erase the groups in this store.
             self.learn_clearance(Clearance::Denied(Denial::Replaced));
             return Ok(());
         }
@@ -133,7 +137,7 @@ impl Core {
         Ok(())
     }
 
-    /// Another core of the node has a newer catalog.
+    /// Installs a newer catalog received from another core of this node.
     pub(crate) fn adopt(&mut self, catalog: Arc<Catalog>) {
         if catalog.revision > self.node.catalog.revision && self.members.admission.is_none() {
             self.node.set_catalog(catalog);
@@ -142,7 +146,7 @@ impl Core {
         }
     }
 
-    /// Opens what is placed here again, now that what stood there before is erased.
+    /// Opens the groups whose opening was deferred, once the pending erasures are complete.
     pub(crate) fn place_again(&mut self) {
         if self.dropped.is_empty() && std::mem::take(&mut self.members.places_again) {
             let placed = self.place_groups(self.node.now);
@@ -150,13 +154,16 @@ impl Core {
         }
     }
 
-    /// Whether something is to go from the disk and still is there.
+    /// Returns whether any group's records are scheduled for erasure but still on disk.
     fn is_erasing(&self) -> bool {
         self.members.erasing || !self.dropped.is_empty()
     }
 
-    /// Opens groups that were placed here and drops those that no longer are. A replica that is to leave its group stays until the
-    /// catalog has it that it has left: it may have the only copy.
+    /// Opens the groups that the catalog places on this core, and drops those that it no longer
+    /// does.
+    ///
+    /// A replica that is leaving its group stays open until the catalog records that it has left,
+    /// because it may hold the only copy of the data.
     fn place_groups(&mut self, _now: Now) -> Result<(), Error> {
         let Some(replica) = self.members.replica(&self.node) else {
             return Ok(());
@@ -195,7 +202,8 @@ impl Core {
         for (record, replica) in mine.into_values() {
             if !self.groups.contains_key(&record.id) {
                 if self.is_erasing() {
-                    // It may be of this very group: its log would be read as it was, over data that is gone.
+                    // The pending erasure may be for this same group. Opening it now would load its
+                    // old log on top of erased data.
                     self.members.places_again = true;
                 } else {
                     self.open_group(record, replica)?;
@@ -246,7 +254,8 @@ impl Core {
         Ok(())
     }
 
-    /// A group is no longer placed here: those that wait are told, and its records go.
+    /// Closes a group that is no longer placed on this core, responds to its waiting requests, and
+    /// erases its records.
     fn drop_group(&mut self, id: GroupId) {
         if let Some(replica) = self.groups.remove(&id) {
             self.groups.active.remove(&id);
@@ -258,7 +267,7 @@ impl Core {
 }
 
 impl Members {
-    /// Says once in what the cluster file differs from the catalog.
+    /// Reports, once per start, how the cluster file differs from the catalog.
     pub(crate) fn check_seed(&mut self, node: &Node, desk: &mut Desk) {
         let is_told = self.admission.is_none() || node.config.joins;
         if is_told || self.seed_checked || node.catalog.revision == 0 {
@@ -272,8 +281,11 @@ impl Members {
 }
 
 impl Node {
-    /// Whether a catalog is from before this node lost its disk and was admitted anew: it is met again while the control group's log
-    /// is. The other cores go by the catalog alone, and would open groups under the replica id that had forgotten (rule 6).
+    /// Returns whether `catalog` predates this node's readmission after a disk loss.
+    ///
+    /// The node sees such catalogs while it replays the control group's log, and must skip them.
+    /// The other cores rely on the catalog alone, and would open groups under the old replica id,
+    /// whose votes and entries are lost (rule 6).
     fn is_of_former_generation(&self, catalog: &Catalog, admitted: Option<Generation>) -> bool {
         let placed = catalog.replica_of(self.config.node);
         let placed = placed.map(ReplicaId::generation);
@@ -282,7 +294,7 @@ impl Node {
             .is_some_and(|(own, placed)| placed < own)
     }
 
-    /// Who this node was when its disk was written last: whatever the core.
+    /// Reads this node's identity from the store. Works on any core.
     fn identity(&self) -> Result<Option<NodeIdentity>, Error> {
         let stored = NodeIdentityKey::encode();
         let record = self.engine.get(&stored)?;
@@ -290,7 +302,7 @@ impl Node {
         identity.transpose()
     }
 
-    /// The state machine of a group as the store holds it: after a Raft snapshot was installed.
+    /// Loads a group's state machine from the store, after a Raft snapshot has been installed.
     pub(crate) fn load_machine(&self, id: GroupId) -> Result<Machine, Error> {
         if id == GroupId::CONTROL {
             let control = Control::load(&*self.engine, self.config.planted)?;
@@ -306,7 +318,8 @@ impl Node {
         }
     }
 
-    /// A group was opened, or has applied something.
+    /// Updates the highest op id timestamp seen on this core from the group's shard. Called when a
+    /// group is opened or has applied entries.
     pub(crate) fn note_stamps(&mut self, group: &Group) {
         if let Some(shard) = group.shard() {
             let seen_ms = &mut self.time_told.stamp_ms;

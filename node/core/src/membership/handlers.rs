@@ -1,5 +1,6 @@
-//! The core's handlers for membership messages and requests: store validity (`clearance`), reports of lost groups and zones (`lost`,
-//! `retired`), and the end of an upgrade (`upgrade`).
+//! The core's handlers for membership messages and requests: store validity (`store_validity`),
+//! reports on lost groups and zones (`group_loss`, `retire_progress`), and finishing an upgrade
+//! (`upgrade`).
 
 use meridian_causal::ZoneId;
 use rand::Rng;
@@ -17,12 +18,12 @@ use crate::ids::{GroupId, NodeId};
 use crate::membership::clearance::Testimony;
 
 impl Core {
-    /// Whether this node may serve from its store.
+    /// Returns whether this node may serve from its store.
     pub const fn clearance(&self) -> Clearance {
         self.members.clearance
     }
 
-    /// What a node says of its store, or of this one.
+    /// Handles a hello or a response to one, and acts on any report about this node's store.
     pub(crate) fn admission_message(&mut self, from: NodeId, said: Said) {
         let heard = self.members.hear(&self.node, &mut self.desk, from, said);
         let Some((testimony, earlier)) = heard else {
@@ -38,8 +39,9 @@ impl Core {
         self.members.tick_clearance(&self.node, &mut self.desk);
     }
 
-    /// Whether the node may serve is decided anew. Where it may not, nobody waits for an answer from this store any longer. What was proposed
-    /// may stand.
+    /// Updates the store's validity. If the store is now rejected, fails all waiting client
+    /// requests. Writes that were already proposed may still commit, so their outcome is reported
+    /// as unknown.
     pub(crate) fn learn_clearance(&mut self, clearance: Clearance) {
         let is_denied = matches!(clearance, Clearance::Denied(_));
         if !self
@@ -64,7 +66,7 @@ impl Core {
         }
     }
 
-    /// At the leader of the control group: what one of another group says of that.
+    /// Handles a report from another group on the control group's leader.
     pub(crate) fn hear_report(&mut self, routed: &Routed, group: GroupId, report: AlterReport) {
         if let AlterReport::Retired { zone, since } = report {
             return self.hear_retired(routed, group, zone, since);
@@ -89,7 +91,8 @@ impl Core {
         }
     }
 
-    /// Of a zone that is lost for good, a group has done its part.
+    /// Handles a group's report that it has completed a stage of retiring a lost zone. Proposes the
+    /// stage as done for the group's zone once all groups there have reported.
     fn hear_retired(&mut self, routed: &Routed, group: GroupId, lost: ZoneId, since: u64) {
         let catalog = &self.node.catalog;
         if self.members.hear_through(catalog, group, lost, since) {
@@ -106,7 +109,7 @@ impl Core {
         self.desk.answer(routed.origin, Ok(heard));
     }
 
-    /// An operator says that the upgrade is finished.
+    /// Handles an operator's request to finish the upgrade by raising the feature level.
     pub(crate) fn finish_upgrade(&mut self, routed: &Routed) {
         let level = self.node.config.announcement.level;
         match self.members.refuse_rise(&self.node, level) {

@@ -1,40 +1,43 @@
-//! Whom this node hears, and whom others do.
+//! Tracks which nodes this node can reach, and which nodes its peers can reach.
 //!
-//! Every hello is answered (`admission`, `clearance`), so whoever answers hears this node and is heard by it: a link that has failed in
-//! one direction has failed. What a node finds out so it tells in its next hello.
+//! Every hello gets a response (`bootstrap`, `store_validity`), so a response proves that messages
+//! pass in both directions. A link that has failed in one direction counts as failed. Each node
+//! includes its results in its next hello.
 //!
-//! What it is not: a judgement of who is up. A node that nobody hears may serve its clients.
+//! Unreachable does not mean down: a node that no peer can reach may still be serving its clients.
 //!
-//! Bound: one contact, and one list, for each node of the cluster.
+//! Memory bound: one link state and one list of unreachable nodes for each node of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::NodeId;
 use crate::time::{MS, Now};
 
-/// Time between two looks at who has answered: longer than any round trip.
+/// Interval between reachability checks. It is longer than any round trip.
 const LOOK_MS: u64 = 1_000;
 
-/// Looks without an answer after which a node is not heard.
+/// Number of consecutive checks without a response after which a node is unreachable.
 const MISSED_MAX: u32 = 2;
 
-/// Looks with an answer, one after the other, after which one that was lost is heard again: a link that comes and goes is no link.
+/// Number of consecutive checks with a response after which an unreachable node is reachable again.
+/// A flapping link therefore counts as down.
 const STEADY_MIN: u32 = 5;
 
-/// Another node, from here.
+/// The state of the link from this node to a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Contact {
-    /// It has never answered.
+    /// The peer has never responded.
     #[default]
     Unknown,
-    /// So many looks have missed it since it answered.
+    /// The peer is reachable. `missed` counts the checks since its last response.
     Heard { missed: u32 },
-    /// So many looks in a row have found an answer since.
+    /// The peer is unreachable. `responded` counts the consecutive checks that have since found a
+    /// response.
     Lost { answered: u32 },
 }
 
 impl Contact {
-    /// After a look that has found an answer or not.
+    /// Returns the state after one more check.
     const fn after(self, has_answered: bool) -> Self {
         match (self, has_answered) {
             (Self::Unknown, false) => Self::Unknown,
@@ -51,26 +54,28 @@ impl Contact {
     }
 }
 
-/// See the module. Of core 0.
+/// The reachability of each peer from this node, and the peers' own reports. Tracked only on
+/// core 0.
 #[derive(Debug, Default)]
 pub(crate) struct Hearing {
     contacts: BTreeMap<NodeId, Contact>,
-    /// Who has answered since the last look.
+    /// The peers that have responded since the last check.
     answered: BTreeSet<NodeId>,
-    /// Whom others do not hear, as each has said last.
+    /// The nodes that each peer cannot reach, according to its latest hello.
     said: BTreeMap<NodeId, BTreeSet<NodeId>>,
     look_due_ns: u64,
-    /// Since when each that is not heard has not been.
+    /// The time since which each unreachable peer has been unreachable.
     silent_since: BTreeMap<NodeId, Now>,
 }
 
 impl Hearing {
-    /// A node has answered a hello.
+    /// Records that `node` has responded to a hello.
     pub(super) fn answers(&mut self, node: NodeId) {
         self.answered.insert(node);
     }
 
-    /// A node has said whom it does not hear, if it does say that.
+    /// Records the nodes that `node` reports as unreachable. `None` means that its hello had no
+    /// such list.
     pub(super) fn told(&mut self, node: NodeId, unheard: Option<Vec<NodeId>>) {
         match unheard {
             Some(unheard) => self.said.insert(node, unheard.into_iter().collect()),
@@ -78,8 +83,11 @@ impl Hearing {
         };
     }
 
-    /// Looks who has answered, if it is time to: true if so. `others`: all there are. To be called before they are asked again, and then
-    /// only: a core that stood still has asked nobody, and misses none.
+    /// Runs a reachability check if one is due, and returns whether it ran. `peers` must contain
+    /// all other nodes.
+    ///
+    /// Call this only immediately before sending a round of hellos. A core that was paused has sent
+    /// no hellos, and must not count the missing responses against its peers.
     pub(super) fn look(&mut self, now: Now, others: &[NodeId]) -> bool {
         if now.mono_ns < self.look_due_ns {
             return false;
@@ -98,24 +106,24 @@ impl Hearing {
         true
     }
 
-    /// The nodes that are not heard here.
+    /// Returns the nodes that are unreachable from this node.
     pub(super) fn unheard(&self) -> impl Iterator<Item = NodeId> {
         let unheard = self.contacts.keys().filter(|node| !self.hears(**node));
         unheard.copied()
     }
 
-    /// Whether a node is heard here.
+    /// Returns whether `node` is reachable from this node.
     pub(super) fn hears(&self, node: NodeId) -> bool {
         matches!(self.contacts.get(&node), Some(Contact::Heard { .. }))
     }
 
-    /// For how long a node has not been heard, in milliseconds; 0 where it is.
+    /// Returns how long `node` has been unreachable, in milliseconds, or 0 if it is reachable.
     pub(super) fn silent_ms(&self, node: NodeId, now: Now) -> u64 {
         let since = self.silent_since.get(&node);
         since.map_or(0, |since| now.mono_ns.saturating_sub(since.mono_ns) / MS)
     }
 
-    /// Whether a node that is heard here hears another one, as it says.
+    /// Returns whether `node` is reachable from this node and reports that it can reach `other`.
     pub(super) fn is_heard_by(&self, node: NodeId, other: NodeId) -> bool {
         let said = self.said.get(&node).filter(|_| self.hears(node));
         node != other && said.is_some_and(|unheard| !unheard.contains(&other))
@@ -128,7 +136,8 @@ mod tests {
 
     const OTHER: NodeId = NodeId(2);
 
-    /// Whether another node is heard after each look that has found an answer or not.
+    /// Runs one check for each element of `responses`, which specifies whether the peer responded.
+    /// Returns whether the peer is reachable after each check.
     fn heard(answers: &[bool]) -> Vec<bool> {
         let mut hearing = Hearing::default();
         let mut look = |second: u64, has_answered: &bool| {

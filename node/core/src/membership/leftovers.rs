@@ -1,4 +1,5 @@
-//! What a crash has left of groups that are not placed here any more: the catalog had reached the disk, and the erasing had not.
+//! Erases the records of groups that are no longer placed on this core. A crash leaves such orphans
+//! behind if the new catalog reached the disk but the erasure did not.
 
 use std::ops::ControlFlow;
 
@@ -10,7 +11,8 @@ use crate::store::keys::raft_log::{RaftEntryKey, RaftStateKey};
 use crate::store::keys::{self, Place, ShardMetaKey};
 
 impl Core {
-    /// At the start, once the groups are open that the catalog places here.
+    /// Erases the stored groups of this core that are not open. Called at startup, after opening
+    /// the groups that the catalog places here.
     pub(crate) fn erase_leftovers(&mut self) -> Result<(), Error> {
         if self.node.catalog.revision == 0 || self.members.replica(&self.node).is_none() {
             return Ok(());
@@ -32,7 +34,8 @@ impl Core {
         Ok(())
     }
 
-    /// Lets the records of a group go with the next batch. Those of its shard stay where another group has taken its place.
+    /// Schedules a group's records for deletion in the next batch. The shard's data is kept if
+    /// another open group has replaced this one.
     pub(crate) fn erase(&mut self, id: GroupId) {
         let place = Place::from(id);
         if self.groups.keys().any(|other| Place::from(*other) == place) {

@@ -1,11 +1,14 @@
-//! Groups that have lost the disks of all their replicas: in another zone everything may still be there, and nobody here can lead.
+//! Detects groups that have lost the disks of all their replicas. Such a group cannot elect a
+//! leader, although another zone may still have all its data.
 //!
-//! A replica that is a member in no log says so to the leader of the control group. Once all have that the catalog knows of, the group is
-//! founded anew and fetches what others have.
+//! A replica whose log has no Raft configuration reports this to the control group's leader. Once
+//! all replicas in the catalog have reported, the group is recreated and fetches its data from
+//! other zones.
 //!
-//! *Why all go by one revision of the catalog, the present one:* A is empty, B fills it and loses its disk. What A has said before does
-//! not count any more, as the catalog has changed by B's return. And where all are empty at the same revision, there is nobody left
-//! who could fill one of them.
+//! All reports must be for the current catalog revision. Suppose that A reports being empty, and B
+//! then fills A and loses its own disk. B's return changes the catalog, so A's earlier report no
+//! longer counts. If all replicas are empty at the same revision, no replica is left that could
+//! fill another.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +17,8 @@ use crate::catalog::{AlterReport, Catalog};
 use crate::consensus::Group;
 use crate::ids::{GroupId, ReplicaId};
 
-/// The replicas that have said that they are empty, at the leader of the control group.
+/// The replicas that have reported being empty at catalog revision `revision`. Tracked on the
+/// control group's leader.
 #[derive(Debug, Default)]
 pub(super) struct Empty {
     revision: u64,
@@ -22,7 +26,8 @@ pub(super) struct Empty {
 }
 
 impl Empty {
-    /// True when nobody has anything of the group.
+    /// Records that `replica` is empty. Returns `true` once every replica of the group has reported
+    /// this or is known to have lost its disk.
     pub(super) fn hear(&mut self, catalog: &Catalog, group: GroupId, replica: ReplicaId) -> bool {
         if self.revision != catalog.revision {
             self.revision = catalog.revision;
@@ -39,7 +44,8 @@ impl Empty {
     }
 }
 
-/// Of a replica that nobody leads and that no log has as a member.
+/// Returns the report for the control group's leader if this replica has no leader and its log has
+/// no Raft configuration.
 pub(super) fn empty_report(group: &Group, catalog: &Catalog) -> Option<AlterReport> {
     let is_empty = group.leader().is_none() && group.is_empty();
     let is_known = catalog.level >= Level::LOST_GROUPS;

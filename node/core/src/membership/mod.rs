@@ -1,9 +1,25 @@
-//! A node's part in what the catalog says: whether it may take part, which groups it holds, what it has to offer them, and how they
-//! follow an alter, an upgrade, or nodes that come and go.
+//! A node's side of cluster membership: whether the node may participate, which groups it hosts,
+//! whether it can lead them, and how those groups follow alters, upgrades and the addition or
+//! removal of nodes.
 //!
-//! Read `groups`, then `admission` (may it found, or was it wiped), `clearance` (may it serve from its store), `copied` (is that an old copy),
-//! `hearing` (whom it hears), `detours` (how it reaches the others), `fitness` (who should lead nothing), `upgrade` (feature levels); of what
-//! leaders report: `sealing` (alters and promotions), `moving`, `copies`, `lost` (groups without a disk), `retired` and `fenced` (zones that are lost for good).
+//! Start with `groups`, which opens the groups that the catalog places on this core. The state of
+//! the node is tracked by:
+//!
+//! * `bootstrap`: whether the node is an initial member or its store was wiped.
+//! * `store_validity`: whether the node may serve from its store.
+//! * `rollback_detection`: whether the store is an outdated copy.
+//! * `reachability`: which nodes are reachable.
+//! * `relay`: how messages get to unreachable nodes.
+//! * `node_condition`: which nodes should not lead groups.
+//! * `upgrade`: when the feature level is raised.
+//!
+//! The reports of group leaders are handled by:
+//!
+//! * `alter`: alters and promotions.
+//! * `rebalance`: replica moves.
+//! * `replica_health`: missing replicas.
+//! * `group_loss`: groups that have lost all their disks.
+//! * `retire_progress` and `zone_fencing`: permanently lost zones.
 
 pub(crate) mod admission;
 mod clearance;
@@ -39,39 +55,42 @@ use crate::membership::upgrade::Upgrade;
 use crate::node::Node;
 use crate::time::Now;
 
-/// What a core knows of the nodes, and of what the catalog asks of this one.
+/// A core's membership state: its knowledge of the cluster's nodes, and of this node's role
+/// according to the catalog.
 #[derive(Default)]
 pub(crate) struct Members {
-    /// Core 0 only.
+    /// State of the hello protocol. `Some` only on core 0.
     pub(crate) admission: Option<Admission>,
     seed_checked: bool,
     clearance: Clearance,
     asked: Asked,
-    /// Core 0 only.
+    /// The reachability of other nodes. Tracked only on core 0.
     hearing: Hearing,
     contacts: Contacts,
     pub(crate) detours: Arc<Detours>,
-    /// The same of nodes that the catalog here does not have yet: who has passed on what they said last.
+    /// Relay routes to nodes that are not in this node's catalog yet: for each, the node that
+    /// relayed its last message.
     strangers: Detours,
-    /// Rounds of sealing under way, since when this core has known of them.
+    /// The time at which this core first saw each sealing round in progress, by keyspace and round.
     sealing_since: BTreeMap<(KeyspaceId, u64), Now>,
-    /// Nodes that should lead nothing, or have no room; this one too.
+    /// The nodes that should not lead groups or are short of disk space. May include this node.
     unfit: Arc<Unfit>,
     upgrade: Upgrade,
-    /// The batch that is being written erases groups.
+    /// Whether the batch that is being written erases groups.
     pub(crate) erasing: bool,
-    /// Groups are placed here while others are being erased: to be opened once those are gone.
+    /// Whether groups were placed on this core while others were being erased. They are opened once
+    /// the erasure is complete.
     places_again: bool,
     empty: lost::Empty,
     through: retired::Through,
-    /// The store is an old copy of itself.
+    /// The time at which the store was found to be an outdated copy, if it is one.
     copy_since: Option<Now>,
-    /// The catalog's revision at which nothing was to move.
+    /// The last catalog revision for which the planner found nothing to move.
     level_at: Option<u64>,
 }
 
 impl Members {
-    /// `admission`: at core 0.
+    /// Creates the membership state. `bootstrap` is `Some` only on core 0.
     pub(crate) fn of(admission: Option<Admission>) -> Self {
         Self {
             admission,
@@ -79,7 +98,7 @@ impl Members {
         }
     }
 
-    /// This node's replica id, if it is a member.
+    /// Returns this node's replica id, or `None` if the node is not a member.
     pub(crate) fn replica(&self, node: &Node) -> Option<ReplicaId> {
         match &self.admission {
             Some(admission) => admission.replica(node.config.node),

@@ -1,7 +1,9 @@
-//! Nodes that come and go: what the leader of a group and that of the control group do about it.
+//! Moves replicas when nodes are added or removed: the parts played by the control group's leader
+//! and by each group's leader.
 //!
-//! The leader of the control group plans which groups stand where (`control::balance`); the leader of each brings its members there
-//! (`consensus::members`) and says when it has; then the catalog forgets the replicas that have left, and their nodes erase them.
+//! The control group's leader plans the placement of groups (`control::balance`). Each group's
+//! leader changes its Raft configuration to match (`consensus::conf_change`) and reports when it
+//! has. The catalog then drops the replicas that have left, and their nodes erase them.
 
 use rand::Rng;
 
@@ -19,7 +21,7 @@ use crate::membership::Members;
 use crate::node::Node;
 
 impl Core {
-    /// What is asked of the leader of the control group.
+    /// Handles a request to change the nodes or zones on the control group's leader.
     pub(crate) fn change_nodes(&mut self, routed: &Routed, ask: Box<NodeAsk>) {
         let op = match *ask {
             NodeAsk::Admit {
@@ -60,7 +62,8 @@ impl Core {
         self.control(routed, op);
     }
 
-    /// Passes on to the leader of the control group what nodes have said of their stores, where this node does not lead it.
+    /// Forwards the unregistered stores from received hellos to the control group's leader, unless
+    /// this node is that leader.
     pub(crate) fn pass_on_stores(&mut self) {
         if self.groups.leads(GroupId::CONTROL) {
             return;
@@ -72,10 +75,11 @@ impl Core {
 }
 
 impl Members {
-    /// Refuses what some node does not know yet.
+    /// Rejects a request that needs a higher feature level than the cluster has, because some node
+    /// may not support it yet.
     pub(crate) fn check_level_of(&self, node: &Node, request: &Request) -> Result<(), Error> {
         if matches!(request, Request::UpgradeFinish) {
-            // An old node would not understand the question.
+            // Check here, because a node of an older release would not understand the request.
             let refusal = self.refuse_rise(node, node.config.announcement.level);
             return refusal.map_or(Ok(()), Err);
         }
@@ -112,9 +116,11 @@ impl Members {
         asks.collect()
     }
 
-    /// Of the control group's leader: the groups that are to stand elsewhere.
+    /// Returns the commands for the group and mirror moves that should start now. Called on the
+    /// control group's leader.
     pub(crate) fn moves_due(&mut self, catalog: &Catalog) -> Vec<ControlOp> {
-        // A plan looks at every shard there is, and the same catalog gives the same plan.
+        // Planning visits every shard, and the same catalog always gives the same plan, so an empty
+        // result is cached.
         if self.level_at == Some(catalog.revision) {
             return Vec::new();
         }
@@ -133,15 +139,18 @@ impl Members {
     }
 }
 
-/// On the control leader: the command that takes the majority of the control group's voters out of a single zone, if one is needed.
+/// Returns the command that takes the majority of the control group's voters out of a single zone,
+/// if one is needed. Called on the control group's leader.
 ///
-/// The command is correct only as the direct successor of the state it was computed from, so it waits until the whole log is applied.
+/// The command is correct only as the direct successor of the state it was computed from, so it
+/// waits until the whole log is applied.
 pub(crate) fn voter_correction(group: &Group, catalog: &Catalog) -> Option<ControlOp> {
     let is_idle = !group.has_work() && group.machine.applied() == group.log().last();
     is_idle.then(|| spread_control_voters(catalog))?
 }
 
-/// Of a group whose members change: that they are as wanted, if they are.
+/// Returns the report for the control group's leader if this group is being moved and its Raft
+/// configuration now matches the catalog.
 pub(super) fn settled_report(
     proposer: &mut Proposer<'_>,
     catalog: &Catalog,
@@ -158,7 +167,7 @@ pub(super) fn settled_report(
         })
 }
 
-/// The replicas a group should have.
+/// Returns the members that a group should have according to the catalog.
 pub(crate) fn wanted_members(catalog: &Catalog, id: GroupId) -> Wanted {
     let wanted = Wanted {
         revision: catalog.revision,

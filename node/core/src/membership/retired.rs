@@ -1,7 +1,9 @@
-//! What the leader of the control group hears of groups while a zone is retired, and what it says to whoever wants to retire one, or to alter
-//! a keyspace that a silent zone has a part in.
+//! Collects the groups' stage reports on the control group's leader while a zone is being retired.
+//! Also checks requests to retire a zone, and requests to alter a keyspace that involves an
+//! unreachable zone.
 //!
-//! Volatile: groups say it again once a second until the catalog has it.
+//! The reports are kept only in memory. Groups repeat them once a second until the catalog has
+//! recorded them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,14 +39,16 @@ fn refusal(catalog: &Catalog, old: &Keyspace, lost: ZoneId, silent_ms: u64) -> E
     }
 }
 
-/// Groups that are through with a stage: of which lost zone, and since which revision of the catalog.
+/// The groups that have completed a retirement stage, keyed by the lost zone and the catalog
+/// revision at which the stage started.
 #[derive(Debug, Default)]
 pub(super) struct Through {
     groups: BTreeMap<(ZoneId, u64), BTreeSet<GroupId>>,
 }
 
 impl Through {
-    /// True when all groups have said so that the zone of `group` has beside the lost one.
+    /// Records that `group` has completed a stage. Returns `true` once all groups in its zone that
+    /// share a keyspace with the lost zone have reported that stage.
     fn hear(&mut self, catalog: &Catalog, group: GroupId, lost: ZoneId, since: u64) -> bool {
         let retiring = &catalog.zone_states.retiring;
         let is_under_way = |zone, since| {
@@ -66,11 +70,12 @@ impl Through {
     }
 }
 
-/// After this time a zone that nobody hears is not waited for.
+/// An alter is rejected if it depends on a zone that has been unreachable for this long.
 const SILENT_MS: u64 = 10_000;
 
 impl Members {
-    /// Refuses an alter that would wait for a zone which nobody has heard for a while: it alone has what it wrote last.
+    /// Rejects an alter that would have to wait for a zone that has been unreachable for a while.
+    /// Only that zone has its own latest writes.
     pub(crate) fn check_alter(&self, node: &Node, asked: &KeyspaceAlter) -> Result<(), Error> {
         let (catalog, now) = (&node.catalog, node.now);
         let (AlterAsk::Change(change), Some(old)) =
@@ -96,7 +101,8 @@ impl Members {
         Err(refusal(catalog, old, lost, silent_ms(lost)))
     }
 
-    /// A group is through with a stage. Whether its whole zone is.
+    /// Records that `group` has completed a retirement stage. Returns whether all groups in its
+    /// zone have.
     pub(crate) fn hear_through(
         &mut self,
         catalog: &Catalog,
@@ -107,8 +113,8 @@ impl Members {
         self.through.hear(catalog, group, lost, since)
     }
 
-    /// Rejects the retirement of a zone that is alive: this node, or a node that it reaches, belongs to the zone or has recently
-    /// reached it.
+    /// Rejects the retirement of a zone that is alive: this node, or a node that it reaches,
+    /// belongs to the zone or has recently reached it.
     pub(crate) fn check_lost(&self, node: &Node, name: &str) -> Result<(), Error> {
         let catalog = &node.catalog;
         let mut members = catalog.nodes.iter().filter(|(_, record)| {
@@ -138,10 +144,12 @@ impl Members {
         })
     }
 
-    /// A node that has recently reached `target`: this one, or a peer that this one reaches.
+    /// Returns a node that has recently reached `target`: this node, or a peer that this node
+    /// reaches.
     fn reached_by(&self, node: &Node, target: NodeId) -> Option<NodeId> {
         let (own, now) = (node.config.node, node.now);
-        // After a pause of this process every timestamp is old, but `hearing` has not missed a response.
+        // After a pause of this process every timestamp is old, but `reachability` has not missed a
+        // response.
         let reaches = |other: NodeId| {
             self.hearing.hears(other) || self.contacts.recent_age_ms(now, other).is_some()
         };

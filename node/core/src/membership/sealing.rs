@@ -1,13 +1,16 @@
-//! What a group's leader does for an alter of its keyspace: seal an old group, see when a new one has everything, and tell
-//! the control group.
+//! A group leader's part in altering its keyspace: sealing an old group, detecting that a new group
+//! has all data, and reporting both to the control group.
 //!
-//! The data itself moves by replication, which takes the groups of a keyspace and those of its successor for ends of one
-//! shard. The steps of a group are in `replica::alter_progress`. What each report does to the catalog is in `control::alter`.
+//! The data itself moves by replication, which treats the groups of a keyspace and those of its
+//! successor as peers for the same shard. `replica::alter_progress` implements a group's steps, and
+//! `control::alter` applies each report to the catalog.
 //!
 //! Invariants:
-//! * `Final` is reported of a group that is sealed for good, with a vector that covers the last write it ever makes;
-//! * `Ready` is reported of a group whose vector covers the final vectors of all old groups of its shard, and that has adopted their
-//!   transaction op ids and leases (`lead::handover`).
+//! * a group reports `Final` only when it is sealed for good, with a version vector that covers the
+//!   last write that it will ever make;
+//! * a group reports `Ready` only when its version vector covers the final vectors of all old
+//!   groups of its shard, and it has adopted their transaction op ids and leases
+//!   (`leader::handover`).
 
 use meridian_causal::ZoneId;
 
@@ -25,12 +28,13 @@ use crate::replica::Replica;
 use crate::replication::Replicator;
 use crate::shard::Shard;
 
-/// A round of sealing that is not done after this long is given up: the old groups refuse writes meanwhile, and whoever is
-/// missing may be so for good.
+/// A sealing round is abandoned after this long, because the old groups reject writes during it,
+/// and a group that has not reported may be permanently lost.
 const SEALING_MS_MAX: u64 = 5_000;
 
 impl Core {
-    /// Time passed for a group of a keyspace that may be on its way.
+    /// Advances a group's part in any alter of its keyspace on each tick, and sends its report to
+    /// the control group if one is due.
     pub(crate) fn tick_alter(&mut self, id: GroupId) {
         let requests = self.in_group(id, |replica, node, desk| {
             let polls = &mut replica.lead.handover_polls;
@@ -57,7 +61,8 @@ impl Core {
         }
     }
 
-    /// Tells the control group something of an alter, or of a mirror that moves, in the name of a group.
+    /// Sends a report to the control group on behalf of `group`, for example on the progress of an
+    /// alter or a mirror move.
     pub(crate) fn tell_alter(&mut self, group: GroupId, report: AlterReport, attempt: usize) {
         let request = Request::AlterReport {
             group,
@@ -69,7 +74,8 @@ impl Core {
 }
 
 impl Members {
-    /// Of the control group's leader: the rounds of sealing that have taken too long, to be given up.
+    /// Returns the sealing rounds that have timed out and should be abandoned. Called on the
+    /// control group's leader.
     pub(crate) fn overdue_sealing(&mut self, node: &Node) -> Vec<(KeyspaceId, u64)> {
         let rounds = node.catalog.keyspaces.values().filter_map(|keyspace| {
             let round = keyspace.alter.as_ref()?.sealing;
@@ -85,7 +91,8 @@ impl Members {
     }
 }
 
-/// What the control group is to know of this group, if anything. `is_shown_in`: whether a mirror zone shows something of a keyspace.
+/// Returns the report that this group should send to the control group, if any. `is_visible_in`
+/// returns whether a zone's mirror of a keyspace has a visible generation.
 fn report(
     replica: &mut Replica,
     node: &Node,
@@ -108,7 +115,7 @@ fn report(
         })
 }
 
-/// Of a group whose disk was lost: whether it has its data back.
+/// Returns whether a group that lost its disks has recovered its data from the other zones.
 fn is_refilled(group: &Group, replication: &Replicator, node: &Node) -> bool {
     let is_ready = group.is_current() && !group.is_to_mark_loss();
     group.shard().map(Shard::meta).is_some_and(|meta| {

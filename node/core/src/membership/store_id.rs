@@ -1,35 +1,39 @@
-//! Store identities that record the feature level of the release that created the store.
+//! Store ids that record the feature level of the release that created the store.
 //!
-//! A cluster is bootstrapped at the first feature level, where every record must be readable by the oldest release. So no new field
-//! can record that only new nodes took part. But the catalog holds the identity of every store, and all releases treat it as opaque:
+//! A cluster is bootstrapped at the first feature level, where every record must be readable by the
+//! oldest release. So no new field can record that only new nodes took part. But the catalog holds
+//! the id of every store, and all releases treat that id as opaque:
 //!
 //! ```text
 //! tag (32 bits) | feature level (32 bits) | random (64 bits)
 //! ```
 //!
-//! Releases up to `9b32469` draw all 128 bits at random.
+//! Releases up to `9b32469` generate all 128 bits at random.
 
 use crate::catalog::Catalog;
 use crate::catalog::level::Level;
 
-/// Distinguishes an identity with a level from a random one: `MRDN`.
+/// Distinguishes a store id that contains a feature level from a fully random one: `MRDN` in ASCII.
 const TAG: u128 = 0x4d52_444e;
 
-/// The upper half of the identities that a release creates.
+/// Returns the upper half of the store ids that a release with the feature level `level` creates.
 fn prefix(level: Level) -> u128 {
     TAG << 32 | u128::from(level.0)
 }
 
-/// The identity of a store created by a release that knows `level`. Uses the lower half of `random`.
+/// Returns the id for a store created by a release that supports `level`. Uses the lower half of
+/// `random`.
 pub(super) fn new(level: Level, random: u128) -> u128 {
     prefix(level) << 64 | random & u128::from(u64::MAX)
 }
 
 impl Catalog {
-    /// Whether the cluster may be in an unfinished bootstrap by a release that knows `level`: it is still at the first level, and that
-    /// release created every store that is registered so far.
+    /// Returns whether the cluster may be in an unfinished bootstrap by a release that supports
+    /// `level`: the cluster is still at the first feature level, and that release created every
+    /// store that is registered so far.
     ///
-    /// One node must still have its first store. Without this, an old cluster whose disks were all replaced would look like a new one.
+    /// At least one node must still have its first store. Without this, an old cluster whose disks
+    /// were all replaced would look like a new one.
     pub fn is_bootstrapping(&self, level: Level) -> bool {
         let mut stores = self.nodes.values().filter_map(|node| node.store);
         self.level == Level::FIRST

@@ -1,7 +1,8 @@
-//! When the cluster rises to the next feature level: who is there, what they know, and since when all of them are new.
+//! Decides when to raise the cluster's feature level, based on which nodes are connected, which
+//! levels they support, and how long all of them have been upgraded.
 //!
-//! What it is not: durable, or agreed on. The leader of the control group goes by what its own links have told it, and what it
-//! proposes is the entry that counts.
+//! This state is neither durable nor replicated. The control group's leader relies on the
+//! announcements from its own links, and only the log entry that it proposes takes effect.
 
 use std::collections::BTreeMap;
 
@@ -14,21 +15,22 @@ use crate::membership::Members;
 use crate::node::Node;
 use crate::time::Now;
 
-/// What a node knows of the releases of all.
+/// This node's knowledge of the releases that the cluster's nodes run.
 #[derive(Debug, Default)]
 pub(crate) struct Upgrade {
-    /// Of nodes whose link to here stands.
+    /// The announcement of each node that is currently connected to this one.
     nodes: BTreeMap<NodeId, Announcement>,
-    /// Since when no node is known to be old.
+    /// The time since which all nodes have been known to run the new release.
     ready_since: Option<Now>,
-    /// The store of this process had no catalog at its start.
+    /// Whether the store had no catalog when this process started.
     fresh: bool,
-    /// A node of an older release has connected to this process.
+    /// Whether a node of an older release has connected to this process.
     has_seen_old_node: bool,
 }
 
 impl Upgrade {
-    /// Of a process that has just started. `fresh`: its store has no catalog.
+    /// Creates the state for a process that has just started. `fresh` means that its store has no
+    /// catalog.
     pub(crate) fn begin(fresh: bool) -> Self {
         Self {
             fresh,
@@ -36,7 +38,8 @@ impl Upgrade {
         }
     }
 
-    /// A node's link has come to stand, or has gone.
+    /// Records the announcement of a node that has connected, or removes it (`None`) when the node
+    /// disconnects.
     pub(crate) fn hear(&mut self, node: NodeId, said: Option<Announcement>) {
         match said {
             Some(said) => {
@@ -48,7 +51,8 @@ impl Upgrade {
         }
     }
 
-    /// Nodes without which the cluster cannot rise to a level, by name: those that are not there, and those that do not know it.
+    /// Returns the names of the nodes that prevent raising the cluster to `level`: those that are
+    /// disconnected, and those that do not support it.
     fn missing(&self, catalog: &Catalog, level: Level) -> Vec<String> {
         let lacks = |node: &NodeId| self.nodes.get(node).is_none_or(|said| said.level < level);
         let nodes = catalog.nodes.iter();
@@ -56,7 +60,8 @@ impl Upgrade {
         missing.map(|(_, record)| record.name.clone()).collect()
     }
 
-    /// Notes since when all nodes are new: a link that breaks changes nothing in it, a node that comes back old does.
+    /// Updates the time since which all nodes have been upgraded. A broken link does not reset it,
+    /// but a node that returns with an older release does.
     fn tick(&mut self, now: Now, catalog: &Catalog, level: Level) {
         if self.nodes.values().any(|said| said.level < level) {
             self.ready_since = None;
@@ -66,17 +71,21 @@ impl Upgrade {
         }
     }
 
-    /// Whether only nodes that know `level` have ever been in the cluster, so that there is no release to roll back to.
+    /// Returns whether only nodes that support `level` have ever been in the cluster, so that there
+    /// is no release to roll back to.
     ///
-    /// `founder`: this node is in its first generation, so with a fresh store it has seen the bootstrap. After a restart the evidence is
-    /// in the catalog, once every store is registered.
+    /// `is_initial_member` means that this node is in its first generation, so with a fresh store
+    /// it has seen the bootstrap. After a restart the evidence is in the catalog, once every store
+    /// is registered.
     fn is_new_cluster(&self, catalog: &Catalog, level: Level, founder: bool) -> bool {
         let are_registered = catalog.nodes.values().all(|node| node.store.is_some());
         let by_stores = are_registered && catalog.is_bootstrapping(level);
         !self.has_seen_old_node && (self.fresh && founder || by_stores)
     }
 
-    /// Whether the level is to be raised without an operator: immediately in a new cluster, otherwise after the waiting period.
+    /// Returns whether the level should be raised without an operator: immediately in a new
+    /// cluster, otherwise after the waiting period. Never true while a connected node requires a
+    /// manual upgrade.
     fn is_due(&self, now: Now, wait_ms: u64, is_new_cluster: bool) -> bool {
         let waited = |since: Now| now.mono_ns >= since.after_ms(wait_ms);
         !self.nodes.values().any(|said| said.by_hand)
@@ -85,19 +94,20 @@ impl Upgrade {
 }
 
 impl Members {
-    /// This process has just started.
+    /// Initializes the upgrade state at startup.
     pub(crate) fn begin_upgrade(&mut self, node: &Node) {
         let mut upgrade = Upgrade::begin(node.catalog.revision == 0);
         upgrade.hear(node.config.node, Some(node.config.announcement));
         self.upgrade = upgrade;
     }
 
-    /// What another node has announced; `None`: its link is gone.
+    /// Records another node's announcement. `None` means that the node has disconnected.
     pub(crate) fn announced(&mut self, node: NodeId, said: Option<Announcement>) {
         self.upgrade.hear(node, said);
     }
 
-    /// What follows from time and from who is there. The proposal, if the control group led here is to rise.
+    /// Updates the upgrade state on each tick. If the feature level should be raised, returns the
+    /// command to propose in case this node leads the control group.
     pub(crate) fn tick_upgrade(&mut self, node: &Node) -> Option<ControlOp> {
         let now = node.now;
         let (own, catalog) = (node.config.announcement, &node.catalog);
@@ -115,7 +125,7 @@ impl Members {
         (all && (due || heedless)).then_some(ControlOp::Rise { level: own.level })
     }
 
-    /// Why the cluster cannot rise to a level now, if it cannot.
+    /// Returns the error that prevents raising the cluster to `level` now, if any.
     pub(crate) fn refuse_rise(&self, node: &Node, level: Level) -> Option<Error> {
         let nodes = self.upgrade.missing(&node.catalog, level);
         let refused = node.catalog.level < level && !nodes.is_empty();
@@ -124,7 +134,7 @@ impl Members {
 }
 
 impl Node {
-    /// Refuses a catalog of a level that this node has not announced.
+    /// Rejects a catalog whose feature level is higher than the one that this node announces.
     pub(crate) fn check_level(&self, catalog: &Catalog) -> Result<(), Error> {
         let known = self.config.announcement.level;
         if catalog.level <= known {
@@ -177,7 +187,7 @@ mod tests {
         by_hand: false,
     };
 
-    /// Both nodes are new at 0 ms.
+    /// Returns a state in which both nodes are upgraded at 0 ms.
     fn ready() -> Upgrade {
         let mut upgrade = Upgrade::begin(false);
         for node in [1, 2] {

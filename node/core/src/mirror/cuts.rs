@@ -1,10 +1,14 @@
-//! The home zone takes cuts: the leader of the keyspace's first shard opens a view of all shards at every interval, and
-//! offers the newest to the holders of mirror zones that ask.
+//! Takes cuts in the home zone.
 //!
-//! Everything here is in memory. A leader that dies loses its cuts; the next one takes others, and zones that were
-//! receiving begin again from the generation they had.
+//! The leader of a keyspace's first shard opens a view of all shards at every interval. It offers
+//! the newest cut to the coordinators of the mirror zones, which poll for it.
 //!
-//! Invariant: times of cuts grow, also over a change of leader: no cut is given a time that some zone shows already.
+//! All of this state is in memory. If the leader crashes, its cuts are lost and the next leader
+//! takes new ones. A zone that was receiving a lost cut starts again from its last complete
+//! generation.
+//!
+//! Invariant: cut timestamps increase, even across a leader change. A new cut never gets a
+//! timestamp that a zone already serves.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,17 +29,19 @@ use crate::limits::{CUT_IDLE_MS, CUTS_OPEN_MAX, MIRROR_ASKED_MAX, MIRROR_LISTENS
 use crate::node::Node;
 use crate::time::{MS, Now};
 
-/// How long the opening of a cut may take, in milliseconds: every attempt of a view, and some.
+/// Timeout for opening a cut, in milliseconds. It covers every attempt to open the view, plus a
+/// margin.
 const OPEN_MS_MAX: u64 = 5_000;
 
-/// A cut that could not be taken is tried again after this time, in milliseconds.
+/// Delay before retrying a cut that failed to open, in milliseconds.
 const RETRY_MS: u64 = 100;
 
-/// How long after it was taken a cut stays although there is a newer one, in milliseconds: a zone to which it was offered may
-/// not have said yet that it receives it.
+/// How long a cut stays open after it was taken although a newer one exists, in milliseconds. A
+/// zone that was offered the cut may not yet have reported that it is receiving it.
 const GRACE_MS: u64 = 500;
 
-/// Cuts of one keyspace.
+/// The open cuts of one keyspace, the last report from each mirror zone, and the requests that wait
+/// for a new cut.
 #[derive(Default)]
 pub(super) struct Cuts {
     due_ns: u64,
@@ -59,11 +65,12 @@ struct Heard {
     at_ns: u64,
 }
 
-/// Somebody waits for a cut that is taken from now on, until every node of the mirror zones shows it.
+/// A request (`kv mirror now`) that waits until every node of the mirror zones serves a cut that
+/// began after the request arrived.
 pub(super) struct Asked {
     ticket: RequestId,
     at_ns: u64,
-    /// The time of that cut, once it is taken.
+    /// The timestamp of the awaited cut, once it has been taken.
     cut_ms: Option<u64>,
 }
 
@@ -80,7 +87,8 @@ impl Cuts {
         !self.opening && self.listened_to(now) && (due || (asked && !retry))
     }
 
-    /// The newest cut that somebody waits for and all zones show: what is left is that their nodes do.
+    /// Returns the timestamp of the newest cut that a request waits for and that the coordinators
+    /// of all `zones` already serve. Only the other nodes of those zones remain to be checked.
     pub(super) fn awaited_ms(&self, zones: &[ZoneId]) -> Option<u64> {
         let taken = self.asked.iter().filter_map(|asked| asked.cut_ms);
         taken
@@ -96,7 +104,9 @@ impl Cuts {
         zones.iter().all(shows)
     }
 
-    /// Cuts that nobody needs any more: all show them, or there is a newer one and nobody is known to receive them.
+    /// Removes the cuts that are no longer needed and returns their views. A cut is not needed if
+    /// no zone is known to be receiving it, and it is either served by all `zones` or has been
+    /// unused for too long. A superseded cut has a shorter timeout.
     fn take_idle(&mut self, now: Now, zones: &[ZoneId]) -> Vec<OpenView> {
         let newest = self.open.back().map_or(0, |open| open.cut.time_ms);
         let mut idle = Vec::new();
@@ -105,7 +115,8 @@ impl Cuts {
             let timeout_ms = if superseded { GRACE_MS } else { CUT_IDLE_MS };
             let unused = now.mono_ns > open.used_ns + timeout_ms * MS;
             let shown = self.shown_by_all(zones, open.cut.time_ms);
-            // A zone may show it and need it still, for nodes that its mirror moves to.
+            // A zone that serves the cut may still need it for the nodes to which its mirror is
+            // moving.
             if (shown || unused) && !self.received(now, open.cut.view) {
                 idle.push(open.view);
             } else {
@@ -115,7 +126,8 @@ impl Cuts {
         idle
     }
 
-    /// Whether a zone that is heard of says that it receives a cut.
+    /// Returns whether any zone has recently reported that it is receiving the cut with this view
+    /// id.
     fn received(&self, now: Now, view: u64) -> bool {
         let receives = |heard: &Heard| {
             let recent = now.mono_ns <= heard.at_ns + CUT_IDLE_MS * MS;
@@ -131,14 +143,15 @@ impl Cuts {
 }
 
 impl Mirrors {
-    /// Whether a mirror zone is known to show a generation.
+    /// Returns whether the mirror in `zone` is known to serve a generation of `keyspace`.
     pub(crate) fn is_shown_in(&self, keyspace: KeyspaceId, zone: ZoneId) -> bool {
         let cuts = self.cuts.get(&keyspace);
         let heard = cuts.and_then(|cuts| cuts.zones.get(&zone));
         heard.is_some_and(|heard| heard.report.generation > 0)
     }
 
-    /// Takes cuts of a keyspace whose first shard this core leads; what is to be asked.
+    /// Closes idle cuts and opens a new one if it is due, for a keyspace whose first shard this
+    /// core leads. Returns the calls to send.
     pub(super) fn tend_cuts(&mut self, node: &Node, keyspace: KeyspaceId) -> Vec<Question> {
         let zones = mirror_zones(&node.catalog, keyspace);
         let cuts = self.cuts.entry(keyspace).or_default();
@@ -158,7 +171,8 @@ impl Mirrors {
         questions
     }
 
-    /// The view of a cut is open, or not. What is to be said of one that is of no use.
+    /// Handles the result of opening the view for a cut. If the cut is no longer needed, returns
+    /// the calls that close its view.
     pub(super) fn cut_opened(
         &mut self,
         node: &Node,
@@ -200,7 +214,8 @@ impl Mirrors {
         Vec::new()
     }
 
-    /// This core does not lead any longer: its cuts are of no use. What is to be said of them.
+    /// Drops the cuts of `keyspace` because this core is no longer the leader, and fails the
+    /// waiting requests. Returns the calls that close the views.
     pub(super) fn abandon_cuts(
         &mut self,
         node: &Node,
@@ -221,7 +236,8 @@ impl Mirrors {
         open.flat_map(|open| open.view.closing()).collect()
     }
 
-    /// The holder of a zone says what it shows, and asks for the newest cut. What is to be said of one that is lost.
+    /// Records the report of a mirror zone's coordinator, and offers it the newest cut. If the zone
+    /// reports a cut as lost, returns the calls that close its view.
     pub(crate) fn hear_zone(
         &mut self,
         node: &Node,
@@ -235,7 +251,7 @@ impl Mirrors {
         let zones = mirror_zones(&node.catalog, keyspace);
         let cuts = self.cuts.get_mut(&keyspace);
         let Some(cuts) = cuts.filter(|_| zones.contains(&zone)) else {
-            // It leads, and has not come to take cuts yet.
+            // This core is the leader but has not started taking cuts yet.
             let offer = None;
             desk.answer(routed.origin, Ok(InnerResponse::MirrorCut { offer }.into()));
             return Vec::new();
@@ -253,7 +269,7 @@ impl Mirrors {
         let at_ns = now.mono_ns;
         cuts.zones.insert(zone, Heard { report, at_ns });
         if cuts.open.is_empty() && shown_ms < cuts.last_ms {
-            // It has missed the last one.
+            // The zone missed the last cut, so take another one now.
             cuts.due_ns = cuts.due_ns.min(now.mono_ns);
         }
         let newest = cuts.open.back();
@@ -296,7 +312,8 @@ impl Mirrors {
         }
     }
 
-    /// Something about the mirrors of a keyspace, where its cuts are taken.
+    /// Handles a request for the mirror status or for an immediate cut, on the core that takes the
+    /// keyspace's cuts.
     pub(crate) fn asked(
         &mut self,
         node: &Node,
@@ -318,7 +335,8 @@ impl Mirrors {
         }
     }
 
-    /// Takes a cut at once, and answers when every node of the mirror zones shows it.
+    /// Requests an immediate cut. The response is sent once every node of the mirror zones serves
+    /// that cut.
     fn take_now(&mut self, node: &Node, desk: &mut Desk, routed: &Routed) {
         let keyspace = routed.group.keyspace;
         let asked = self.cuts.get(&keyspace).map_or(0, |cuts| cuts.asked.len());

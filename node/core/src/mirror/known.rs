@@ -1,14 +1,19 @@
-//! What a zone has already of a keyspace that it begins to mirror, so that only what differs is shipped.
+//! Reuses a zone's local data from a predecessor keyspace when the zone starts a new mirror, so
+//! that only the differences are transferred.
 //!
-//! A keyspace that took over from another one (`docs/internals/mode-changes.md`, `docs/internals/snapshot-mirroring.md`) is a new one to its mirrors, though most of
-//! it is what its predecessor had: in a zone that mirrored that one, in its mirror; in the zone that was home, in its groups'
-//! replicas, until they go. The zone sends hashes of ranges of what it has with the question for a page; of ranges that are the
-//! same in the cut, the answer says only that, and the zone copies its own records.
+//! A keyspace that replaces another (`docs/internals/mode-changes.md`,
+//! `docs/internals/snapshot-mirroring.md`) is new to its mirrors, although most of its data equals
+//! the predecessor's. A zone that mirrored the predecessor has that data in its old mirror. The
+//! former home zone has it in the replicas of the old groups, until they are dropped. The zone
+//! attaches hashes of its local key ranges to each page request. The response only lists the ranges
+//! that are equal in the cut, and the zone copies their records from its own store.
 //!
-//! A range's hash is over keys and siblings, each with its dot: a dot names one write, so what hashes equal is equal but for
-//! contexts, and those follow from the siblings.
+//! A range's hash covers its keys and their siblings, including each sibling's dot. A dot
+//! identifies one write, so ranges with equal hashes can differ only in their contexts, and the
+//! contexts follow from the siblings.
 //!
-//! Invariant: a range is copied only while it hashes to what was sent, read from the batch that copies it.
+//! Invariant: a range is copied only if it still has the hash that was sent, as read through the
+//! batch that copies it.
 
 use std::ops::ControlFlow;
 
@@ -30,34 +35,37 @@ use crate::replica::groups::Groups;
 use crate::shard::versions;
 use crate::store::keys::{Parts, Place, VersionKey};
 
-/// Records of this node that a shard of the keyspace before may have left.
+/// Identifies this node's records of a shard of the predecessor keyspace, from which a new mirror
+/// can copy unchanged ranges.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Base {
     place: Place,
-    /// Of a mirror; `None`: the records of a group's replica.
+    /// The generation to read if the records belong to a mirror, or `None` if they belong to a
+    /// replica of a Raft group.
     generation: Option<u64>,
 }
 
-/// Ranges that follow one another, each by its end, exclusive, and its hash. An empty end is that of the shard.
+/// Consecutive key ranges, each given by its exclusive end key and its hash. An empty end key means
+/// the end of the shard.
 pub(super) type Ranges = Vec<(Bytes, u128)>;
 
-/// A page of what differs from known ranges.
+/// One page of the differences between a cut and the ranges that a mirror already has.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Differing {
     pub(super) records: Records,
-    /// Ranges that are the same: first key and end.
+    /// The ranges that are equal on both sides, as start key and exclusive end key.
     pub(super) same: Vec<(Bytes, Bytes)>,
-    /// Where to go on.
+    /// The key at which the next page starts, or `None` at the end of the shard.
     pub(super) next: Option<Bytes>,
 }
 
-/// A range as it was read, up to a bound.
+/// The records of one key range and their hash, read up to a size limit.
 #[derive(Default)]
 struct Range {
     records: Records,
     bytes: usize,
     hash: u128,
-    /// The bound was met before this key.
+    /// The first key that was not read, if the size limit was reached.
     cut: Option<Bytes>,
 }
 
@@ -73,12 +81,12 @@ impl Base {
         }
     }
 
-    /// Hashes of ranges from a key on.
+    /// Returns the hashes of consecutive key ranges, starting at `from`.
     pub(super) fn ranges(&self, read: &dyn Read, from: &Bytes) -> Result<Ranges, Error> {
         self.read(read, |shown| ranges(shown, self.place, from))
     }
 
-    /// The records of a range, if they still hash to what was told.
+    /// Returns the records of a range if they still have the hash that was sent to the home zone.
     pub(super) fn same(
         &self,
         read: &dyn Read,
@@ -136,7 +144,8 @@ fn range(read: &dyn Read, place: Place, (from, to): (&Bytes, &Bytes)) -> Result<
     Ok(range)
 }
 
-/// What a cut has in the ranges that a zone knows, from a key on: those that are the same by name, of the others the records.
+/// Compares a cut with a mirror's range hashes, starting at `from`. Returns the bounds of the equal
+/// ranges and the records of the others.
 pub(super) fn differing(
     state: &dyn Read,
     place: Place,
@@ -179,7 +188,8 @@ fn record_hash(stored: &[u8], record: &[u8]) -> Result<u128, Error> {
     Ok(set_hash(key, &set).wrapping_add(of_map.map_or(0, u128::from_be_bytes)))
 }
 
-/// What a key adds to the hash of its range: nothing where the record says that there is no such key.
+/// Returns a key's contribution to the hash of its range. A record that marks the key as absent
+/// contributes 0.
 fn set_hash(key: &[u8], set: &SiblingSet) -> u128 {
     if set.is_empty() {
         return 0;
@@ -203,11 +213,12 @@ fn set_hash(key: &[u8], set: &SiblingSet) -> u128 {
     u128::from_be_bytes(hash)
 }
 
-/// Tells this hash from all others that blake3 is used for.
+/// The BLAKE3 key that separates range hashes from all other uses of BLAKE3.
 const HASH_KEY: &[u8; 32] = b"meridian hash of mirrored ranges";
 
 impl Mirrors {
-    /// What this node has of the shard of the keyspace before.
+    /// Finds this node's copy of the same shard of the predecessor keyspace, either a mirror
+    /// generation or a complete replica.
     pub(super) fn base_of(
         &self,
         node: &Node,
@@ -236,7 +247,7 @@ impl Mirrors {
 }
 
 impl Node {
-    /// The keyspace that one came from, of which there may be something left here.
+    /// Returns the keyspace that `keyspace` replaced, whose data may still be on this node.
     fn predecessor(&self, keyspace: KeyspaceId) -> Option<&Keyspace> {
         let own = self.catalog.keyspaces.get(&keyspace)?;
         let earlier = self.catalog.keyspaces.range(..keyspace).rev();
@@ -267,7 +278,7 @@ mod tests {
         Bytes::from(format!("k{number:05}"))
     }
 
-    /// A shard with keys, each of one version with this counter.
+    /// Creates a shard from pairs of key number and dot counter. Each key has one version.
     fn shard(place: Place, keys: impl Iterator<Item = (usize, u64)>) -> MemoryEngine {
         let engine = MemoryEngine::new();
         let mut work = Workspace::new(&engine, false);
@@ -298,7 +309,8 @@ mod tests {
         }
     }
 
-    /// All pages of what differs: records that travel, and records that are copied.
+    /// Fetches all delta pages. Returns the keys that were transferred and the keys that were
+    /// copied locally.
     fn fill(here: &MemoryEngine, cut: &MemoryEngine) -> (Vec<Bytes>, Vec<Bytes>) {
         let (mut shipped, mut copied) = (Vec::new(), Vec::new());
         let mut from = Bytes::new();

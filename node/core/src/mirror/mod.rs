@@ -1,33 +1,47 @@
-//! Mirrors of a keyspace of mode `snapshot`: cuts that the home zone takes, and generations of them in other zones.
+//! Mirroring of `snapshot` keyspaces: the home zone takes cuts, and the other zones store them as
+//! numbered generations.
+//!
+//! In each mirror zone, one node is the *coordinator*. It owns the zone's *pointer*, the record
+//! that names the *current* generation, from which the zone serves reads.
 //!
 //! ```text
-//! holder (one node of a mirror zone)     leader of shard 0, home zone       leaders of the shards
-//! MirrorCut { what the zone shows } ---> takes a view of all shards    ---> (views: ViewPin, ViewConfirm)
-//!                                   <--- the newest cut
-//! MirrorReceive { generation, cut } ---> nodes of the zone that mirror the shards
-//!                                          MirrorFetch { since, from } ---> what changed, from the view, a page at a time
-//!                                   <--- how far each is
-//! all are durable: the pointer flips, in one record
+//! coordinator (mirror zone)             leader of shard 0 (home zone)     shard leaders
+//! MirrorCut { current generation } ---> opens a view of all shards   ---> ViewPin, ViewConfirm
+//!                                  <--- the newest cut
+//!
+//! coordinator                           nodes that mirror the shards      nodes with the view
+//! MirrorReceive { generation, cut } --> MirrorFetch { since, from }  ---> changed records,
+//!                                  <--- progress of each shard       <--- one page at a time
+//!
+//! all shards are durable: the coordinator advances the pointer by writing one record
 //! ```
 //!
-//! A cut is a view (`crate::transactions::views`): one point in time over all shards, so nothing is in it that was caused by something
-//! that is not (protocol rule 23). A generation is laid over those before it, each version under its number; readers see
-//! the versions up to the number that the zone's pointer names, and none beyond. So it does not matter at which moment a
-//! node dies: what has come of a generation that the pointer does not name is not seen.
+//! A cut is a view (`crate::transactions::views`), a single point in time across all shards. If it
+//! contains a write, it also contains the writes that caused that write (protocol rule 23). A
+//! generation is layered on top of earlier ones: each version is stored under its generation
+//! number, and readers see only versions up to the number in the pointer. A node can therefore
+//! crash at any moment, because a generation is invisible until the pointer names it.
 //!
 //! Invariants:
-//! * the pointer names a generation only when every shard's part of it is durable in the zone;
-//! * a request reads the pointer once, and is served from that generation on every node or refused;
-//! * the generation before the one that is shown stays whole;
-//! * a delta holds every key whose record changed after the log index of the generation it is laid over; tombstones of the
-//!   home zone stay until every mirror has passed them (rule 24).
+//! * the pointer names a generation only when that generation is durable in the zone for every
+//!   shard;
+//! * a request reads the pointer once, and every node either serves it from that generation or
+//!   rejects it;
+//! * the generation before the current one stays complete;
+//! * a delta contains every key whose record changed after the log index of its base generation,
+//!   and the home zone keeps a tombstone until every mirror has passed it (rule 24).
 //!
-//! What it is not: a mirror writes nothing that goes elsewhere, has no log, and decides nothing about data. What home holds
-//! of cuts is in memory: it is lost with a leader, and the next cut is another. That a mirror becomes the home zone is decided
-//! in `control::promote`; here it stands still (`stop`) and gives its generation away (`seed`).
+//! A mirror has no log, originates no writes and makes no decisions about data. The home zone keeps
+//! its cuts in memory only, so they are lost with the leader, and the next leader takes a new cut.
+//! `control::promote` decides when a mirror becomes the home zone. This module only freezes the
+//! mirror (`freeze`) and supplies its generation to the new groups (`seed`).
 //!
-//! Read `docs/internals/snapshot-mirroring.md`, then `cuts` (home, the cut), `nodes` (who shows it), `source` (home, a shard), `zone` (the holder), `part` (a shard in a
-//! mirror zone), `moving`, `known`, `reading`, `stop`, `seed`.
+//! Start with `docs/internals/snapshot-mirroring.md`. The submodules are:
+//! * in the home zone: `cuts` (takes cuts), `await_cut` (checks which nodes serve a cut) and
+//!   `source` (serves the pages of a shard);
+//! * in a mirror zone: `coordinator`, `shard` (receives and stores one shard), `relocation` (moves
+//!   a mirror to other nodes), `delta_base` (reuses a predecessor keyspace's data), `reads`,
+//!   `freeze` and `seed`.
 
 mod cuts;
 mod known;
@@ -65,30 +79,35 @@ use crate::store::workspace::Workspace;
 
 pub(crate) use reading::serve;
 
-/// What a core knows of mirrors, at home and elsewhere.
+/// A core's mirroring state, both for keyspaces whose home is this zone and for keyspaces that this
+/// zone mirrors.
 #[derive(Default)]
 pub(crate) struct Mirrors {
-    /// Home: of keyspaces whose first shard this core leads.
+    /// In the home zone: the cuts of each keyspace whose first shard this core leads.
     cuts: BTreeMap<KeyspaceId, Cuts>,
-    /// Mirror zones: keyspaces whose pointer this node holds or follows.
+    /// In a mirror zone: the state of each keyspace whose pointer this node owns or follows.
     zones: BTreeMap<KeyspaceId, Zone>,
-    /// Mirror zones: shards of this core.
+    /// In a mirror zone: the shards that this core mirrors.
     parts: BTreeMap<(KeyspaceId, ShardId), Part>,
-    /// Mirror zones: generations from which the groups of a successor are filled, by session.
+    /// In a mirror zone: the generations that are filling the groups of a successor keyspace, by
+    /// anti-entropy session id.
     seeds: BTreeMap<u64, Seed>,
-    /// Mirror zones: when it was last said at which generation this zone stands still.
+    /// In a mirror zone: for each frozen mirror, when its generation was last reported to the
+    /// control group.
     stop_said: BTreeMap<KeyspaceId, Told>,
     loaded: bool,
 }
 
-/// Something that the control group is to know, in the name of a group, and how often it was told something before.
+/// A report that is due to be sent to the control group, if any. Contains the group on whose behalf
+/// it is sent, the report, and the number of attempts so far.
 type Due = Option<((GroupId, AlterReport), usize)>;
 
-/// Stored keys, from the first to before the last.
+/// A range of storage keys. The start is inclusive and the end is exclusive.
 type Range = (Vec<u8>, Vec<u8>);
 
 impl Mirrors {
-    /// What the store holds of mirrors, once.
+    /// Loads the mirrored shards and the pointers from the store. Only the first call has an
+    /// effect.
     fn load(&mut self, node: &Node, desk: &mut Desk) {
         if !std::mem::replace(&mut self.loaded, true) {
             let loaded = self
@@ -98,7 +117,8 @@ impl Mirrors {
         }
     }
 
-    /// Whether the mirror of a keyspace stays in this zone: of one that has moved, until its successor is shown here.
+    /// Returns whether this zone must keep its mirror of `keyspace`. The mirror of a keyspace that
+    /// was replaced is kept until this zone serves a generation of the successor.
     fn keeps(&self, node: &Node, keyspace: KeyspaceId) -> bool {
         let (catalog, zone) = (&node.catalog, node.zone());
         if mirror_zones(catalog, keyspace).contains(&zone) {
@@ -116,7 +136,8 @@ impl Mirrors {
         })
     }
 
-    /// Mirrors of keyspaces that are gone go too: their records.
+    /// Removes the state of mirrors that are no longer needed. Returns the storage ranges to
+    /// delete.
     fn drop_gone(&mut self, node: &Node) -> Vec<Range> {
         let held = self.zones.keys().copied();
         let held = held.chain(self.parts.keys().map(|(of, _)| *of));
@@ -135,13 +156,15 @@ impl Mirrors {
         ranges
     }
 
-    /// Writes what mirrors have to write in this turn. True: it must be on disk before anybody is told.
+    /// Adds this turn's mirror writes to the batch. Returns `true` if the batch must be synced
+    /// before any message reports them.
     pub(crate) fn collect(&mut self, node: &Node, work: &mut Workspace<'_>) -> Result<bool, Error> {
         let pages = self.collect_parts(node, work)?;
         Ok(self.collect_pointers(work) | pages)
     }
 
-    /// What was to be written is: what is to be asked next.
+    /// Updates the in-memory state after the turn's batch is written. Returns the next page
+    /// requests.
     pub(crate) fn settle(
         &mut self,
         node: &Node,
@@ -153,7 +176,7 @@ impl Mirrors {
         questions
     }
 
-    /// An answer to something that was asked for the mirrors' sake: what is to be said then.
+    /// Handles the response to an internal call that this module made. Returns any follow-up calls.
     pub(crate) fn answered(
         &mut self,
         node: &Node,

@@ -1,10 +1,14 @@
-//! A mirror that moves to other nodes: the holder has these receive each cut too, and tells the control group when they have what the
-//! zone shows ([`crate::control`] decides).
+//! Moves a mirror to other nodes of its zone, the *target nodes*.
 //!
-//! A cut stays ordered until they have it, though the zone shows it by then: so the next one brings them only what has changed. Nobody
-//! waits for a node that does not answer; what it lacks then comes to it whole.
+//! The coordinator has the target nodes receive each cut too, and reports to the control group when
+//! they have the current generation. [`crate::control`] decides when they take over.
 //!
-//! Invariant: once it is told that they take over, no other generation is shown: the mirror is sealed, and nothing is ordered.
+//! The order to receive a cut stays active until the target nodes have the cut, even if the zone
+//! already serves it. The next cut then only has to send them the changes. The coordinator does not
+//! wait for an unresponsive node, which later receives its shards in full.
+//!
+//! Invariant: once the coordinator has reported the handover, the current generation does not
+//! change. The mirror is sealed, and no order is active.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,41 +29,43 @@ use crate::node::Node;
 use crate::replica::told::Told;
 use crate::time::Now;
 
-/// How long an answer may take, in milliseconds.
+/// Timeout for a request to a target node, in milliseconds.
 const ANSWER_MS_MAX: u64 = 1_000;
 
-/// How often nodes that have nothing to receive are asked, in milliseconds.
+/// How often target nodes are polled while they have nothing to receive, in milliseconds.
 const PACE_MS: u64 = 300;
 
-/// How long a sealed mirror waits for the next nodes until it goes on without them, in milliseconds.
+/// How long a sealed mirror waits for the target nodes before it continues without them, in
+/// milliseconds.
 const SEALED_MS_MAX: u64 = 3_000;
 
-/// The next nodes, as the holder knows them.
+/// The coordinator's record of the progress of the nodes to which a mirror is moving.
 #[derive(Default)]
 pub(super) struct Moving {
     round: u64,
-    /// What those have said that answer.
+    /// The last report for each shard whose target node is responsive.
     parts: BTreeMap<ShardId, PartReport>,
     asked: BTreeSet<ShardId>,
     due_ns: u64,
-    /// The generation that the next holder knows to be shown.
+    /// The current generation as known to the future coordinator.
     pointed: u64,
     told: Told,
     sealed_since: Option<Now>,
 }
 
 impl Moving {
-    /// Whether somebody who answers has yet to receive a cut.
+    /// Returns whether a responsive target node has yet to receive `cut`, given as generation and
+    /// view id.
     pub(super) fn lacks(&self, cut: (u64, u64)) -> bool {
         self.parts.values().any(|part| part.have != cut)
     }
 
-    /// What the node has said that a shard moves to, if it answers.
+    /// Returns the last report of the target node of `shard`, if that node is responsive.
     pub(super) fn part(&self, shard: ShardId) -> Option<&PartReport> {
         self.parts.get(&shard)
     }
 
-    /// The greatest number that a generation has on the next nodes.
+    /// Returns the highest generation number on any target node.
     pub(super) fn greatest(&self) -> u64 {
         let parts = self.parts.values();
         parts.map(PartReport::greatest).max().unwrap_or(0)
@@ -78,7 +84,7 @@ impl Moving {
 }
 
 impl Zone {
-    /// Ends an order that is shown, once the next nodes have it too.
+    /// Clears the active order once its generation is current and the target nodes have it too.
     pub(super) fn finish_order(&mut self) {
         let shown = self.shown();
         let moving = &self.moving;
@@ -89,7 +95,8 @@ impl Zone {
         }
     }
 
-    /// What the control group should know now. `planted`: the next nodes are taken to have everything.
+    /// Returns the relocation progress to report to the control group, if any. `injected_bug`
+    /// treats the target nodes as having all data.
     fn step(
         &mut self,
         now: Now,
@@ -121,7 +128,8 @@ impl Zone {
 }
 
 impl Mirrors {
-    /// What the holder does for the next nodes: what is to be asked, and what the control group is to know.
+    /// Runs the coordinator's periodic relocation work. Returns the calls to the target nodes, and
+    /// the report that is due for the control group.
     pub(super) fn tend_move(&mut self, node: &Node, keyspace: KeyspaceId) -> (Vec<Question>, Due) {
         let mirror = node.catalog.members.mirrors.get(&(keyspace, node.zone()));
         let Some(zone) = self.zones.get_mut(&keyspace) else {
@@ -150,7 +158,7 @@ impl Mirrors {
         (questions, told)
     }
 
-    /// One of the next nodes says how far it is, or does not answer.
+    /// Handles a target node's progress report for a shard, or its failure to respond.
     pub(super) fn next_part_reported(
         &mut self,
         keyspace: KeyspaceId,
@@ -173,7 +181,7 @@ impl Mirrors {
         zone.finish_order();
     }
 
-    /// The next holder says what it knows to be shown.
+    /// Records which generation the future coordinator knows as current.
     pub(super) fn next_holder_shows(
         &mut self,
         keyspace: KeyspaceId,
@@ -191,7 +199,7 @@ impl Mirrors {
 }
 
 impl Zone {
-    /// Has the next nodes receive what is ordered, and hears how far they are.
+    /// Returns the calls that send the active order to the target nodes and poll their progress.
     fn ask_next(&mut self, now: Now, keyspace: KeyspaceId, mirror: &Mirror) -> Vec<Question> {
         let is_due = now.mono_ns >= self.moving.due_ns;
         if !is_due && self.order.is_none() {
@@ -218,7 +226,7 @@ impl Zone {
         }
         let holder = mirror.moving().next().filter(|(shard, _)| shard.0 == 0);
         if let Some((shard, node)) = holder.filter(|_| is_due) {
-            // Of no key: it is the generation of the answer that counts.
+            // The key is empty because only the generation in the response matters.
             let request = InnerRequest::Held {
                 keyspace,
                 shard,
@@ -245,14 +253,16 @@ impl Zone {
 }
 
 impl Node {
-    /// The mirror of a keyspace in this zone, if it moves.
+    /// Returns this zone's mirror of `keyspace` and its planned move, if the mirror is being
+    /// relocated.
     fn moving_mirror(&self, keyspace: KeyspaceId) -> Option<(&Mirror, &MirrorMove)> {
         let place = (keyspace, self.zone());
         let mirror = self.catalog.members.mirrors.get(&place)?;
         Some((mirror, mirror.next.as_ref()?))
     }
 
-    /// Whether the next nodes are about to take over, so that no other cut is taken.
+    /// Returns whether the target nodes are about to take over the mirror, in which case it accepts
+    /// no new cut.
     pub(super) fn is_mirror_sealed(&self, keyspace: KeyspaceId) -> bool {
         let moving = self.moving_mirror(keyspace);
         moving.is_some_and(|(_, next)| next.is_sealed)

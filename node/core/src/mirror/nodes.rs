@@ -1,7 +1,9 @@
-//! Whether the nodes of mirror zones show a cut, for somebody who waits for it.
+//! Checks that every node of the mirror zones serves a cut for which a request (`kv mirror now`) is
+//! waiting.
 //!
-//! A zone shows a cut as soon as its holder does; its other nodes follow when they next ask the holder. Whoever was told that the
-//! cut is there may ask any of them, so each is asked what it shows.
+//! A zone counts as serving a cut as soon as its coordinator does, but its other nodes switch only
+//! when they next poll the coordinator. After the response, the client may read from any of those
+//! nodes, so the home zone polls each of them first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,19 +22,20 @@ use crate::error::Error;
 use crate::ids::{KeyspaceId, NodeId, ShardId};
 use crate::node::Node;
 
-/// How long a node may take to say what it shows, in milliseconds; then it is asked again.
+/// Timeout for a node to report the cut that it serves, in milliseconds. After that, the request is
+/// sent again.
 const ANSWER_MS_MAX: u64 = 500;
 
-/// What the nodes of mirror zones have said that they show.
+/// The cuts that the nodes of the mirror zones have reported serving.
 #[derive(Default)]
 pub(super) struct Nodes {
-    /// The time of the newest cut.
+    /// For each node, the timestamp of the newest cut that it serves.
     shown_ms: BTreeMap<NodeId, u64>,
     asked: BTreeSet<NodeId>,
 }
 
 impl Nodes {
-    /// Whether all show a cut of this time, or a later one.
+    /// Returns whether all `nodes` serve the cut with timestamp `cut_ms` or a later one.
     pub(super) fn all_show(&self, nodes: &[NodeId], cut_ms: u64) -> bool {
         nodes.iter().all(|node| self.shows(*node, cut_ms))
     }
@@ -44,7 +47,7 @@ impl Nodes {
     }
 }
 
-/// The nodes of some zones.
+/// Returns all nodes in `zones`.
 pub(super) fn nodes_of(catalog: &Catalog, zones: &[ZoneId]) -> Vec<NodeId> {
     let nodes = catalog.nodes.iter();
     let such = nodes.filter(|(_, record)| zones.contains(&record.zone));
@@ -52,7 +55,8 @@ pub(super) fn nodes_of(catalog: &Catalog, zones: &[ZoneId]) -> Vec<NodeId> {
 }
 
 impl Mirrors {
-    /// Asks those that are not known to show the cut that somebody waits for.
+    /// Returns a call for each node that is not yet known to serve the awaited cut and has no call
+    /// in flight.
     pub(super) fn ask_nodes(
         &mut self,
         node: &Node,
@@ -69,7 +73,7 @@ impl Mirrors {
         let mut behind = nodes_of(&node.catalog, zones);
         behind.retain(|other| !cuts.nodes.shows(*other, cut_ms) && cuts.nodes.asked.insert(*other));
         let ask = |node_asked: NodeId| {
-            // Of no key: it is the cut of the answer that counts.
+            // The key is empty because only the cut in the response matters.
             let request = InnerRequest::Held {
                 keyspace,
                 shard: ShardId(0),
@@ -85,7 +89,7 @@ impl Mirrors {
         behind.into_iter().map(ask).collect()
     }
 
-    /// A node has said what it shows, or has not.
+    /// Handles a node's report of the cut that it serves, or its failure to respond.
     pub(super) fn node_shows(
         &mut self,
         node: &Node,
@@ -100,7 +104,8 @@ impl Mirrors {
         cuts.nodes.asked.remove(&peer);
         let cut_ms = match result {
             Ok(Response::Read(Answer::Mirrored(_, stamp))) => stamp.cut_ms,
-            // A node of an older release looks for the key, and would pass the question on.
+            // A node of an older release treats the request as a key lookup and tries to redirect
+            // it.
             Err(Error::NotLeader { .. }) => u64::MAX,
             Ok(_) | Err(_) => return,
         };
@@ -109,7 +114,7 @@ impl Mirrors {
         self.answer_asked(node, desk, keyspace, &zones);
     }
 
-    /// Another node asks which cut this one shows.
+    /// Responds to another node's request for the cut that this node serves.
     pub(crate) fn say_shown(
         &self,
         node: &Node,

@@ -1,9 +1,10 @@
-//! What clients of a mirror zone get: reads of the generation that is shown, and for everything else the address of the
-//! home zone.
+//! Handles client requests in a mirror zone. Reads are served from the current generation. Other
+//! requests are rejected with the address of the home zone.
 //!
-//! A generation is read through [`MirrorRead`], which shows versions as if they were the records of the shard itself; so
-//! gets, scans and digests are the ones of the home zone. Nothing expires here: a version that had not expired in the home
-//! zone's log at the cut is live (protocol rule 24).
+//! A generation is read through [`MirrorRead`], which presents its versions as ordinary shard
+//! records. Gets, scans and digests therefore use the same code as in the home zone. Nothing
+//! expires in a mirror: a version is live if the home zone's log had not expired it at the cut
+//! (protocol rule 24).
 
 use std::ops::ControlFlow;
 
@@ -25,7 +26,8 @@ use crate::node::Node;
 use crate::store::keys::mirror::place_of;
 use crate::store::keys::{Kind, MirrorVersionKey, VersionKey};
 
-/// The versions of one generation, shown under the keys of the shard's own records.
+/// A storage adapter that presents one mirror generation under the storage keys of an ordinary
+/// shard.
 pub(super) struct MirrorRead<'r> {
     read: &'r dyn Read,
     generation: u64,
@@ -69,7 +71,7 @@ impl Read for MirrorRead<'_> {
         Ok(found)
     }
 
-    /// Ranges of versions within one shard only; there is nothing else.
+    /// Scans version records within a single shard. Ranges of any other record kind are empty.
     fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), StorageError> {
         if !is_version(from) || from >= to {
             return Ok(());
@@ -97,7 +99,7 @@ impl Read for MirrorRead<'_> {
                 if generation > self.generation || last.as_ref() == Some(&user_key) {
                     return ControlFlow::Continue(());
                 }
-                // Damage in a version of another generation does not affect this one.
+                // Corruption in a version of another generation does not affect this generation.
                 if is_damaged {
                     let detail = format!("a value of key {} is damaged", user_key.escape_ascii());
                     outcome = Err(StorageError::Corruption { detail });
@@ -117,14 +119,14 @@ impl Read for MirrorRead<'_> {
         _to: &[u8],
         _visit: &mut Visitor<'_>,
     ) -> Result<(), StorageError> {
-        // No query that a mirror answers reads backwards.
+        // No query that a mirror supports scans backwards.
         Err(StorageError::Corruption {
             detail: "mirrors do not support reverse scans".to_owned(),
         })
     }
 }
 
-/// Answers a query from a generation.
+/// Executes `query` against the generation that `stamp` names.
 pub(crate) fn serve(
     read: &dyn Read,
     keyspace: KeyspaceId,
@@ -137,7 +139,8 @@ pub(crate) fn serve(
     Ok(Answer::Mirrored(Box::new(answer), stamp))
 }
 
-/// Whether a mirror answers a query; others are of transactions and leases, or go by indexes that it does not keep.
+/// Returns whether a mirror can serve `query`. The unsupported queries belong to transactions or
+/// leases, or need indexes that a mirror does not keep.
 pub(crate) const fn shown_by(query: &Query) -> bool {
     match query {
         Query::Get { .. } | Query::Digest { .. } => true,
@@ -155,7 +158,8 @@ pub(crate) const fn shown_by(query: &Query) -> bool {
 }
 
 impl Mirrors {
-    /// A client's request at this node: handed back where it is not a mirror's, else answered.
+    /// Handles a client request if it addresses a keyspace that this zone mirrors. Otherwise
+    /// returns the request for normal processing.
     pub(crate) fn take(
         &self,
         node: &Node,
@@ -231,7 +235,10 @@ impl Mirrors {
         None
     }
 
-    /// The pointer is read here, once for the request, unless the request names a generation.
+    /// Serves a read locally, or forwards it to the node that mirrors the shard.
+    ///
+    /// This is the only place where the request reads the pointer. A request that already names a
+    /// generation does not read it.
     pub(crate) fn read(
         &self,
         node: &Node,
@@ -274,11 +281,12 @@ impl Mirrors {
         let part = self.parts.get(&(read.keyspace, shard));
         let held = part.and_then(|part| part.held(generation));
         let Some(held) = held.or_else(|| {
-            // The planted bug shows whatever there is under the number.
+            // The injected bug serves the read even though the generation is not complete.
             let early = node.config.planted.mirror_swap_early.is_on();
             part.filter(|_| early).and_then(super::part::Part::newest)
         }) else {
-            // The pointer is ahead of this node's memory or long past it: never another generation instead.
+            // This node does not have the generation yet, or has already dropped it. It must never
+            // serve a different generation instead.
             return Err(Error::Stale {
                 behind_ms: None,
                 node: None,
@@ -306,7 +314,9 @@ impl Mirrors {
         Ok(())
     }
 
-    /// What this node would show now: for requests that ask several shards, so that all are asked for one generation.
+    /// Returns the stamp of the generation that this node currently serves, or `None` if it does
+    /// not mirror `keyspace`. A request that spans shards uses the stamp to read the same
+    /// generation from all of them.
     pub(super) fn shown(
         &self,
         node: &Node,
@@ -330,7 +340,8 @@ impl Mirrors {
     }
 }
 
-/// Where the home zone of a keyspace is.
+/// Builds the `NotHomeZone` error, which names the keyspace's home zone and the address of a leader
+/// there.
 fn not_home(node: &Node, desk: &Desk, keyspace: KeyspaceId, shard: ShardId) -> Error {
     let catalog = &node.catalog;
     let policy = catalog.keyspaces.get(&keyspace).map(|found| &found.policy);
@@ -346,7 +357,8 @@ fn not_home(node: &Node, desk: &Desk, keyspace: KeyspaceId, shard: ShardId) -> E
 }
 
 impl Node {
-    /// Of the planted bug: the keyspace of which this zone was home before it was deposed.
+    /// Supports the injected bug `deposed_home_serves`. If it is enabled, returns the deposed
+    /// predecessor of `keyspace` whose home was this zone.
     fn unfenced(&self, keyspace: KeyspaceId) -> Option<KeyspaceId> {
         let before = self.catalog.keyspaces.get(&keyspace)?.before?;
         let old = self.catalog.keyspaces.get(&before)?;
@@ -355,7 +367,7 @@ impl Node {
     }
 }
 
-/// Of the planted bug: the same asked of another keyspace.
+/// Supports the injected bug `deposed_home_serves` by redirecting a read or write to `keyspace`.
 fn redirected(mut request: Request, keyspace: KeyspaceId) -> Request {
     if let Request::Write(write) = &mut request {
         write.keyspace = keyspace;
@@ -365,7 +377,8 @@ fn redirected(mut request: Request, keyspace: KeyspaceId) -> Request {
     request
 }
 
-/// What several zones are asked for, whichever of them is asked.
+/// Returns whether `request` is a read at level `zones(n)`, which queries several zones regardless
+/// of which zone receives it.
 fn asks_zones(request: &Request) -> bool {
     matches!(request, Request::Read(read) if matches!(read.level, ReadLevel::Zones { .. }))
 }
@@ -380,7 +393,8 @@ const fn asks_mirror(level: ReadLevel) -> bool {
     }
 }
 
-/// A bound needs an age that this node can vouch for.
+/// Checks the age of the current generation against the bound of a `bounded` read. The check fails
+/// if this node has not measured the age.
 fn fresh_enough(level: ReadLevel, age_ms: Option<u64>) -> Result<(), Error> {
     let ReadLevel::Bounded { max_age_ms } = level else {
         return Ok(());

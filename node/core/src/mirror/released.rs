@@ -1,4 +1,5 @@
-//! Serves a read that a core has released: from the store, from a state that was kept for it, or from a generation of a mirror.
+//! Executes a read that a core has released, against the live store, a pinned snapshot or a mirror
+//! generation.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::store::workspace::Workspace;
 use crate::{mirror, reads};
 
 impl ReleasedRead {
-    /// A read of a generation that a mirror holds.
+    /// Creates a read of the mirror generation that `stamp` names.
     pub(crate) fn of_mirror(
         id: RequestId,
         keyspace: KeyspaceId,
@@ -34,7 +35,8 @@ impl ReleasedRead {
         }
     }
 
-    /// The request that another replica could serve instead; `None` for a read of a mirror.
+    /// Converts the read into a request that another replica could serve instead. Returns `None`
+    /// for a read of a mirror.
     pub(crate) fn into_request(self) -> Option<ReadRequest> {
         let (level, session) = self.request?;
         Some(ReadRequest {
@@ -45,7 +47,8 @@ impl ReleasedRead {
         })
     }
 
-    /// Serves it: from the pinned state, or from the engine as it is now. `shards` is how many the keyspace has.
+    /// Executes the read against its pinned state if it has one, and otherwise against the current
+    /// state of `engine`. `shards` is the keyspace's shard count.
     pub fn serve(&self, engine: &dyn Read, shards: u16) -> Result<Answer, Error> {
         if let (Some(stamp), Some(pinned)) = (self.mirror, &self.pinned) {
             return mirror::serve(&*pinned.view, self.keyspace, shards, &self.query, stamp);
@@ -70,7 +73,7 @@ impl ReleasedRead {
 }
 
 impl Pinned {
-    /// A state as it is.
+    /// Wraps a storage view, with no overlay.
     pub(crate) fn of(view: Box<dyn View>) -> Self {
         Self {
             view: Arc::from(view),
@@ -78,12 +81,12 @@ impl Pinned {
         }
     }
 
-    /// Whether records count instead of the state's own.
+    /// Returns whether any overlay records override those of the view.
     pub(crate) fn is_overlaid(&self) -> bool {
         !self.over.is_empty()
     }
 
-    /// Reads from it.
+    /// Calls `read_fn` with the pinned state, which is the view with the overlay records applied.
     pub(crate) fn read<T>(
         &self,
         act: impl FnOnce(&dyn Read) -> Result<T, Error>,

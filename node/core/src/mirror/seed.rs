@@ -1,11 +1,13 @@
-//! A mirror as one end of anti-entropy: the groups of a keyspace that takes over in this zone are filled from it.
+//! Serves anti-entropy from a mirror, to fill the groups of a successor keyspace in the same zone.
 //!
-//! A successor's group asks the node that mirrors its shard in its own zone, as it would ask a group of the old keyspace (by
-//! `replication::anti_entropy`): what a generation holds need not come from another zone, and after the loss of the home zone cannot.
-//! Of a mirror that is promoted it is the generation at which the zone stands still; else the one that is shown.
+//! A group of the successor sends its requests to the node that mirrors its shard in its own zone.
+//! It uses the same protocol as with a group of the old keyspace (`replication::anti_entropy`). The
+//! data of a generation therefore need not come from another zone, which would be impossible after
+//! the loss of the home zone. A mirror that is being promoted serves the generation at which it was
+//! frozen. Any other mirror serves its current generation.
 //!
-//! Invariant: a session shows one generation, from one view of the store; its `received` is what the home zone's shard had
-//! received at that cut.
+//! Invariant: a session serves one generation from one storage view. Its `received` is the version
+//! vector of the home zone's shard at that cut.
 
 use bytes::Bytes;
 use meridian_causal::VersionVector;
@@ -27,19 +29,21 @@ use crate::shard::anti_entropy;
 use crate::store::keys::{HeldGeneration, Place};
 use crate::time::Now;
 
-/// A generation that a group is being filled from.
+/// An anti-entropy session that fills a group from one mirror generation.
 pub(super) struct Seed {
     place: Place,
     generation: u64,
     view: Box<dyn View>,
     received: VersionVector,
-    /// Of a mirror that is promoted: when its cut was taken. What was done before is known only as far as versions tell it.
+    /// The op id floor: the timestamp of the cut if the mirror is being promoted, and otherwise 0.
+    /// Earlier operations are known only by the op ids that their versions carry.
     floor_ms: u64,
     used_at: Now,
 }
 
 impl Mirrors {
-    /// A group of the keyspace that takes over asks for something of the mirror of its shard in this zone.
+    /// Handles an anti-entropy request that a group of the successor keyspace sent to this zone's
+    /// mirror of its shard.
     pub(crate) fn seed_asked(
         &mut self,
         node: &Node,
@@ -74,7 +78,7 @@ impl Mirrors {
             Replication::CompareFetch { session, from, to } => {
                 self.seed_states(node.now, session, (from, to))
             }
-            // A mirror knows of no operation but by the versions that bear its id.
+            // A mirror has no table of op ids. It knows only the op ids that its versions carry.
             Replication::CompareRecall { session, from, .. } => {
                 let seed = self.seeds.get(&session);
                 Ok(seed.map_or(Replication::CompareLost { session }, |seed| {
@@ -87,7 +91,7 @@ impl Mirrors {
                     }
                 }))
             }
-            // A mirror takes no part in anything else.
+            // A mirror ignores all other replication messages.
             Replication::Subscribe { .. }
             | Replication::Effects { .. }
             | Replication::MustCompare
@@ -138,7 +142,7 @@ impl Mirrors {
         Ok(opened.unwrap_or(lost))
     }
 
-    /// The generation that a successor is filled from, if this node has it.
+    /// Returns the generation from which a successor must be filled, if this node has it.
     fn held_seed(
         &self,
         node: &Node,
@@ -153,7 +157,8 @@ impl Mirrors {
         Ok(generation.and_then(|generation| part?.held(generation)))
     }
 
-    /// The node to which a shard's mirror moves, where that has what is shown and this one does not.
+    /// Returns the relocation target of the shard's mirror if this node does not have the required
+    /// generation. The request is then forwarded to the target.
     fn seeds_elsewhere(&self, node: &Node, shard: ShardId, to: Side) -> Option<NodeId> {
         let mirror = node.catalog.members.mirrors.get(&(to.keyspace, to.zone))?;
         let (_, next) = mirror.moving().find(|(moving, _)| *moving == shard)?;
@@ -224,7 +229,7 @@ impl Mirrors {
         })
     }
 
-    /// Sessions that nobody has asked for a while end: each keeps old files on the disk.
+    /// Ends idle sessions, because the storage view of each one keeps obsolete files on disk.
     pub(super) fn tick_seeds(&mut self, now: Now) {
         self.seeds
             .retain(|_, seed| now.mono_ns < seed.used_at.after_ms(VIEW_IDLE_MS_MAX));
@@ -232,7 +237,8 @@ impl Mirrors {
 }
 
 impl Node {
-    /// Whether `from` takes over in this zone from the keyspace of `to`, of which this core mirrors the shard.
+    /// Returns whether `from` belongs to the successor of the keyspace of `to`, both are in this
+    /// zone, and this core mirrors `shard`.
     fn is_seed_of(&self, shard: ShardId, from: Side, to: Side) -> bool {
         let zone = self.zone();
         let old = self.catalog.keyspaces.get(&to.keyspace);

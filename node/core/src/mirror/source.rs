@@ -1,7 +1,9 @@
-//! The home zone's side of a shard: pages of what changed since a generation, read from the view that a cut is.
+//! Serves a shard's pages in the home zone. A page contains records that changed since the mirror's
+//! last generation, read from the cut's view.
 //!
-//! Changed records are found by the log index that each bears: the view's records are walked, and only their headers read.
-//! The walk is bounded per page; where nothing changed since, there is none.
+//! Each record's header has the log index of its last change, so finding the changed records
+//! requires scanning the view but decoding only the headers. The scan is limited per page, and is
+//! skipped if the shard has not changed.
 
 use std::ops::ControlFlow;
 
@@ -40,7 +42,8 @@ impl Core {
     }
 }
 
-/// A page of a cut's part that this core holds.
+/// Builds the requested page from this core's pinned view of the shard. Returns `MirrorWait` while
+/// that view has unresolved prepared transactions.
 fn mirror_page(
     proposer: &mut Proposer<'_>,
     mirrored: &mut MirrorProgress,
@@ -100,7 +103,8 @@ fn mirror_page(
     })))
 }
 
-/// Records of a shard, from the key `from` on, that changed after the log index `since`, and where to go on.
+/// Returns one page of the records that changed after the log index `since`, starting at the key
+/// `from`, and the key at which the next page starts.
 pub(super) fn changed(
     state: &dyn Read,
     place: Place,
@@ -125,7 +129,7 @@ pub(super) fn changed(
     Ok((records, next))
 }
 
-/// The shard a fetch is for.
+/// Identifies the shard that a fetch addresses.
 impl MirrorFetch {
     pub(crate) const fn place(&self) -> (KeyspaceId, ShardId) {
         (self.keyspace, self.shard)

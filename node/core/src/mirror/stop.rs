@@ -1,7 +1,9 @@
-//! A mirror that is promoted stands still: the holder of the zone takes no more cuts, and says which generation is shown.
+//! Freezes a mirror that is being promoted: the zone's coordinator accepts no more cuts, and
+//! reports the current generation to the control group.
 //!
-//! Invariant: once the holder has said so, the pointer does not move: it is said only while nothing is in writing, by the core
-//! whose catalog has the promotion, and a catalog is durable before it is gone by.
+//! Invariant: the pointer does not move after the coordinator has sent that report. The report is
+//! sent only while no pointer write is pending, and only by a core whose catalog contains the
+//! promotion. A catalog is durable before a core acts on it.
 
 use meridian_causal::ZoneId;
 
@@ -11,7 +13,8 @@ use crate::ids::{GroupId, KeyspaceId};
 use crate::node::Node;
 use crate::time::Now;
 
-/// Whether a mirror of this zone is being promoted, so that it takes no more cuts.
+/// Returns whether the mirror of `keyspace` in `zone` is being promoted, and therefore accepts no
+/// more cuts.
 pub(super) fn is_stopped(catalog: &Catalog, keyspace: KeyspaceId, zone: ZoneId) -> bool {
     let promotion = catalog
         .keyspaces
@@ -21,7 +24,8 @@ pub(super) fn is_stopped(catalog: &Catalog, keyspace: KeyspaceId, zone: ZoneId) 
 }
 
 impl Mirrors {
-    /// What is to be said of the mirrors here that are promoted: where they stand.
+    /// Freezes the mirrors that this core coordinates and that are being promoted. Returns the
+    /// reports of their generations that are due.
     pub(super) fn tick_stops(&mut self, node: &Node) -> Vec<Due> {
         let stopped = node.mirrors_to_stop();
         self.stop_said
@@ -39,7 +43,8 @@ impl Mirrors {
 }
 
 impl Node {
-    /// Keyspaces whose mirror here is promoted and has not said where it stands, each with a group in whose name to say it.
+    /// Returns the keyspaces whose mirror in this zone is being promoted and has not yet reported
+    /// its generation. Each comes with the group on whose behalf the report is sent.
     fn mirrors_to_stop(&self) -> Vec<(KeyspaceId, GroupId)> {
         let zone = self.zone();
         let promoted = self.catalog.keyspaces.values().filter_map(|keyspace| {
@@ -55,7 +60,8 @@ impl Node {
 }
 
 impl Mirrors {
-    /// Takes no more cuts of a keyspace, and says what is shown once nothing is in writing.
+    /// Freezes the mirror of `keyspace`. Returns the report of its current generation, or `None`
+    /// while a pointer write is pending.
     fn stop_at(&mut self, now: Now, keyspace: KeyspaceId) -> Option<AlterReport> {
         let Some(zone) = self.zones.get_mut(&keyspace) else {
             return Some(AlterReport::NothingShown);
@@ -66,7 +72,8 @@ impl Mirrors {
 }
 
 impl Zone {
-    /// Takes no more of a cut that is not whole; how many keys had come of it.
+    /// Abandons the cut that is being received, if any. Returns the number of keys that had arrived
+    /// for it.
     fn stop(&mut self) -> u64 {
         let shown = self.shown().0;
         let order = self.order.take();

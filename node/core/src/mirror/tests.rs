@@ -1,5 +1,5 @@
-//! A shard of a mirror and the holder of a zone, each by itself: what is shown after each batch, and after a batch that was
-//! lost.
+//! Unit tests of a mirrored shard and of a zone's coordinator, each in isolation. They check which
+//! data is visible after each batch, and after a lost batch.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ const PLACE: Place = Place {
     shard: ShardId(0),
 };
 
-/// What a shard shows: keys and their newest counters.
+/// The live keys of a shard, each with the dot counter of its newest version.
 type Shown = BTreeMap<Vec<u8>, u64>;
 
 fn record(index: u64, live: bool) -> Bytes {
@@ -56,7 +56,7 @@ fn record(index: u64, live: bool) -> Bytes {
     VersionKey::encode_record(header, &set)
 }
 
-/// The home zone's shard.
+/// A model of the shard in the home zone.
 #[derive(Default)]
 struct Home {
     records: BTreeMap<Vec<u8>, (u64, bool)>,
@@ -104,7 +104,7 @@ fn order(generation: u64, view: u64) -> Order {
     Order { generation, cut }
 }
 
-/// A mirror of one shard over a store that may lose what is not synced.
+/// A mirror of one shard, on a store that can lose unsynced writes.
 struct Mirror {
     engine: MemoryEngine,
     part: Part,
@@ -118,7 +118,7 @@ impl Mirror {
         }
     }
 
-    /// One turn; false: there was nothing to write.
+    /// Runs one turn. Returns `false` if there was nothing to write.
     fn turn(&mut self, page: Option<MirrorPage>) -> bool {
         let mut work = Workspace::new(&self.engine, false);
         let page = page.map(|page| Arrived::open(page).unwrap());
@@ -140,7 +140,7 @@ impl Mirror {
         while self.turn(None) {}
     }
 
-    /// Receives what home has as a generation.
+    /// Receives the current state of `home` as the generation in `order`.
     fn receive(&mut self, home: &Home, order: Order) {
         let full = self.part.newest().is_none();
         let since = self.part.newest().map_or(0, |held| held.index);

@@ -1,4 +1,5 @@
-//! The periodic work for mirrors: taking cuts in the home zone, and fetching them in the mirror zones.
+//! The periodic work for mirrors: taking cuts in the home zone, and fetching them in the mirror
+//! zones.
 
 use super::Due;
 use crate::catalog::Keyspace;
@@ -8,7 +9,7 @@ use crate::core::Core;
 use crate::ids::{KeyspaceId, ShardId};
 
 impl Core {
-    /// What happens with time.
+    /// Runs all periodic mirroring work for one tick.
     pub(crate) fn tick_mirrors(&mut self) {
         if self.node.catalog.revision == 0 {
             return;
@@ -26,14 +27,16 @@ impl Core {
         self.mirrors.tick_seeds(self.node.now);
     }
 
-    /// Takes cuts where this core leads.
+    /// Takes cuts of the keyspaces whose first shard this core leads, and abandons the cuts of all
+    /// others.
     fn tick_cuts(&mut self) {
         let keyspaces: Vec<KeyspaceId> = self.node.catalog.keyspaces.keys().copied().collect();
         for keyspace in keyspaces {
             if mirror_zones(&self.node.catalog, keyspace).is_empty() {
                 continue;
             }
-            // What has yet to take over has a part of everything, and no point in time that was.
+            // A successor keyspace that is not open yet has incomplete data that matches no real
+            // point in time.
             let found = self.node.catalog.keyspaces.get(&keyspace);
             let is_open = found.is_some_and(Keyspace::is_open);
             let group = self.node.own_group(keyspace, ShardId(0));
@@ -48,7 +51,8 @@ impl Core {
         }
     }
 
-    /// Keeps up what this zone mirrors.
+    /// Polls for new cuts or pointers for each keyspace that this zone mirrors. The coordinator
+    /// also drives the transfer of the shards and any relocation.
     fn tick_zones(&mut self) {
         let zone = self.node.zone();
         let own = self.members.replica(&self.node);

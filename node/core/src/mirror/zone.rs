@@ -1,10 +1,14 @@
-//! A mirror zone: one of its nodes, the holder, asks the home zone for cuts, has the zone's nodes receive them, and flips
-//! the pointer. The other nodes ask the holder what it shows, and keep a copy.
+//! Coordinates a keyspace's mirror within one zone.
 //!
-//! The holder is the node that mirrors the first shard; nobody elects it. What it has ordered is in memory: after a restart
-//! it learns from the parts what they have and goes on.
+//! One node, the *coordinator*, polls the home zone for cuts. It sends the zone's nodes an *order*
+//! to receive a cut under a generation number, and advances the pointer when all shards have that
+//! generation. The other nodes poll the coordinator for the pointer and store a copy.
 //!
-//! Invariant: `pointer` is what the store holds.
+//! The coordinator is the node that mirrors the first shard, so there is no election. The active
+//! order is kept in memory only. After a restart, the coordinator learns from the shards' reports
+//! which generations they have, and continues from there.
+//!
+//! Invariant: `pointer` equals the pointer in the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -31,40 +35,45 @@ use crate::store::keys::MirrorPointerKey;
 use crate::store::workspace::Workspace;
 use crate::time::MS;
 
-/// How long an answer to a question of this file may take, in milliseconds.
+/// Timeout for the internal calls that this module makes, in milliseconds.
 const ANSWER_MS_MAX: u64 = 1_000;
 
-/// How often the parts are asked while they have nothing to receive, in milliseconds.
+/// How often the shards are polled while they have nothing to receive, in milliseconds.
 const PARTS_IDLE_MS: u64 = 1_000;
 
-/// A keyspace that this zone mirrors.
+/// A core's state for one keyspace that this zone mirrors. On the coordinator, it tracks the active
+/// order and the progress of each shard. Elsewhere, it only follows the coordinator's pointer.
 #[derive(Default)]
 pub(super) struct Zone {
     pub(super) pointer: Option<MirrorPointer>,
-    /// The time of a cut, and a time of the own clock after which nothing is missing from it.
+    /// A cut's timestamp and its freshness: a time on the local monotonic clock such that the cut
+    /// contains every write that was acknowledged before it.
     fresh: Option<(u64, u64)>,
     pub(super) to_write: Option<MirrorPointer>,
     pub(super) writing: Option<MirrorPointer>,
     pub(super) order: Option<Order>,
-    /// Of the order: see `fresh`.
+    /// The freshness time of the cut in the active order (see `freshness`).
     order_fresh_ns: u64,
-    /// Of the order: no node can have another cut under its number, also none that does not answer.
+    /// Whether the active order's generation number is certain not to name a different cut on any
+    /// node, including unresponsive nodes.
     order_is_unique: bool,
     pub(super) parts: BTreeMap<ShardId, PartReport>,
-    /// Shards whose nodes did not answer last.
+    /// The shards whose nodes did not respond to the last request.
     silent: BTreeSet<ShardId>,
     parts_asked: BTreeSet<ShardId>,
     parts_due_ns: u64,
     asked: bool,
     due_ns: u64,
     lost: Option<u64>,
-    /// When the home zone last answered, by the wall clock; 0: not since the start.
+    /// The wall-clock time of the home zone's last response, or 0 if there has been none since
+    /// startup.
     pub(super) heard_ms: u64,
-    /// Keys that had come of a cut that was not whole when the mirror was stopped.
+    /// The number of keys that had arrived for an incomplete cut when the mirror was frozen.
     pub(super) lacking_keys: u64,
-    /// The nodes that this mirror moves to.
+    /// The progress of the nodes to which this mirror is moving.
     pub(super) moving: Moving,
-    /// This node has lost a disk before, or came later: the zone may have shown cuts that it knows nothing of.
+    /// Whether this node has lost a disk or joined the cluster later. If so, the zone may have
+    /// served cuts that this node does not know about.
     pub(super) came_later: bool,
 }
 
@@ -90,18 +99,21 @@ impl Zone {
         }
     }
 
-    /// Whether a node that does not answer is done without, as its shard moves. When it is back it may have cuts that nobody knows of.
+    /// Returns whether an unresponsive node is being bypassed because its shard is moving to
+    /// another node. When the bypassed node returns, it may have cuts that no other node knows
+    /// about.
     fn does_without(&self) -> bool {
         let mut silent = self.silent.iter();
         silent.any(|shard| self.moving.part(*shard).is_some())
     }
 
-    /// Whether numbers may be in use that this node does not know.
+    /// Returns whether generation numbers that this node does not know about may be in use.
     fn is_unsure(&self) -> bool {
         self.does_without() || (self.came_later && self.pointer.is_none())
     }
 
-    /// Gives the cut that is being received another number, if somebody that is done without may have another one under it.
+    /// Drops the active order if a bypassed node may have a different cut under the same generation
+    /// number. The cut is then ordered again under a new number.
     pub(super) fn renumber(&mut self) {
         let shown = self.shown().0;
         let unsure = self.is_unsure() && !self.order_is_unique;
@@ -113,8 +125,11 @@ impl Zone {
         }
     }
 
-    /// The number for a cut: the one under which parts have it already, else one that none has used: the next, or, where it is not known
-    /// what all have, the time of the cut, which no other has.
+    /// Chooses the generation number for `cut`.
+    ///
+    /// A cut that some shards already have keeps its number. Otherwise the cut gets a number that
+    /// no shard has used, normally the next one. If the numbers on some node are unknown, the cut's
+    /// timestamp is used, because no other cut has it.
     fn number(&self, cut: &Cut) -> u64 {
         let shown = self
             .pointer
@@ -142,31 +157,32 @@ impl Zone {
         }
     }
 
-    /// What is known of a shard's part: by the node that it moves to, where the present one does not answer.
+    /// Returns the last report for `shard`. If its node is unresponsive, the report of its
+    /// relocation target is preferred.
     fn part(&self, shard: ShardId) -> Option<&PartReport> {
         let next = self.moving.part(shard);
         let next = next.filter(|_| self.silent.contains(&shard));
         next.or_else(|| self.parts.get(&shard))
     }
 
-    /// The generation that is shown and its view; 0: none.
+    /// Returns the current generation and its view id, or zeros if there is none.
     pub(super) fn shown(&self) -> (u64, u64) {
         let pointer = self.pointer.as_ref();
         pointer.map_or((0, 0), |pointer| (pointer.generation, pointer.cut.view))
     }
 
-    /// Whether the pointer is about to move.
+    /// Returns whether a pointer write is queued or in progress.
     pub(super) const fn is_writing(&self) -> bool {
         self.to_write.is_some() || self.writing.is_some()
     }
 
-    /// The next cut is asked for at once.
+    /// Makes the next polls of the home zone and of the shards due immediately.
     pub(super) const fn hurry(&mut self) {
         self.due_ns = 0;
         self.parts_due_ns = 0;
     }
 
-    /// Another node holds the pointer: what only a holder knows is not kept up here.
+    /// Clears the state that only a coordinator maintains, because another node is the coordinator.
     fn follow(&mut self) {
         self.parts.clear();
         self.silent.clear();
@@ -175,18 +191,20 @@ impl Zone {
         self.moving = Moving::default();
     }
 
-    /// A part has said how far it is.
+    /// Records a shard's progress report.
     pub(super) fn hear(&mut self, shard: ShardId, report: PartReport) {
         self.parts.insert(shard, report);
     }
 
-    /// The number of the generation that is being received.
+    /// Returns the number of the generation that is being received.
     #[cfg(test)]
     pub(super) fn ordered_number(&self) -> Option<u64> {
         self.order.as_ref().map(|order| order.generation)
     }
 
-    /// Takes a cut that is offered, once it is known what all parts have.
+    /// Makes an offered cut the active order. The offer is ignored until every shard has reported,
+    /// while another cut is in progress, or if the cut is unusable or not newer than the current
+    /// one.
     pub(super) fn consider(&mut self, cut: Cut, fresh_ns: u64, shards: u16) {
         let shown_ms = self
             .pointer
@@ -207,7 +225,8 @@ impl Zone {
         });
     }
 
-    /// What is to be shown next, when every part of it is durable. `early`: a planted bug.
+    /// Returns the next pointer once the ordered generation is durable on every shard. `swap_early`
+    /// is an injected bug that ignores the last shard.
     pub(super) fn complete(&self, shards: u16, early: BugSwitch) -> Option<MirrorPointer> {
         let shown = self.shown().0;
         let order = self.order.as_ref();
@@ -255,7 +274,8 @@ impl Mirrors {
         Ok(())
     }
 
-    /// What is to be asked of the home zone, or of the holder, for a keyspace that is mirrored here.
+    /// Returns the next poll for a mirrored keyspace, if one is due. The coordinator polls the home
+    /// zone for a cut, and other nodes poll the coordinator for the pointer.
     pub(super) fn ask_ahead(
         &mut self,
         node: &Node,
@@ -299,7 +319,7 @@ impl Mirrors {
         Some(Question::new(to?, request, own))
     }
 
-    /// The home zone has answered.
+    /// Handles the home zone's response to a poll, which may offer a new cut.
     pub(super) fn cut_offered(
         &mut self,
         node: &Node,
@@ -332,7 +352,8 @@ impl Mirrors {
         }
     }
 
-    /// At the holder: has the nodes of the zone receive what is ordered, and hears how far they are.
+    /// On the coordinator, returns the calls that send the active order to the node of each shard
+    /// and poll its progress.
     pub(super) fn ask_parts(&mut self, node: &Node, keyspace: KeyspaceId) -> Vec<Question> {
         let now = node.now;
         let shards = node.shards_of(keyspace);
@@ -366,7 +387,8 @@ impl Mirrors {
         questions
     }
 
-    /// A part says how far it is.
+    /// Handles a shard's progress report, and queues the pointer write once the generation is
+    /// complete.
     pub(super) fn part_reported(
         &mut self,
         node: &Node,
@@ -401,7 +423,8 @@ impl Mirrors {
         }
     }
 
-    /// What is shown, for another core of the zone: if this one holds the pointer.
+    /// Builds the response to a pointer poll from another core of the zone. It contains the pointer
+    /// and its age only if this core is the coordinator.
     pub(crate) fn pointed(&self, node: &Node, keyspace: KeyspaceId) -> InnerResponse {
         let zone = self.zones.get(&keyspace);
         let zone = zone.filter(|_| node.holds_pointer(keyspace));
@@ -409,7 +432,8 @@ impl Mirrors {
         InnerResponse::MirrorPointed(pointer.map(|pointer| (pointer, self.age_ms(node, keyspace))))
     }
 
-    /// The holder has said what it shows.
+    /// Handles the coordinator's response to a pointer poll, and queues a write of the local copy
+    /// if the pointer changed.
     pub(super) fn pointer_told(
         &mut self,
         node: &Node,
@@ -427,7 +451,7 @@ impl Mirrors {
             return;
         };
         if holds {
-            // It was asked before this node took over.
+            // The poll was sent before this node became the coordinator.
             return;
         }
         let InnerResponse::MirrorPointed(Some((pointer, age_ms))) = *inner else {
@@ -442,7 +466,8 @@ impl Mirrors {
         }
     }
 
-    /// How old the cut is that this zone shows, as far as this core can vouch for it (protocol rule 29).
+    /// Returns an upper bound on the age of the current cut, or `None` if this core has not
+    /// measured it (protocol rule 29).
     pub(super) fn age_ms(&self, node: &Node, keyspace: KeyspaceId) -> Option<u64> {
         let zone = self.zones.get(&keyspace)?;
         let (cut_ms, fresh_ns) = zone.fresh?;
@@ -451,7 +476,8 @@ impl Mirrors {
         (shown.cut.time_ms == cut_ms).then(|| age_ns.div_ceil(MS))
     }
 
-    /// A pointer of this core flips with the turn that is collected. True: it must be durable first.
+    /// Adds the queued pointer writes to this turn's batch. Returns `true` if there were any,
+    /// because a pointer must be durable before it is used.
     pub(super) fn collect_pointers(&mut self, work: &mut Workspace<'_>) -> bool {
         let mut any = false;
         for (keyspace, zone) in &mut self.zones {
@@ -488,7 +514,8 @@ impl Mirrors {
 }
 
 impl Node {
-    /// Whether the pointer of a keyspace in this zone is this core's.
+    /// Returns whether this core is the coordinator of this zone's mirror of `keyspace`, and
+    /// therefore owns the pointer.
     pub(super) fn holds_pointer(&self, keyspace: KeyspaceId) -> bool {
         let first = ShardId(0);
         let holder = mirror_node(&self.catalog, (keyspace, first), self.zone());
@@ -500,7 +527,8 @@ impl Node {
         found.map_or(0, |found| found.policy.interval_ms)
     }
 
-    /// What this node knows to be shown. Read from the store: all cores of a node share it.
+    /// Loads this node's copy of the pointer. It is read from the store because all cores of a node
+    /// share it.
     pub(super) fn pointer_shown(
         &self,
         keyspace: KeyspaceId,
@@ -513,7 +541,7 @@ impl Node {
     }
 }
 
-/// How often a zone asks: several times per interval, within bounds.
+/// Returns how often a mirror zone polls: four times per cut interval, within fixed limits.
 fn ask_every_ms(interval_ms: u64) -> u64 {
     (interval_ms / 4).clamp(MIRROR_ASK_MS_MIN, MIRROR_ASK_MS_MAX)
 }

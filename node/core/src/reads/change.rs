@@ -1,7 +1,9 @@
-//! One change, as a watcher is told of it: of a key, never of a part.
+//! The change event that a watcher receives. An event always describes a key, never a subkey of a
+//! map.
 //!
-//! Changes of the parts of a map that stand in one page are told as one, with all that the map holds when the page is read. So whoever keeps
-//! what it is told has the map, whether or not it knows of fields.
+//! All changes to a map's subkeys within one page become a single event, which contains the
+//! complete map as of the time when the page is read. A client that stores the events therefore has
+//! the current map, even if it does not support map fields.
 
 use std::collections::BTreeMap;
 
@@ -12,35 +14,38 @@ use crate::catalog::conflicts::Conflicts;
 use crate::error::Error;
 use crate::shard::whole::Whole;
 
-/// One change of one key.
+/// One change to one key, as delivered to a watcher.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
-    /// Its number.
+    /// The change's number in the shard's sequence of changes.
     pub number: u64,
-    /// The key.
+    /// The key that changed.
     pub key: Bytes,
-    /// What was written.
+    /// The written content, which is a tombstone for a delete or an expiry.
     pub content: Content,
-    /// The dot of the version; its zone is where it was written.
+    /// The dot of the version. It identifies the zone that accepted the write.
     pub dot: Dot,
-    /// Hybrid time of the write.
+    /// The hybrid logical clock timestamp of the write.
     pub written_at: Hlc,
-    /// Absolute wall-clock milliseconds at which the version expires.
+    /// The wall-clock time at which the version expires, in milliseconds.
     pub expires_at_ms: Option<u64>,
-    /// The transaction it belongs to.
+    /// The transaction that made the write, if any.
     pub transaction: Option<TransactionTag>,
-    /// Nobody deleted it: it came to its end.
+    /// Whether the version expired, as opposed to being deleted by a client.
     pub expired: bool,
 }
 
 impl Change {
-    /// About how many bytes it takes in memory and on a wire.
+    /// Returns the approximate size of the event in memory and on the wire.
     pub fn size_bytes(&self) -> usize {
         self.key.len() + self.content.size_bytes() + 64
     }
 }
 
-/// Changes of keys and parts as those of keys; and the last number that they reach to, where they would be of more bytes.
+/// Converts changes to keys and subkeys into changes to keys only.
+///
+/// If the assembled maps exceed `bytes_max`, the result is truncated, and the second value is the
+/// last change number that it covers.
 pub(super) fn of_keys(
     changes: Vec<Change>,
     whole: Whole<'_>,
@@ -65,7 +70,10 @@ pub(super) fn of_keys(
     Ok((told, None))
 }
 
-/// Fields that a delete had not seen are still there. A value that shows in the place of a map has its own change.
+/// Rewrites a delete or a subkey change to reflect the key's current state.
+///
+/// Map fields that a delete had not seen still exist, so the event then contains the map. Returns
+/// `None` if a plain value is visible in place of the map, because that value has its own event.
 fn as_it_stands(
     change: Change,
     whole: Whole<'_>,

@@ -1,9 +1,11 @@
-//! What a shard of a view holds that has changed since an earlier one: for backups.
+//! Reads the changes to a shard between an earlier view and this one, for incremental backups.
 //!
-//! Every record tells by its log index when it changed last, and the shard which keys have gone since (`shard::gone`). Where it
-//! cannot say that, because the other view was of another log or too long ago, all that it holds is the answer.
+//! Each record has the log index of its last change, and the shard logs which keys were removed
+//! (`shard::deletion_log`). If the earlier view belongs to a different log or is too old, the
+//! changes cannot be determined, and the response contains the shard's entire contents.
 //!
-//! What vanishes with a lease is left out: it would stand for ever where it is restored.
+//! Versions that are attached to a lease are omitted, because they would never be deleted after a
+//! restore.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -22,7 +24,7 @@ use crate::shard::whole::{Whole, map_bytes};
 use crate::store::keys::{GoneKey, Place, ShardMetaKey, VersionKey};
 use crate::store::meta::ShardMeta;
 
-/// Answers what a backup asks.
+/// Returns one page of the data that a backup requested: changed entries, removed keys or a digest.
 pub(super) fn page(read: &dyn Read, place: Place, asked: &Changed) -> Result<Answer, Error> {
     let meta = ShardMetaKey::newest(read, place)?.ok_or(Error::ViewLost)?;
     let since = asked.since.filter(|since| can_tell(&meta, *since));
@@ -47,7 +49,7 @@ pub(super) fn page(read: &dyn Read, place: Place, asked: &Changed) -> Result<Ans
     Ok(Answer::Changed(Box::new(page)))
 }
 
-/// Whether the shard knows all that has changed in it since.
+/// Returns whether the shard can determine all of its changes after the log position `since`.
 fn can_tell(meta: &ShardMeta, since: LogPlace) -> bool {
     let same = since.log == meta.incarnation && since.index <= meta.applied;
     same && meta.level >= Level::BACKUPS && since.index >= meta.gone.floor
@@ -67,7 +69,7 @@ fn entries(
             return Ok(ControlFlow::Continue(()));
         }
         let lasting = lasting(Whole::logged(read, place), stored, record, &leased)?;
-        // Where all is wanted, nothing need be said of a key that holds nothing.
+        // A full backup omits keys that have no live version.
         if since > 0 || lasting.leased > 0 || lasting.set.has_live() {
             bytes += record.len() + map_bytes(&lasting.set);
             page.keys.push(lasting);
@@ -106,7 +108,8 @@ fn digest_of(lasting: &ChangedKey) -> u128 {
 
 type Visit<'v> = dyn FnMut(&mut ChangedPage, &[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'v;
 
-/// Visits records until the page is full, or as many are seen as one may look at; says where to go on.
+/// Visits records until the page is full or the visit limit is reached, and sets `page.next` to the
+/// key at which to continue.
 fn walk(
     read: &dyn Read,
     place: Place,
@@ -127,7 +130,7 @@ fn walk(
     })
 }
 
-/// What a record holds but for what vanishes with a lease.
+/// Returns a record's key and siblings, without the live siblings that are attached to a lease.
 fn lasting(
     whole: Whole<'_>,
     stored: &[u8],
@@ -157,7 +160,7 @@ fn lasting(
     })
 }
 
-/// Keys that have gone, in that order.
+/// Adds the keys that were removed after the log index `since` to the page, in order of removal.
 fn gone(
     read: &dyn Read,
     place: Place,

@@ -1,15 +1,16 @@
-//! Changes of a shard in order, for a watcher.
+//! Reads a shard's changes in order, for a watcher.
 //!
-//! What it is: a function of what a replica has stored and of the position from which a watcher goes on. Positions are
-//! numbers of changes, the same on every replica of the group, so any replica may serve, and another one next time.
+//! The result depends only on the replica's stored state and on the position from which the watcher
+//! continues. Positions are change numbers, which are the same on every replica of the group, so
+//! each page can come from a different replica. This module does not wait for changes, and keeps no
+//! state per watcher.
 //!
-//! What it is not: it does not wait for changes, and keeps no watcher.
+//! Changes are stored in one stream per incarnation (the outbox, in which change numbers increase
+//! with the dot counter), and in one more stream for expirations. A page takes the changes within a
+//! window of numbers from every stream, and sorts them.
 //!
-//! Changes stand in one stream per incarnation (the outbox, in which change numbers grow with the counter) and in one
-//! for what ended by itself. A page takes from each what lies in a window of numbers, and sorts.
-//!
-//! Invariant: a page holds every change between the position given and the one returned. A number that is missing is
-//! an error, never a gap.
+//! Invariant: a page contains every change between the given position and the returned one. A
+//! missing number causes an error and is never skipped.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -31,44 +32,45 @@ use crate::shard::{load_meta, outbox, versions};
 use crate::store::keys::{ChangeKey, OutboxKey, Place, ShardMetaKey, corrupt};
 use crate::store::meta::ShardMeta;
 
-/// Which keys are watched.
+/// The keys that a watcher subscribes to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Selection {
-    /// This one.
+    /// A single key.
     Key(Bytes),
-    /// Those that begin so; all, when it is empty.
+    /// All keys with this prefix. An empty prefix selects every key.
     Prefix(Bytes),
 }
 
-/// How much a page may hold.
+/// Limits on the work done for one page of changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageLimits {
-    /// Changes looked at.
+    /// Maximum number of changes to examine.
     pub changes: u64,
-    /// Bytes of records looked at, per incarnation; one always fits.
+    /// Maximum size of the records to examine per incarnation. The first record is always included.
     pub bytes: usize,
 }
 
-/// What a replica can say of the changes after a position.
+/// The result of reading a replica's changes after a position.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Changes {
-    /// The changes that come next.
+    /// The next page of changes.
     Page {
-        /// Those selected, in order.
+        /// The changes to selected keys, in order.
         changes: Vec<Change>,
-        /// Where to go on.
+        /// The position from which to read the next page.
         through: Position,
-        /// There are changes after it.
+        /// Whether more changes follow `through`.
         more: bool,
     },
-    /// Not all of what came after the position is kept; the position from which it is.
+    /// Some changes after the requested position are no longer retained. Contains the oldest
+    /// position from which a watcher can continue.
     Compacted(Position),
-    /// No whole replica of the group is here.
+    /// This node has no complete replica of the group.
     Absent,
 }
 
 impl Selection {
-    /// Whether a key is watched.
+    /// Returns whether `key` is watched.
     pub fn covers(&self, key: &[u8]) -> bool {
         match self {
             Self::Key(watched) => watched == key,
@@ -82,7 +84,7 @@ fn low_bits(incarnation: Incarnation) -> u32 {
     u32::from_be_bytes([a, b, c, d])
 }
 
-/// What the replica of `group` knows of its shard, if it is whole.
+/// Loads the shard metadata of `group`, or returns `None` if this node has no complete replica.
 fn whole(read: &dyn Read, group: GroupId) -> Result<Option<ShardMeta>, Error> {
     if !GroupLog::is_stored_whole(group, read)? {
         return Ok(None);
@@ -90,7 +92,8 @@ fn whole(read: &dyn Read, group: GroupId) -> Result<Option<ShardMeta>, Error> {
     load_meta(read, group)
 }
 
-/// The position after everything that has happened; `None` when no whole replica is here.
+/// Returns the position after the last applied change, or `None` if this node has no complete
+/// replica.
 pub fn present(read: &dyn Read, group: GroupId) -> Result<Option<Position>, Error> {
     let meta = whole(read, group)?;
     Ok(meta.as_ref().map(position_of))
@@ -103,8 +106,10 @@ pub(super) fn position_of(meta: &ShardMeta) -> Position {
     }
 }
 
-/// Changes after `after`. `read` must be one state that does not change: a view. A replica that lags behind the one
-/// that gave the position has none.
+/// Returns the next page of changes after the position `after`.
+///
+/// `read` must be an immutable snapshot (a view). A replica that has not yet reached `after`
+/// returns an empty page.
 pub fn page(
     read: &dyn Read,
     group: GroupId,
@@ -148,17 +153,18 @@ pub fn page(
     })
 }
 
-/// A page being filled.
+/// Collects the changes in a range of change numbers for one page.
 struct Window<'q> {
     place: Place,
     shows: Conflicts,
     selection: &'q Selection,
     limits: PageLimits,
-    /// Changes after this one,
+    /// The exclusive start of the range.
     after: u64,
-    /// up to this one.
+    /// The inclusive end of the range.
     through: u64,
-    /// Every change of the window that was read; `None`: its key is not watched.
+    /// Every change in the range that has been read so far, by number. `None` marks a change that
+    /// produces no event, for example because its key is not watched.
     found: BTreeMap<u64, Option<Change>>,
 }
 
@@ -190,8 +196,8 @@ impl Window<'_> {
         Ok((changes, cut.unwrap_or(through)))
     }
 
-    /// The effects of an incarnation from counter `first` on. When they are more than a page holds, the window ends
-    /// before the first that is left out.
+    /// Adds an incarnation's effects, starting at counter `first`. If they exceed the page's byte
+    /// limit, the window shrinks to end before the first omitted effect.
     fn take_effects(
         &mut self,
         read: &dyn Read,
@@ -227,8 +233,11 @@ impl Window<'_> {
         })
     }
 
-    /// A change as readers came to see it: where the newest version counts, one that has lost is none; and where something went from
-    /// beside what is there, that is said again, for whoever was told of the loser first.
+    /// Converts a change into the event that matches the result of a read, if there is one.
+    ///
+    /// With last-writer-wins, a version that loses to a newer sibling produces no event. If a
+    /// change only removed a sibling, the winning version is sent again, for watchers that received
+    /// the loser first.
     fn shown(&self, read: &dyn Read, change: Change) -> Result<Option<Change>, Error> {
         let is_change = change.content != Content::Nothing;
         if !self.shows.shows_newest() || Part::named(&change.key).is_some() {
@@ -253,7 +262,7 @@ impl Window<'_> {
         }))
     }
 
-    /// Versions that came to their end.
+    /// Adds the expirations that lie within the window.
     fn take_endings(&mut self, read: &dyn Read) -> Result<(), Error> {
         let (from, to) = ChangeKey::range(self.place, self.after.saturating_add(1), u64::MAX);
         let mut bytes = 0;
@@ -283,7 +292,8 @@ impl Window<'_> {
         })
     }
 
-    /// Whether a record is behind the window, or the window is to end before it.
+    /// Returns whether a change lies beyond the window. If its record exceeds the byte limit, the
+    /// window first shrinks to end before it.
     fn is_past(&mut self, change: u64, bytes: &mut usize, record_bytes: usize) -> bool {
         let first = *bytes == 0;
         *bytes = bytes.saturating_add(record_bytes);
@@ -293,7 +303,8 @@ impl Window<'_> {
         change > self.through
     }
 
-    /// Everything in the window, which must be without a gap.
+    /// Returns the events in the window and the window's last change number. Fails if a change
+    /// number is missing.
     fn finish(mut self, group: GroupId) -> Result<(Vec<Change>, u64), Error> {
         drop(self.found.split_off(&self.through.saturating_add(1)));
         let expected = self.after.saturating_add(1)..=self.through;
@@ -328,5 +339,5 @@ impl Window<'_> {
     }
 }
 
-/// Takes a stored record into a window.
+/// A callback that adds a stored record to a window.
 type Visit<'v, W> = dyn FnMut(&mut W, &[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'v;

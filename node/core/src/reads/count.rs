@@ -1,7 +1,9 @@
-//! Counts of one shard.
+//! Counts the keys of one shard without scanning them.
 //!
-//! A shard counts its keys with a live version as it applies entries. Readers find fewer in two cases, each with an index: a key has ended
-//! and that is not logged yet, or a delete is the newest of its versions. Only those keys are read.
+//! A shard maintains the number of keys with a live version as it applies log entries. That number
+//! is too high in two cases: a key has expired but the expiry is not logged yet, or
+//! last-writer-wins applies and the key's newest sibling is a delete. Each case has an index, and
+//! only the keys in those indexes are read.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -53,7 +55,8 @@ fn keys(
     Ok(Count::All(keys))
 }
 
-/// Keys that the shard counts and a reader may not find, unless they are too many.
+/// Returns the keys that the shard counts as live but that reads may hide, or `None` if there are
+/// too many to check.
 fn doubtful(
     read: &dyn Read,
     place: Place,
@@ -91,7 +94,8 @@ fn ends(
     Ok(next.map_or(Count::All(count), |next| Count::Page(count, next)))
 }
 
-/// The first stored keys of a range: one more than a count goes through.
+/// Returns the first storage keys of a range, up to `COUNT_ENTRIES_MAX + 1` so that the caller can
+/// detect that more exist.
 fn entries(read: &dyn Read, (from, to): (Vec<u8>, Vec<u8>)) -> Result<Vec<Bytes>, Error> {
     let mut found = Vec::new();
     read.scan(&from, &to, &mut |stored, _| {

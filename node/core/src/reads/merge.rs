@@ -1,19 +1,20 @@
-//! Pages of the shards of a keyspace, put together into one.
+//! Merges the scan pages of a keyspace's shards into one sorted page.
 
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
 
 use crate::store::keys::successor;
 
-/// A page of one shard: keys in order, and whether more may follow the last.
+/// One shard's page of a scan: its keys in order, and whether more keys may follow.
 pub type ShardPage = (Vec<(Bytes, SiblingSet)>, bool);
 
-/// One sorted page of at most `limit` keys out of one page per shard, all asked for from the same key, and the key to
-/// go on from, if there is more.
+/// Merges one page per shard into a sorted page of at most `limit` keys. All input pages must start
+/// at the same key. Also returns the key at which the next page starts, if there is one.
 ///
-/// A shard that has more after its page is known only up to its last key; whatever another shard holds beyond that has
-/// to wait, or the keys in between would be skipped. A page that says there is more holds at least one key; one that
-/// does not is taken as the end of its shard.
+/// A shard that has more keys is known only up to the last key of its page. Later keys from other
+/// shards are left for the next page, because the keys in between would otherwise be skipped. A
+/// page that reports more keys must contain at least one. An empty page is treated as the end of
+/// its shard.
 pub fn merge_pages(
     pages: Vec<ShardPage>,
     limit: usize,
@@ -25,7 +26,7 @@ pub fn merge_pages(
     let horizon = open_ends.map(|(key, _)| key.clone()).min();
     let mut keys: Vec<_> = pages.into_iter().flat_map(|(keys, _)| keys).collect();
     keys.sort_by(|(a, _), (b, _)| a.cmp(b));
-    // A folder has keys in many shards.
+    // The same directory can appear in the pages of several shards.
     keys.dedup_by(|(a, _), (b, _)| a == b);
     let known =
         keys.partition_point(|(key, _)| horizon.as_ref().is_none_or(|horizon| key <= horizon));
@@ -93,7 +94,7 @@ mod tests {
         assert_eq!((keys, next), (vec!["b".to_owned()], None));
     }
 
-    /// A page of at most `size` of a shard's keys from `from` on.
+    /// Returns a page of at most `size` of a shard's keys, starting at `from`.
     fn shard_page(shard: &[u16], from: &Bytes, size: usize) -> ShardPage {
         let all: Vec<_> = shard
             .iter()

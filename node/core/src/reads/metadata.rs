@@ -1,7 +1,7 @@
 //! Reads of a key's metadata: whether it exists, its type, its expiry and the length of its value.
 //!
-//! No value file is read. A short value is returned as it is, so counters and lock tokens need no second read. A long value is
-//! replaced by a summary, and a map has no fields.
+//! No value file is read. A short value is returned as it is, so counters and lock tokens need no
+//! second read. A long value is replaced by a summary, and a map has no fields.
 
 use bytes::Bytes;
 use meridian_causal::{Content, Dot, SiblingSet};
@@ -10,10 +10,12 @@ use crate::api::request::Answer;
 use crate::error::Error;
 use crate::shard::whole::Whole;
 
-/// The longest value that is returned. It holds any number, and is shorter than a summary.
+/// Maximum length of a value that is returned unchanged. Any number fits within it, and a summary
+/// is always longer.
 const VALUE_BYTES_MAX: usize = 40;
 
-/// Returns the length of the omitted value if `value`, which a metadata read has returned, is a summary.
+/// If `value`, taken from a metadata read, is a summary, returns the length of the value that it
+/// replaces.
 pub fn omitted_length(value: &[u8]) -> Option<usize> {
     let summary = Some(value).filter(|value| value.len() > VALUE_BYTES_MAX)?;
     let (length, _) = std::str::from_utf8(summary).ok()?.split_once(':')?;
@@ -30,7 +32,8 @@ pub(super) fn read(whole: Whole<'_>, key: &[u8]) -> Result<Answer, Error> {
     })
 }
 
-/// Replaces each long value by its length and the position of the first equal one, so that the siblings form the same versions as before.
+/// Replaces each long value with a summary: its length and the index of the first equal value.
+/// Siblings with equal values therefore still count as one version.
 fn summarize(set: &mut SiblingSet) {
     set.clear_map();
     let long = |content: &Content| {

@@ -1,10 +1,11 @@
-//! Reads of one shard, from an engine or a view.
+//! Executes read queries on one shard, against a storage engine or a view.
 //!
-//! What it is: the part of a read that follows its release. When a read may be served is the core's to decide; from
-//! then on any later state of the engine will do.
+//! This is the part of a read that follows its release. The core decides when a read may be served,
+//! and any later state of the engine is then valid for it.
 //!
-//! What it is not: it waits for nothing, forwards nothing, and knows one shard at a time; `merge` puts the shards of a
-//! keyspace together.
+//! The query functions never wait or forward, and each call reads a single shard. `levels`
+//! implements the read levels that have to wait, and `merge` combines the pages of a keyspace's
+//! shards.
 
 mod change;
 mod changed;
@@ -33,7 +34,8 @@ use crate::shard::whole::Whole;
 use crate::shard::{conditions, leases, range, returned, versions};
 use crate::store::keys::{Parts, Place, VersionKey};
 
-/// Answers a query of a keyspace that has `shards` shards, by all that is logged.
+/// Executes `query` on a keyspace with `shards` shards. A version counts as expired only once its
+/// expiry is logged.
 pub fn serve(
     read: &dyn Read,
     keyspace: KeyspaceId,
@@ -43,7 +45,8 @@ pub fn serve(
     serve_at(read, keyspace, shards, query, None)
 }
 
-/// The same, where whoever reads a key finds nothing that has ended by a time.
+/// Executes `query` like `serve`, but also hides versions whose expiry time has passed at
+/// `expired_by_ms`, even if the expiry is not logged yet.
 pub(crate) fn serve_at(
     read: &dyn Read,
     keyspace: KeyspaceId,

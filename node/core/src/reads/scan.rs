@@ -1,4 +1,4 @@
-//! One page of a scan of one shard.
+//! Reads one page of a scan of one shard.
 
 use std::ops::ControlFlow;
 
@@ -13,14 +13,16 @@ use crate::limits::{SCAN_BYTES_MAX, SCAN_KEYS_MAX};
 use crate::shard::whole::{Whole, map_bytes};
 use crate::store::keys::{ConflictKey, VersionKey, successor};
 
-/// The folder in which a key stands, seen from one of so many bytes: the key up to its next `/` or `:`, and with it.
+/// Returns the directory that contains `key`, relative to a parent directory of `within` bytes.
+/// That is the key up to and including its next `/` or `:`, or `None` if it has no further
+/// separator.
 pub fn folder_of(key: &[u8], within: usize) -> Option<&[u8]> {
     let mut rest = key.get(within..)?.iter();
     let separator = rest.position(|byte| matches!(byte, b'/' | b':'))?;
     key.get(..=within + separator)
 }
 
-/// What is asked for.
+/// The parameters of a scan.
 pub(super) struct Scan<'q> {
     pub(super) from: &'q [u8],
     pub(super) to: Option<&'q [u8]>,
@@ -29,7 +31,7 @@ pub(super) struct Scan<'q> {
     pub(super) keys_only: bool,
 }
 
-/// A page being filled.
+/// A scan page under construction.
 #[derive(Default)]
 struct Page {
     keys: Vec<(Bytes, SiblingSet)>,
@@ -38,7 +40,8 @@ struct Page {
 }
 
 impl Page {
-    /// Takes a key, or notes that there is one more than the page holds.
+    /// Adds a key to the page. If the page is full, records that more keys exist and returns
+    /// `Break`.
     fn take(&mut self, key: &[u8], set: SiblingSet, limit: usize) -> ControlFlow<()> {
         self.bytes += key.len()
             + set
@@ -71,7 +74,8 @@ impl Scan<'_> {
         }
     }
 
-    /// A page holds at least one key, so that whoever asks for the next one gets on.
+    /// Returns the maximum number of keys in the page. It is at least one, so that paging always
+    /// makes progress.
     fn limit(&self) -> usize {
         self.limit.clamp(1, SCAN_KEYS_MAX)
     }
@@ -95,14 +99,16 @@ impl Scan<'_> {
             if !set.has_live() || self.hides(VersionKey::user_key(stored)?) {
                 return Ok(ControlFlow::Continue(()));
             }
-            // The parts of a map are read, whether or not they are shown.
+            // A map's subkeys are read even in a keys-only scan, so they count toward the byte
+            // limit.
             page.bytes += if self.keys_only { map_bytes(&set) } else { 0 };
             Ok(page.take(VersionKey::user_key(stored)?, self.shown(set), self.limit()))
         })?;
         Ok(page.answer())
     }
 
-    /// Skips from folder to folder: one seek for each, however much it holds. A page that begins inside of one goes on behind it.
+    /// Lists keys and directories. Each directory costs one seek, regardless of its size. A page
+    /// that starts inside a directory continues after it.
     fn folders(&self, whole: Whole<'_>, within: usize) -> Result<Answer, Error> {
         let mut page = Page::default();
         let inside = folder_of(self.from, within).filter(|folder| *folder != self.from);
@@ -113,7 +119,7 @@ impl Scan<'_> {
                 if !set.has_live() || self.hides(VersionKey::user_key(stored)?) {
                     return Ok(ControlFlow::Continue(()));
                 }
-                // What is read counts, whether or not it is shown.
+                // All data that is read counts toward the byte limit, even if it is not returned.
                 page.bytes += record.len() + map_bytes(&set);
                 let key = VersionKey::user_key(stored)?;
                 let Some(folder) = folder_of(key, within) else {
@@ -127,8 +133,9 @@ impl Scan<'_> {
         Ok(page.answer())
     }
 
-    /// Goes by the index, in steps of a page. A key that was resolved between index and record is passed over, and the
-    /// page goes on behind it.
+    /// Lists the keys in conflict by reading the conflict index one page at a time. A key whose
+    /// conflict was resolved between the index read and the record read is skipped, and the scan
+    /// continues.
     fn conflicts(&self, whole: Whole<'_>) -> Result<Answer, Error> {
         let mut page = Page::default();
         let mut from = self.from.to_vec();
@@ -148,7 +155,7 @@ impl Scan<'_> {
         }
     }
 
-    /// The next keys of the index, one more than a page holds.
+    /// Returns the next keys of the conflict index, up to one more than the page limit.
     fn conflicting(&self, whole: Whole<'_>, from: &[u8]) -> Result<Vec<Bytes>, Error> {
         let (first, end) = ConflictKey::range(whole.place, from, self.to);
         let mut keys = Vec::new();
@@ -166,14 +173,15 @@ impl Scan<'_> {
     }
 }
 
-/// The same siblings with empty values. What is one version with them is one operation without: values do not tell any more.
+/// Returns the same siblings with empty values. Siblings that form one version get the same op id,
+/// because their values can no longer show that they are equal.
 fn without_values(set: &SiblingSet) -> SiblingSet {
     let (replaced, received) = (CausalContext::new(), VersionVector::new());
     let mut bare = SiblingSet::new();
     for version in set.versions() {
         let op_id = version.newest().and_then(|newest| newest.op_id);
         for sibling in version.siblings() {
-            // Of a count all siblings are one, whatever they say.
+            // All siblings of a counter form one version, whatever their content.
             let content = if let Some(map) = sibling.content.map() {
                 Content::Map(map.bare().into())
             } else if sibling.is_live() || (version.is_count() && version.is_live()) {

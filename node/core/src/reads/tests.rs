@@ -1,4 +1,4 @@
-//! Reads of one shard.
+//! Tests of the read queries on a single shard.
 
 use bytes::Bytes;
 use meridian_causal::{
@@ -21,12 +21,13 @@ use crate::store::workspace::Workspace;
 const KEYSPACE: KeyspaceId = KeyspaceId(1);
 const SHARD: ShardId = ShardId(0);
 
-/// A shard with these writes: key, value (`None` deletes), and whether it replaces what is there.
+/// Creates a shard with `writes` applied. Each write has a key, a value (`None` for a delete), and
+/// whether it replaces the existing version.
 fn engine(writes: &[(String, Option<Bytes>, bool)]) -> MemoryEngine {
     ending(writes, None)
 }
 
-/// The same, all values with one end.
+/// Like `engine`, but every value expires at `expiry_ms`.
 fn ending(writes: &[(String, Option<Bytes>, bool)], end_ms: Option<u64>) -> MemoryEngine {
     let group = GroupId {
         keyspace: KEYSPACE,

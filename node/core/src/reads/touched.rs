@@ -1,9 +1,12 @@
-//! Which keys of a shard a cache is to forget.
+//! Determines which keys of a shard a client's cache must invalidate.
 //!
-//! Invariant: a key that is not named reads as it did at the position, but for what has ended by its time. Where that cannot be told, or
-//! not briefly, no list is given. The keys of prepared transactions are named: such a one may be acknowledged before it changes anything here.
+//! Invariant: a key that is not listed has the same value as at the given position, except for
+//! versions whose expiry time has passed. If the list cannot be determined or would be too long,
+//! none is returned, and any key may have changed. The keys of prepared transactions are always
+//! listed, because such a transaction can be acknowledged before it changes anything in this shard.
 //!
-//! What it is not: a watch. It has no order and no values, and may name a key that has not changed.
+//! Unlike a watch (`watch`), the list has no change order and no values, and may include keys that
+//! have not changed.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -20,7 +23,8 @@ use crate::shard::{Locks, outbox};
 use crate::store::keys::{ChangeKey, OutboxKey, Place, ShardMetaKey};
 use crate::store::meta::ShardMeta;
 
-/// `read` must be one state that does not change.
+/// Returns the keys that may have changed after the position in `request`, and the shard's current
+/// position. `read` must be an immutable snapshot.
 pub(super) fn since(read: &dyn Read, place: Place, asked: &Touched) -> Result<TouchedKeys, Error> {
     let Some(meta) = ShardMetaKey::newest(read, place)? else {
         return Err(Error::NotLeader { leader: None });
@@ -38,7 +42,7 @@ pub(super) fn since(read: &dyn Read, place: Place, asked: &Touched) -> Result<To
     Ok(TouchedKeys { through, keys })
 }
 
-/// Keys being gathered.
+/// Collects the changed keys that have a given prefix.
 struct Found<'q> {
     prefix: &'q [u8],
     keys: BTreeSet<Bytes>,
@@ -103,7 +107,8 @@ impl<'q> Found<'q> {
         Ok(())
     }
 
-    /// Records that are one change each, as far as they may be read.
+    /// Adds the keys from a range of records that each represent one change. Stops when the limit
+    /// on bytes read is reached.
     fn take_changes(
         &mut self,
         read: &dyn Read,
@@ -123,7 +128,7 @@ impl<'q> Found<'q> {
         outcome
     }
 
-    /// A key, or a part of one.
+    /// Adds the key that `name` belongs to, if it has the prefix. `name` is a key or a subkey.
     fn take(&mut self, name: &[u8]) {
         let key = key_of(name);
         if key.starts_with(self.prefix) && self.keys.insert(Bytes::copy_from_slice(key)) {

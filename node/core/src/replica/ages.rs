@@ -1,9 +1,14 @@
-//! What a replica knows of its age, by *origin*: the group it belongs to, and the groups of its shard in other zones. How that is measured:
-//! `reads::levels`.
+//! Tracks how stale a replica is relative to each *origin*: its own group, and the groups of the
+//! same shard in other zones.
+//!
+//! The replica sends a probe to an origin's leader, which responds with its current position. Once
+//! the replica has reached that position, it is fresh as of the time at which it sent the probe.
+//! `reads::levels` describes the protocol.
 //!
 //! Invariants:
-//! * one question per origin is on its way, and at most [`PENDING_MAX`] answers wait to be reached;
-//! * `fresh_ns` never goes back.
+//! * at most one probe per origin is in flight, and at most [`PENDING_MAX`] responses per origin
+//!   wait for the replica to catch up;
+//! * `fresh_ns` never decreases.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,45 +27,47 @@ use crate::node::Node;
 use crate::store::meta::ShardMeta;
 use crate::time::{MS, Now};
 
-/// Answers whose vectors a replica has not reached yet.
+/// Maximum number of probe responses per origin whose position the replica has not reached yet.
 const PENDING_MAX: usize = 8;
 
-/// How long an answer is waited for, in milliseconds: some round trips over a continent.
+/// Timeout of a probe in milliseconds: several round trips across a continent.
 const ANSWER_MS: u64 = 1_000;
 
-/// See the module.
+/// The staleness measurements of one replica, by origin.
 #[derive(Default)]
 pub(crate) struct Ages {
     origins: BTreeMap<GroupId, Age>,
-    /// Somebody has read the replica with a bound on its age.
+    /// Whether a client has read from this replica with a staleness bound.
     pub(crate) is_wanted: bool,
 }
 
 #[derive(Default)]
 struct Age {
-    /// Nothing that the origin acknowledged by then is missing.
+    /// The latest monotonic time up to which the replica has every write that the origin
+    /// acknowledged.
     fresh_ns: Option<u64>,
-    /// A question is on its way.
+    /// Whether a probe is in flight.
     asking: bool,
-    /// Nothing came back when it was last asked.
+    /// Whether the last probe timed out.
     is_unanswered: bool,
     asked_ns: Option<u64>,
     pending: VecDeque<Pending>,
 }
 
-/// An answer that the replica has not reached.
+/// A probe response whose position the replica has not reached yet.
 struct Pending {
     asked_ns: u64,
     need: Need,
-    /// Ages that the leader of the replica's own group has passed on.
+    /// The responding leader's staleness relative to each other zone, in milliseconds. Used only if
+    /// it leads the replica's own group.
     passed: Vec<(ZoneId, u64)>,
 }
 
-/// What the replica has to have.
+/// The position that the replica must reach to be as fresh as a probe response.
 enum Need {
-    /// Of its own group's log.
+    /// An index in the log of the replica's own group.
     Index(u64),
-    /// Of other zones' writes.
+    /// A version vector of another zone's writes.
     Received(VersionVector),
 }
 
@@ -78,7 +85,7 @@ impl Ages {
         self.origins.get(&origin)?.fresh_ns
     }
 
-    /// Whether an origin has not answered when it was last asked.
+    /// Whether the last probe to `origin` timed out.
     fn is_unanswered(&self, origin: GroupId) -> bool {
         self.origins
             .get(&origin)
@@ -90,7 +97,8 @@ impl Ages {
         age.fresh_ns = age.fresh_ns.max(Some(fresh_ns));
     }
 
-    /// Whether an origin is to be asked: it is not, and was not for so long. Then it is being asked.
+    /// Marks a probe to `origin` as in flight and returns true. Returns false instead if a probe is
+    /// in flight, one was sent within `after_ms`, or too many responses are pending.
     fn ask(&mut self, origin: GroupId, now: Now, after_ms: u64) -> bool {
         let age = self.origins.entry(origin).or_default();
         let after_ns = after_ms.saturating_mul(MS);
@@ -103,7 +111,7 @@ impl Ages {
         true
     }
 
-    /// An origin that was asked has answered, or has not.
+    /// Records the end of the probe to `origin`, with its response if there was one.
     fn hear(&mut self, origin: GroupId, answer: Option<Pending>, is_unanswered: bool) {
         if let Some(age) = self.origins.get_mut(&origin) {
             age.asking = false;
@@ -112,7 +120,8 @@ impl Ages {
         }
     }
 
-    /// The answers that a replica of this state has reached, with their origins.
+    /// Removes and returns the pending responses whose position the shard has reached, each with
+    /// its origin.
     fn take_reached(&mut self, meta: &ShardMeta) -> Vec<(GroupId, Pending)> {
         let mut reached = Vec::new();
         for (origin, age) in &mut self.origins {
@@ -123,7 +132,8 @@ impl Ages {
         reached
     }
 
-    /// The age of the replica, if it is known.
+    /// Returns the replica's staleness in milliseconds, relative to the origin that it trails most.
+    /// Returns `None` if any origin has not been measured.
     pub(crate) fn age_ms(&self, group: &Group, node: &Node) -> Option<u64> {
         let now = node.now;
         let answers = || group.refusal(Asked::Newest).is_none();
@@ -143,12 +153,14 @@ impl Ages {
         Some(now.mono_ns.saturating_sub(fresh_ns).div_ceil(MS))
     }
 
-    /// Whether the leader of the replica here is believed to lead, and does not answer: what is sent to it may not arrive.
+    /// Whether the last probe to the group's presumed leader timed out, so that requests forwarded
+    /// to it may not arrive either.
     pub(crate) fn leader_is_silent(&self, group: &Group) -> bool {
         !(group.leads() && group.alone()) && self.is_unanswered(group.id)
     }
 
-    /// Returns the requests for every origin that has none in flight and was not sent one within `after_ms`.
+    /// Returns a probe for every origin that has none in flight and was not sent one within
+    /// `after_ms`.
     pub(crate) fn measure(&mut self, group: &Group, node: &Node, after_ms: u64) -> Vec<Question> {
         if group.shard().is_none() {
             return Vec::new();
@@ -176,7 +188,8 @@ impl Ages {
         origins.into_iter().map(ask).collect()
     }
 
-    /// The leader of an origin was asked what it has, and is sure that it leads.
+    /// Returns the response to a probe: this group's position, and its staleness relative to other
+    /// zones. The caller must have confirmed that this replica is the leader.
     pub(crate) fn measure_answer(&self, group: &Group, node: &Node) -> Result<Response, Error> {
         group.gate(node, Asked::Newest)?;
         let shard = group.whole().ok_or(Error::NotLeader { leader: None })?;
@@ -193,7 +206,7 @@ impl Ages {
         .into())
     }
 
-    /// An origin has answered, or not.
+    /// Records the result of a probe. Returns whether it is a valid response.
     pub(crate) fn measured(&mut self, asked: Measuring, result: Result<Response, Error>) -> bool {
         let is_unanswered = matches!(result, Err(Error::DeadlineExceeded { .. }));
         let answer = answered(asked, result);
@@ -202,7 +215,7 @@ impl Ages {
         is_answered
     }
 
-    /// Takes note of what the replica has reached.
+    /// Advances the freshness of each origin whose probed position the replica has now reached.
     pub(crate) fn settle_ages(&mut self, group: &Group, node: &Node) {
         let Some(shard) = group.shard() else {
             return;
@@ -220,7 +233,8 @@ impl Ages {
     }
 }
 
-/// Whom a replica has to ask: a follower its leader, a leader every zone, and its own followers where it has any.
+/// Returns the origins that a replica must probe. A follower probes only its own leader. A leader
+/// probes every other zone, and also its own group if that has other voters.
 fn origins(group: &Group, node: &Node) -> Vec<GroupId> {
     if !group.leads() {
         return vec![group.id];
@@ -230,7 +244,8 @@ fn origins(group: &Group, node: &Node) -> Vec<GroupId> {
     own.into_iter().chain(others).collect()
 }
 
-/// What an origin has said that the replica is to have.
+/// Extracts the position that the replica must reach from a probe's result. Returns `None` if the
+/// probe failed.
 fn answered(asked: Measuring, result: Result<Response, Error>) -> Option<Pending> {
     let Ok(Response::Inner(inner)) = result else {
         return None;
@@ -255,7 +270,7 @@ fn answered(asked: Measuring, result: Result<Response, Error>) -> Option<Pending
     })
 }
 
-/// What a zone wrote, under whatever incarnation.
+/// Returns the entries of `received` that belong to any incarnation of `zone`.
 fn written_in(received: &VersionVector, zone: ZoneId) -> VersionVector {
     let own = received.iter();
     own.filter(|(incarnation, _)| incarnation.zone() == zone)

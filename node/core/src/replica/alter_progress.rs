@@ -1,6 +1,7 @@
-//! A group's steps in an alter of its keyspace: an old group is sealed, and a successor group finds out when it has everything.
+//! Drives a group through an alter of its keyspace: seals an old group, and determines when a
+//! successor group has all the data.
 //!
-//! `membership::sealing` sends the resulting reports to the control group, and lists the invariants.
+//! `membership::alter` sends the resulting reports to the control group, and lists the invariants.
 
 use meridian_causal::{VersionVector, ZoneId};
 
@@ -15,14 +16,19 @@ use crate::replication::Replicator;
 use crate::time::Now;
 use crate::time::reading::NEAR_MS;
 
-/// A group of a successor that has what the old ones had so long ago counts as filled: once writing stops, it has the rest as soon.
-/// However few effects are missing, they may take seconds where they are let in slowly, beside clients.
+/// A successor group counts as filled if it trails the old groups by at most this time. Once writes
+/// stop, it then receives the rest within the same time.
+///
+/// The bound is a time instead of a number of effects, because even a few effects can take seconds
+/// when merges are throttled in favor of client writes.
 const KEEPS_UP_MS: u64 = 500;
 
-/// Drives one group through an alter, and tracks whether a successor group keeps up with the old groups.
+/// Drives one group through an alter, and tracks whether a successor group keeps up with the old
+/// groups.
 #[derive(Debug, Default)]
 pub(crate) struct AlterProgress {
-    /// What the old groups had at some time, to be reached.
+    /// The version vector that the successor must reach next, and the time at which the old groups
+    /// were known to have it.
     goal: Option<(VersionVector, Now)>,
 }
 
@@ -60,14 +66,16 @@ impl AlterProgress {
         } else {
             last_write(proposer, node, keyspace, alter.sealing)
         };
-        // Its last vector covers what a deposed home zone before it still has to hand over.
+        // A keyspace that is itself a successor must finish that alter first, because its final
+        // vector has to cover the writes that a deposed home zone has yet to hand over.
         match keyspace.before {
             Some(_) => self.taken_over(proposer, replication, polls, node, before?, is_shown_in),
             None => last,
         }
     }
 
-    /// Of a group that takes over: how far it is.
+    /// Advances a successor group, and returns the report of the stage that it has reached, if one
+    /// is due.
     fn taken_over(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -83,7 +91,7 @@ impl AlterProgress {
             return None;
         }
         if alter.ready.contains(&proposer.id()) {
-            // The zone that was home shows something of the successor.
+            // Report once the former home zone serves a mirror of the successor.
             let back = |home| is_shown_in(proposer.id().keyspace, home);
             let is_back = proposer.id().shard == ShardId(0) && before.policy.home.is_some_and(back);
             return is_back.then_some(AlterReport::Mirrored);
@@ -98,7 +106,8 @@ impl AlterProgress {
         let is_filled = if let Some(promotion) = &alter.promotion {
             let base = replication.seeded()?.clone();
             let is_founded = meta.base.is_some();
-            // What it then refuses goes by its level.
+            // Raise the feature level first, because it determines which operations the group
+            // rejects afterwards.
             let is_risen = meta.level >= node.catalog.level;
             if !is_founded && is_risen && proposer.queued() == 0 && promotion.shown.is_some() {
                 found_promoted(proposer, node, base);
@@ -112,7 +121,8 @@ impl AlterProgress {
         (is_new && is_filled).then_some(AlterReport::Filled)
     }
 
-    /// Whether a group of a successor has nearly all that the old groups have, and takes what they write as it comes.
+    /// Whether a successor group has nearly all writes of the old groups, and receives their new
+    /// writes promptly.
     fn keeps_up(
         &mut self,
         group: &Group,
@@ -127,8 +137,8 @@ impl AlterProgress {
         Some(self.advance_goal(&received, told, node.now) && hears)
     }
 
-    /// Whether a group that has `received` has reached within [`KEEPS_UP_MS`] what the old groups had; if it has reached it, they
-    /// have `told` the next goal.
+    /// Returns whether `received` has reached the current goal within [`CATCH_UP_MS_MAX`]. Once the
+    /// goal is reached, `reported`, the latest vector of the old groups, becomes the next goal.
     fn advance_goal(&mut self, received: &VersionVector, told: VersionVector, now: Now) -> bool {
         let goal = self.goal.get_or_insert_with(|| (told.clone(), now));
         let reached = received.includes(&goal.0) && now.mono_ns > goal.1.mono_ns;
@@ -140,7 +150,8 @@ impl AlterProgress {
     }
 }
 
-/// Of a group whose keyspace does not move, or not yet: unseals it if it was sealed for a round that was given up.
+/// Unseals a group that was sealed in an abandoned round. Called while its keyspace is not being
+/// sealed.
 fn serve_on(proposer: &mut Proposer<'_>, node: &Node) {
     let revision = node.catalog.revision;
     let sealed = proposer.shard().map_or(0, |shard| shard.meta().sealed);
@@ -149,7 +160,8 @@ fn serve_on(proposer: &mut Proposer<'_>, node: &Node) {
     }
 }
 
-/// Of an old group that is to be sealed: its last write, or another step towards it.
+/// Advances the sealing of an old group. Returns its final version vector once it is sealed in
+/// `round`, and queues the seal otherwise.
 fn last_write(
     proposer: &mut Proposer<'_>,
     node: &Node,
@@ -158,7 +170,7 @@ fn last_write(
 ) -> Option<AlterReport> {
     let shard = proposer.shard()?;
     if shard.meta().quarantined.is_some() {
-        // Its writes are about to get other names.
+        // The group's writes are about to get the dots of a new incarnation.
         return None;
     }
     if node.config.planted.deposed_home_serves.is_on() && keyspace.is_deposed() {
@@ -183,10 +195,12 @@ fn last_write(
     last.map(|received| AlterReport::Final { round, received })
 }
 
-/// Proposes the base of a group that was filled from a promoted mirror.
+/// Proposes the base vector of a group that was filled from a promoted mirror.
 ///
-/// The group's op id floors are clock times: that of the cut, and for adds that of this entry. After a period of wrong clocks, op ids
-/// are stamped ahead of the clock and would pass both floors. Then a floor is taken from the stamps as well.
+/// The group's op id floors are wall-clock times: the time of the cut, and for counter increments
+/// the time of this entry. After a period of wrong clocks, op id timestamps are ahead of the wall
+/// clock and would pass both floors. In that case an additional floor is taken from the op id
+/// clock.
 fn found_promoted(proposer: &mut Proposer<'_>, node: &Node, base: VersionVector) {
     let stamped = node.stamped();
     let is_ahead = stamped.stamp_ms > node.now.wall_ms.saturating_add(NEAR_MS);
@@ -196,7 +210,7 @@ fn found_promoted(proposer: &mut Proposer<'_>, node: &Node, base: VersionVector)
     }
 }
 
-/// Whether a group holds the last writes of all old groups of its shard.
+/// Whether `group` has the final writes of all old groups of its shard.
 fn has_all(group: &Group, node: &Node, before: &Keyspace, alter: &Alter) -> Option<bool> {
     if node.config.planted.move_before_final.is_on() {
         return Some(true);
@@ -218,7 +232,8 @@ mod tests {
 
     const TICK_MS: u64 = 50;
 
-    /// At which of so many ticks a group counts as keeping up that is so many ticks behind old groups that write all the time.
+    /// Simulates `ticks` ticks of a successor that trails continuously written old groups by
+    /// `lag_ticks`. Returns the ticks at which it counts as keeping up.
     fn keeps_up(ticks: u64, behind: u64) -> Vec<u64> {
         let vector = |counter| {
             let mut vector = VersionVector::new();

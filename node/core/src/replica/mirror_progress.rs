@@ -1,4 +1,4 @@
-//! How far each mirror zone has copied a shard of a `snapshot` keyspace.
+//! Tracks how far each mirror zone has copied a shard of a `snapshot` keyspace.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::consensus::Group;
 /// The log positions that the mirror zones of a shard have reported to this replica.
 #[derive(Default)]
 pub(crate) struct MirrorProgress {
-    /// By mirror zone: the log, and the index up to which the zone has it.
+    /// For each mirror zone, the incarnation whose log it copies and the index that it has reached.
     zones: BTreeMap<ZoneId, (Incarnation, u64)>,
 }
 
@@ -21,14 +21,18 @@ impl MirrorProgress {
         self.zones.insert(zone, (source, index));
     }
 
-    /// Whether another node of a mirroring zone was further already, as after an old disk was put back. Of what was deleted since there may be no
-    /// trace any more, so that a later change is not enough for this one.
+    /// Whether `zone` has already reported a position after `base` in the log of `incarnation`, as
+    /// happens when an old disk is put back in that zone.
+    ///
+    /// The tombstones since `base` may have been dropped by now, so a delta from `base` would not
+    /// be sufficient.
     pub(crate) fn has_passed(&self, zone: ZoneId, of: Incarnation, base: u64) -> bool {
         let known = self.zones.get(&zone);
         known.is_some_and(|(source, index)| *source == of && *index > base)
     }
 
-    /// Up to which log index every mirror of the shard has passed: tombstones of later entries stay (rule 24).
+    /// Returns the log index that every mirror of the shard has reached. The tombstones of later
+    /// entries must be kept (rule 24).
     pub(crate) fn mirrors_passed(&self, group: &Group, catalog: &Catalog) -> u64 {
         let own = group.shard().map(|shard| shard.meta().incarnation);
         let passed = |zone| match self.zones.get(&zone) {

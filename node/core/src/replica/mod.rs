@@ -1,8 +1,8 @@
 //! One replica of a group on this core: the Raft group, and the components that are built on it.
 //!
-//! Each component owns its state and its methods. It reads the group through `&Group`, and queues operations through a
-//! [`Proposer`](crate::consensus::Proposer). [`Replica`] has only the steps that involve several components; everything else is called
-//! on the component itself.
+//! Each component owns its state and its methods. It reads the group through `&Group`, and queues
+//! operations through a [`Proposer`](crate::consensus::Proposer). [`Replica`] implements only the
+//! steps that involve several components. All other methods are called on the component itself.
 
 pub(crate) mod ages;
 mod alter_progress;
@@ -39,20 +39,21 @@ pub(crate) struct Replica {
     /// Leader-only state: leases, view barriers, transaction decisions, backpressure and waits for
     /// other zones.
     pub(crate) lead: Lead,
-    /// How stale the local data may be.
+    /// Measures how stale the local data may be.
     pub(crate) ages: Ages,
     /// Reads that wait for the local data to catch up.
     pub(crate) readers: WaitingReads,
-    /// How far the mirror zones are.
+    /// The log positions that the mirror zones have reached.
     pub(crate) mirrored: MirrorProgress,
     /// The group's progress in an alter of its keyspace.
     pub(crate) alter: AlterProgress,
-    /// The last report to the control group.
+    /// The last alter report that was sent to the control group.
     pub(crate) told: Told,
 }
 
 impl Replica {
-    /// Creates the components for a group that was just opened. All of them are volatile, and start empty.
+    /// Creates the components for a group that was just opened. All of them are volatile, and start
+    /// empty.
     pub(crate) fn new(group: Group) -> Self {
         Self {
             group,
@@ -66,7 +67,8 @@ impl Replica {
         }
     }
 
-    /// Runs the group's part of a turn ([`Group::collect`]), and passes its events to the components.
+    /// Starts the group's part of a turn ([`Group::begin_turn`]), and passes its events to the
+    /// components.
     pub(crate) fn collect(
         &mut self,
         context: &mut TurnContext<'_, '_>,
@@ -93,7 +95,8 @@ impl Replica {
         }
     }
 
-    /// Resets the leader's state after this replica gained or lost the leadership. Returns the requests that waited for a lease.
+    /// Resets the leader's state after this replica gained or lost the leadership. Returns the
+    /// requests that waited for a lease.
     pub(crate) fn reset_leader_state(&mut self) -> Vec<Origin> {
         self.replication.begin_anew();
         self.lead.end()
@@ -112,17 +115,17 @@ impl Replica {
         self.lead.zone_acks.say_held(&progress, desk);
     }
 
-    /// Returns a view of how far the other zones are with this group's writes.
+    /// Returns the progress of the other zones in receiving this group's writes.
     pub(crate) const fn zone_progress<'a>(&'a self, node: &'a Node) -> ZoneProgress<'a> {
         ZoneProgress::new(node, &self.group, &self.replication)
     }
 
-    /// The age of the local data in milliseconds, if it is known.
+    /// Returns the staleness of the local data in milliseconds, if it is known.
     pub(crate) fn age_ms(&self, node: &Node) -> Option<u64> {
         self.ages.age_ms(&self.group, node)
     }
 
-    /// The status of the group and its components.
+    /// Returns the status of the group and its components.
     pub(crate) fn status(&self, node: &Node) -> GroupStatus {
         GroupStatus {
             breach_ms: self.lead.backpressure.breach_ms,
@@ -132,7 +135,8 @@ impl Replica {
         }
     }
 
-    /// What clients of this node are refused of the group, as far as the node knows.
+    /// Returns the reasons for which this group would currently reject reads and writes from this
+    /// node's clients, as far as the node knows.
     fn refused(&self, node: &Node) -> Refused {
         if self.group.leader().is_none() || self.ages.leader_is_silent(&self.group) {
             return Refused::both(&Error::NoQuorum);

@@ -5,20 +5,21 @@ use std::mem::Discriminant;
 use crate::catalog::AlterReport;
 use crate::time::Now;
 
-/// Between two reports of a group: a control group without a leader is not to be flooded.
+/// Minimum time between two reports of the same kind, so that a control group without a leader is
+/// not flooded.
 pub(crate) const REPORT_MS: u64 = 300;
 
-/// What a group has told of an alter.
+/// The kind of alter report that a group sent last, and the time at which it may be repeated.
 #[derive(Debug, Default)]
 pub(crate) struct Told {
     due_ns: u64,
     pub(crate) attempts: usize,
-    /// What it told last: something else is told at once.
+    /// The kind of the last report. A report of another kind is sent immediately.
     last: Option<Discriminant<AlterReport>>,
 }
 
 impl Told {
-    /// Whether it is time to tell this, and notes that it is told.
+    /// Returns whether `report` is due, and if so records it as sent.
     pub(crate) fn is_due(&mut self, report: &AlterReport, now: Now) -> bool {
         let kind = std::mem::discriminant(report);
         let due = self.last != Some(kind) || now.mono_ns >= self.due_ns;

@@ -1,4 +1,5 @@
-//! Reads that wait until the local replica has applied more, or is known to be fresh enough. `reads::levels` decides when that is.
+//! Reads that wait until the local replica has applied more entries, or is known to be fresh
+//! enough. `reads::levels` decides when they can be served.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use crate::node::Node;
 /// The reads that wait for one replica.
 #[derive(Default)]
 pub(crate) struct WaitingReads {
-    /// Their tickets at the desk, oldest first.
+    /// The reads' tickets in the request tracker, oldest first.
     tickets: BTreeSet<RequestId>,
 }
 
@@ -21,12 +22,12 @@ impl WaitingReads {
         self.tickets.is_empty()
     }
 
-    /// The tickets of the waiting reads, oldest first.
+    /// Returns the tickets of the waiting reads, oldest first.
     pub(crate) fn tickets(&self) -> Vec<RequestId> {
         self.tickets.iter().copied().collect()
     }
 
-    /// Lets a read wait for the replica.
+    /// Registers a read that waits for the replica to catch up.
     pub(crate) fn wait_for_replica(
         &mut self,
         node: &Node,
@@ -55,12 +56,13 @@ impl WaitingReads {
         self.tickets.extend(ticket);
     }
 
-    /// Removes a read that waits no longer.
+    /// Removes a read that is no longer waiting.
     pub(crate) fn remove(&mut self, ticket: RequestId) {
         self.tickets.remove(&ticket);
     }
 
-    /// Removes the reads that were answered elsewhere, for example at their deadline.
+    /// Removes the reads that have already received a response, for example because their deadline
+    /// passed.
     pub(crate) fn remove_answered(&mut self, desk: &Desk) {
         self.tickets
             .retain(|ticket| desk.waiting.get(*ticket).is_some());

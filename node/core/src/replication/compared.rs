@@ -1,15 +1,16 @@
-//! With which groups of its shard a leader has compared. Volatile: another leader compares anew.
+//! Records the peers with which a leader has completed an anti-entropy round. The record is
+//! volatile, so a new leader repeats the rounds.
 
 use std::collections::BTreeMap;
 
 use crate::catalog::Catalog;
 use crate::ids::Side;
 
-/// By which revision of the catalog each comparison began.
+/// For each peer, the catalog revision at which the last completed round with it started.
 #[derive(Default)]
 pub(super) struct Compared {
     done: BTreeMap<Side, u64>,
-    /// That of the one under way.
+    /// The catalog revision at which the current round started.
     began_at: u64,
 }
 
@@ -22,7 +23,8 @@ impl Compared {
         self.done.insert(side, self.began_at);
     }
 
-    /// Whether this group has compared with another one, and began with that no sooner than at a revision of the catalog.
+    /// Returns whether a round with `side` has completed that started at catalog revision `since`
+    /// or later.
     pub(super) fn has_compared(&self, side: Side, since: u64) -> bool {
         let began = self.done.get(&side);
         began.is_some_and(|began| *began >= since)

@@ -12,27 +12,28 @@ use crate::ids::{GroupId, NodeId, Side};
 use crate::time::Now;
 use crate::time::stamps::Stamped;
 
-/// What replication needs of the core around it.
+/// The parts of the core that replication uses during one call.
 pub(crate) struct ReplicationContext<'a> {
     pub(crate) now: Now,
-    /// Most nodes have agreed on the wall clock of `now`.
+    /// Whether a majority of the nodes has agreed on the wall-clock time in `now`.
     pub(crate) is_certain: bool,
     pub(crate) stamped: Stamped,
     pub(crate) config: &'a CoreConfig,
     pub(crate) catalog: &'a Catalog,
     pub(crate) engine: &'a dyn Engine,
     pub(crate) rng: &'a mut StdRng,
-    /// See [`Settled::through`](crate::shard::garbage::Settled).
+    /// The log index that every mirror of the shard has passed. Tombstones that were written later
+    /// must be kept.
     pub(crate) tombstones_through: u64,
-    /// Views the core may still open, where a message asks for one.
+    /// The number of views that the core may still open, if a message requests one.
     pub(crate) views_left: usize,
-    /// Tombstones that may still be looked at in this tick.
+    /// The number of tombstones that may still be examined in this tick.
     pub(crate) clears_left: usize,
-    /// Where messages go.
+    /// The core's outputs, to which messages are added.
     pub(crate) out: &'a mut Outputs,
 }
 
-/// A replication message as it came in.
+/// A received replication message, with its source and the node to reply to.
 pub(crate) struct Arrived {
     pub(crate) from: Side,
     pub(crate) reply_to: NodeId,
@@ -40,7 +41,7 @@ pub(crate) struct Arrived {
 }
 
 impl ReplicationContext<'_> {
-    /// Sends `body` from the group `from` to a node of another zone's group.
+    /// Sends `body` from the group `from` to `node`, a node of the peer `to`.
     pub(super) fn send(&mut self, from: GroupId, to: Side, node: NodeId, body: Replication) {
         let message = PeerMessage::Replication {
             shard: from.shard,

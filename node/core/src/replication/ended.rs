@@ -1,10 +1,14 @@
-//! Versions that were expired here before their time, and that another zone may still have (protocol rule 4).
+//! Recovers versions that this group expired too early, and that may still be live in another zone
+//! (protocol rule 4).
 //!
-//! Most clocks were ahead then, or a release before went by too few. The time in a log never runs backwards, so a log that expired
-//! something too early is ahead of the agreed clock until that time has come. Whoever leads such a group compares with each other
-//! zone once, and again after the clock has gone back; what lives on there comes back (`shard::join`).
+//! A version expires early if most clocks were ahead, or if an earlier release relied on too few
+//! clocks. Time in a log never runs backwards, so a log that expired a version early stays ahead of
+//! the agreed clock until the clock catches up. The leader of such a group runs one anti-entropy
+//! round with each other zone, and another whenever the agreed clock has moved back. The rounds
+//! restore the versions that are still live elsewhere (`shard::join`).
 //!
-//! What it is not: needed for zones to become equal in the end. By then the version has expired everywhere.
+//! Eventual convergence does not depend on this repair, because the version eventually expires in
+//! every zone.
 
 use super::ReplicationContext;
 use super::receiver::Receiver;
@@ -15,16 +19,16 @@ use crate::ids::Side;
 use crate::time::MS;
 use crate::time::clocks::APART_MS;
 
-/// Who is to be asked for versions that live on.
+/// Selects the peers to run anti-entropy with in order to recover versions that expired too early.
 #[derive(Default)]
 pub(super) struct Ended {
-    /// The agreed clock when it was looked at last, as its distance from the monotonic one.
+    /// The agreed clock at the last check, as an offset from the monotonic clock.
     clock_ms: Option<u64>,
     unasked: Vec<Side>,
 }
 
 impl Ended {
-    /// Anti-entropy with this end is done.
+    /// Records that an anti-entropy round with `side` has completed.
     pub(super) fn asked(&mut self, side: Side) {
         self.unasked.retain(|other| *other != side);
     }
@@ -56,7 +60,8 @@ impl Ended {
     }
 }
 
-/// Whether joins of this group tell by the agreed clock whose version lives on.
+/// Returns whether this group's feature level lets an anti-entropy join revive an expired version
+/// that is still live by the agreed clock.
 pub(super) fn revives(group: &Group) -> bool {
     group
         .shard()

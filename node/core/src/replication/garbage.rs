@@ -1,6 +1,8 @@
-//! What a leader clears away: effects every zone has, tombstones every zone has seen, op ids past their time.
+//! Garbage collection by a shard's leader: it removes outbox effects that every zone has,
+//! tombstones that every zone has seen, and op ids past their retention time.
 //!
-//! A leader only proposes; apply checks again what can be checked from the shard's own state (protocol rules 10, 13, 16).
+//! The leader only proposes the removals. Apply checks again every condition that can be checked
+//! from the shard's own state (protocol rules 10, 13, 16).
 
 use std::collections::BTreeMap;
 
@@ -23,16 +25,19 @@ use crate::shard::lost::Asked;
 use crate::shard::op_ids::Forgettable;
 use crate::shard::{Shard, lost, op_ids, outbox};
 
-/// Time between two rounds.
+/// The interval between two rounds of garbage collection.
 const ROUND_MS: u64 = 1_000;
 
-/// The same while more tombstones wait than one entry drops, as after a day of sessions that all expire.
+/// The shorter interval while more tombstones are waiting than one entry can drop, for example
+/// after a day's sessions have all expired.
 const MORE_MS: u64 = 100;
 
-/// A cut of the outbox past its bound leaves the newer part of each incarnation's effects: one half.
+/// When the outbox exceeds its bound, it is truncated to the newer half of each incarnation's
+/// effects.
 const OVERFLOW_DIVISOR: u64 = 2;
 
-/// Whether the keyspace before a group's has one before it, which is not gone yet.
+/// Returns whether the predecessor of the group's keyspace has a predecessor of its own that is
+/// still in the catalog.
 fn hears_of_older(catalog: &Catalog, id: GroupId) -> bool {
     let before = |keyspace: &Keyspace| catalog.keyspaces.get(&keyspace.before?);
     let own = catalog.keyspaces.get(&id.keyspace);
@@ -43,17 +48,19 @@ fn hears_of_older(catalog: &Catalog, id: GroupId) -> bool {
 #[derive(Default)]
 pub(super) struct GarbageCollector {
     stability: Stability,
-    /// What the groups of other zones have said of their expiries, and what of that holds in all.
+    /// The expiry report of each other zone's group. `expiry_stability` derives from these reports
+    /// the bound that holds in all zones.
     endings: BTreeMap<Incarnation, Said>,
     endings_stable: Stability,
-    /// When the next round is due.
+    /// The time at which the next round is due.
     due_ns: u64,
-    /// Where the look at versions that have lost goes on.
+    /// The key at which the next scan for LWW losers continues.
     lost_from: Bytes,
 }
 
 impl GarbageCollector {
-    /// Records the report of another zone's group that none of the live versions it has `received` expires by `nothing_ends_by_ms`.
+    /// Records the report of another zone's group that none of the live versions it has `received`
+    /// expires by `nothing_ends_by_ms`.
     pub(super) fn record_expiries(
         &mut self,
         incarnation: Incarnation,
@@ -80,8 +87,10 @@ impl GarbageCollector {
         self.due_ns = context.now.after_ms(ROUND_MS);
         let own = context.catalog.keyspaces.get(&proposer.id().keyspace);
         if own.is_none_or(|keyspace| keyspace.before.is_some() && !keyspace.is_open()) {
-            // What the keyspace before it still holds may be ignorant of any tombstone here. (Of a deposed home zone that is
-            // away no tombstone is known to be seen, so those stay too; the outbox need not, as nothing goes there.)
+            // The predecessor keyspace may still hold writes that are concurrent with any tombstone
+            // here. (An unreachable deposed home zone is not known to have seen any tombstone, so
+            // tombstones are kept in that case too. The outbox need not be kept, because no effects
+            // are sent to that zone.)
             return;
         }
         let everywhere = known_everywhere(proposer.group(), known, context);
@@ -90,7 +99,8 @@ impl GarbageCollector {
         }
         let keyspace = context.catalog.keyspaces.get(&proposer.id().keyspace);
         if keyspace.is_some_and(|keyspace| keyspace.restores().is_some()) {
-            // A deletion may have come before the older version beside which it stood.
+            // During a restore, a tombstone may arrive before an older version that was its
+            // sibling.
             return;
         }
         if hears_of_older(context.catalog, proposer.id()) {
@@ -138,7 +148,8 @@ impl GarbageCollector {
         }
     }
 
-    /// Versions that have lost, of the next keys in conflict: their time begins, or is over.
+    /// Scans the next keys in conflict for LWW losers. Proposes to start the retention time of new
+    /// losers, and to drop those whose retention time has passed.
     fn tend_lost(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -173,8 +184,12 @@ impl GarbageCollector {
         }
     }
 
-    /// Two homes were deposed one after the other, and the later one still learns what the earlier one wrote: that may be ignorant of
-    /// any tombstone here, whatever the later one has said so far.
+    /// Discards the vectors that the predecessor's groups have reported, and restarts the
+    /// computation of the stable vector.
+    ///
+    /// This is needed while two home zones have been deposed in succession and the second is still
+    /// receiving the writes of the first. Those writes may be concurrent with any tombstone here,
+    /// regardless of the vectors that the second zone has reported so far.
     fn forget_what_was_said(
         &mut self,
         group: &Group,
@@ -188,7 +203,8 @@ impl GarbageCollector {
         self.stability = Stability::default();
     }
 
-    /// What every zone has, and nothing on its way here is ignorant of.
+    /// Updates and returns the stable vector. It covers the writes that every zone has, and with
+    /// which no write that is still in flight to this group is concurrent.
     fn observe_stability(
         &mut self,
         group: &Group,
@@ -209,8 +225,11 @@ impl GarbageCollector {
             .clone()
     }
 
-    /// Up to what time versions have expired in every zone, and of which writes that is known. What has not ended by the agreed clock
-    /// has ended too early here, and may yet live on.
+    /// Returns the time up to which versions have expired in every zone, and the vector of the
+    /// writes for which this is known.
+    ///
+    /// The time is capped at the agreed clock. A version with a later expiry time has expired too
+    /// early here, and may still be revived.
     fn observe_endings(&mut self, group: &Group, context: &ReplicationContext<'_>) -> Said {
         let Some(received) = group.shard().map(|shard| shard.meta().received.clone()) else {
             return Said::default();
@@ -237,7 +256,8 @@ impl GarbageCollector {
     }
 }
 
-/// What the groups of all zones are known to hold, this one included.
+/// Returns the vector of the writes that the groups of all zones, including this one, are known to
+/// hold.
 fn known_everywhere(
     group: &Group,
     known: &PeerVectors,
@@ -256,9 +276,12 @@ fn known_everywhere(
     everywhere
 }
 
-/// Up to where the outbox may go: what everyone has and no watcher is to be shown, and, past the bound, half of what
-/// is kept. Anti-entropy that a zone runs with a view of this shard keeps what the view lacks, outside the bound
-/// (rule 11).
+/// Returns the vector up to which the outbox may be trimmed, or `None` if nothing can be trimmed.
+///
+/// The vector covers the effects that every zone has and that are not retained for watchers. If the
+/// outbox exceeds its bound, the vector also covers the older half of the retained effects. Effects
+/// that are missing from a view that another zone uses for anti-entropy are kept regardless of the
+/// bound (rule 11).
 fn trim_to(
     group: &Group,
     sender: &Sender,

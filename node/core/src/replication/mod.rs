@@ -1,19 +1,32 @@
-//! Replication between zones: how the groups of one shard in different zones send each other their effects.
+//! Asynchronous replication: the groups of one shard in different zones send each other their
+//! effects.
 //!
-//! Receiver-driven. A receiving leader subscribes with the vector of what it holds; the sending leader streams the
-//! effects beyond it, in order per incarnation, within a window; each further subscription acknowledges, and one with
-//! `rewind` makes the sender begin again from there. Links may lose, repeat and reorder: the vector is the only truth.
-//! Any zone relays any incarnation it holds, to a receiver that makes no progress of its own with it (protocol rule 10).
-//! Past the outbox's bound the receiver compares key ranges instead (`anti_entropy`, rule 11).
+//! The receiver drives the protocol. A receiving leader subscribes with the version vector of the
+//! writes that it holds. The sending leader streams the effects beyond that vector, in order per
+//! incarnation and within a flow-control window. Each further subscription serves as an
+//! acknowledgement, and one with `rewind` makes the sender restart from its vector. Links may lose,
+//! duplicate and reorder messages, so only the vector determines which effects have arrived.
 //!
-//! What is kept here is volatile and belongs to a leader: lost with the leadership, found again from vectors.
+//! If a receiver makes no progress with an incarnation, any zone that holds that incarnation's
+//! effects relays them (protocol rule 10). If the missing effects are no longer in the bounded
+//! outbox, the receiver compares key ranges instead (`anti_entropy`, rule 11).
+//!
+//! A *peer* in this module is another group of the same shard: one in another zone or, during an
+//! alter, one of the predecessor or successor keyspace.
+//!
+//! All state here is volatile and belongs to a leader. It is dropped with the leadership, and
+//! rebuilt from version vectors.
 //!
 //! Invariants:
-//! * only effects that are applied and written leave (they are sent after the turn's write);
+//! * only effects that are applied and written are sent (they are sent after the turn's write);
 //! * a receiver proposes each effect at most once per term, in order;
-//! * `known` holds only what a group itself said it has stored, directly or through another zone.
+//! * `known` contains only vectors that a group itself has reported as stored, directly or through
+//!   another zone.
 //!
-//! Read `docs/internals/async-replication.md`, then `sender`, `receiver`, `rhythm`, `anti_entropy`, `ended`, `seeding`, `refill`, `garbage`, `quarantine`.
+//! `docs/internals/async-replication.md` describes the protocol. Start with `sender`, `receiver`
+//! and `batching`. `anti_entropy` repairs a shard by key ranges, which `early_expiry` and `seeding`
+//! also use. `rebuild` and `quarantine` handle lost and rolled-back disks, and `gc` removes data
+//! that no zone needs any longer.
 
 mod anti_entropy;
 mod compared;
@@ -52,8 +65,11 @@ use crate::time::Now;
 
 pub(crate) use context::{Arrived, ReplicationContext};
 
-/// Whether a group is to hear of `from`: not if that is of a keyspace that is not its successor, or not any more, nor if its zone is lost for
-/// good.
+/// Returns whether group `id` accepts messages from `from`, which must be a current peer or the
+/// mirror that seeds the group.
+///
+/// This excludes another keyspace that is not, or is no longer, the group's successor or
+/// predecessor. Messages from a zone that is being retired are ignored as well.
 fn has_to_do(context: &ReplicationContext<'_>, id: GroupId, from: Side) -> bool {
     let catalog = context.catalog;
     let is_mirror = seed_of(catalog, id).is_some_and(|(side, _)| side == from);
@@ -61,7 +77,8 @@ fn has_to_do(context: &ReplicationContext<'_>, id: GroupId, from: Side) -> bool 
     (is_mirror || peer(catalog, id, from).is_some()) && !is_lost
 }
 
-/// A leader's volatile state of the replication of one shard. It passes messages, ticks and applied commands to its parts.
+/// A leader's volatile replication state for one shard. It dispatches messages, ticks and applied
+/// commands to its components.
 #[derive(Default)]
 pub(crate) struct Replicator {
     sender: Sender,
@@ -73,10 +90,11 @@ pub(crate) struct Replicator {
 }
 
 impl Replicator {
-    /// A command was applied in the turn under way.
+    /// Updates the replication state for a command that was applied in the current turn.
     pub(crate) fn applied(&mut self, applied: AppliedCommand) {
         if let Some(left) = applied.left {
-            // Links, the ring and open views know writes by dots that are no longer theirs.
+            // The group has changed its incarnation, so the subscribers, the effect cache and the
+            // open views refer to writes by outdated dots.
             self.begin_anew();
             self.known.remove(left);
         }
@@ -90,7 +108,7 @@ impl Replicator {
         }
     }
 
-    /// Everything is forgotten but what other groups said they hold.
+    /// Discards all state except the version vectors that other groups have reported.
     pub(crate) fn begin_anew(&mut self) {
         let known = std::mem::take(&mut self.known);
         *self = Self {
@@ -106,7 +124,7 @@ impl Replicator {
         self.receiver.forget_proposed();
     }
 
-    /// Takes one replication message. Only a leader whose state is current is shown any.
+    /// Handles one replication message. Must be called only on a leader whose state is current.
     pub(crate) fn replication_receive(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -182,7 +200,8 @@ impl Replicator {
         }
     }
 
-    /// Something came from an end. It wakes the group, unless it says that the other has what this one has, as it does from time to time.
+    /// Records that a message arrived from a peer, and wakes the group. A periodic subscription
+    /// that reports the same vector as this group's does not wake it.
     fn note_arrival(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -206,7 +225,7 @@ impl Replicator {
         }
     }
 
-    /// A zone subscribed, acknowledged or rewound.
+    /// Handles a subscription, which may also be an acknowledgement or a request to rewind.
     fn subscribed(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -217,7 +236,8 @@ impl Replicator {
     ) {
         let group = peer(context.catalog, proposer.id(), from);
         if group.is_none_or(|group| group.incarnation != subscription.incarnation) {
-            // Of a group this catalog does not know (yet, or any more): its vector must not count.
+            // The catalog does not have this incarnation yet, or no longer has it, so its vector
+            // must be ignored.
             return;
         }
         self.known
@@ -233,7 +253,7 @@ impl Replicator {
         );
     }
 
-    /// Effects came, and with them what the group that sent them holds.
+    /// Handles a batch of effects, and the sending group's version vector that accompanies it.
     fn effects_arrived(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -245,7 +265,8 @@ impl Replicator {
     ) {
         self.receiver.heard(from, reply_to, context.now);
         let group = peer(context.catalog, proposer.id(), from);
-        // A vector without the group's own writes may be from before its present incarnation.
+        // A vector that has none of the peer's own writes may predate the peer's current
+        // incarnation.
         let group = group.filter(|group| received.get(group.incarnation) > 0);
         if let Some(incarnation) = group.map(|group| group.incarnation) {
             self.known.learn(incarnation, received);
@@ -264,7 +285,8 @@ impl Replicator {
             .take_effects(proposer, from, delivery, context.now);
     }
 
-    /// After a turn: what was applied goes out, and acknowledgements that are due.
+    /// Sends newly applied effects and due acknowledgements after a turn, and advances
+    /// anti-entropy.
     pub(crate) fn replication_flush(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -285,7 +307,7 @@ impl Replicator {
             .compare_proceed(proposer.group(), &mut self.receiver, context);
     }
 
-    /// Time passed: subscriptions, retries, garbage.
+    /// Runs the periodic work: subscriptions, retries and garbage collection.
     pub(crate) fn replication_tick(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -300,7 +322,7 @@ impl Replicator {
         self.anti_entropy
             .start_seeding(proposer.group(), &mut self.receiver, context);
         if std::mem::take(&mut self.sender.fresh) {
-            // At the latest now, whatever kept it from leaving with the core's other groups.
+            // Send new effects now at the latest, even if they missed the core's batched send.
             self.sender.pump_all(proposer, &mut self.receiver, context);
         }
         if !self
@@ -322,7 +344,7 @@ impl Replicator {
             .collect_garbage(proposer, &mut self.known, &self.sender, context);
     }
 
-    /// Starts to compare with `side`, unless anti-entropy is under way.
+    /// Starts an anti-entropy round with `side`, unless a round is in progress.
     pub(crate) fn compare_start(
         &mut self,
         group: &Group,
@@ -336,17 +358,18 @@ impl Replicator {
 
 // Read-only accessors for the other components.
 impl Replicator {
-    /// Views held open for zones that compare with this one.
+    /// Returns the number of views that are open for other zones' anti-entropy rounds.
     pub(crate) fn views(&self) -> usize {
         self.sender.views.len()
     }
 
-    /// What the group of that incarnation is known to hold.
+    /// Returns the version vector that the group with this incarnation is known to hold.
     pub(crate) fn known(&self, incarnation: Incarnation) -> Option<&VersionVector> {
         self.known.get(incarnation)
     }
 
-    /// Whether other zones have all that this one has, and it nothing to ask of them.
+    /// Returns whether the other zones have all of this group's writes, and this group needs
+    /// nothing from them.
     pub(crate) fn is_at_rest(&self) -> bool {
         let receiver = &self.receiver;
         receiver.is_quiet
@@ -355,33 +378,38 @@ impl Replicator {
             && self.views() == 0
     }
 
-    /// Whether something was applied that other zones are to have, or came from them and is not acknowledged.
+    /// Returns whether there are applied effects to send to other zones, or received effects to
+    /// acknowledge.
     pub(crate) fn has_news(&self, group: &Group) -> bool {
         let has_news = self.sender.fresh || self.receiver.is_to_acknowledge();
         has_news && group.established()
     }
 
-    /// Whether the shard is compared with another zone's.
+    /// Returns whether this group is running an anti-entropy round.
     pub(crate) const fn is_in_anti_entropy(&self) -> bool {
         self.anti_entropy.is_running()
     }
 
-    /// Whether a round of anti-entropy with `side` has completed that began at catalog revision `since` or later.
+    /// Returns whether an anti-entropy round with `side` has completed that started at catalog
+    /// revision `since` or later.
     pub(crate) fn has_compared(&self, side: Side, since: u64) -> bool {
         self.anti_entropy.compared.has_compared(side, since)
     }
 
-    /// The vector of the mirror generation from which this group was filled, if it was.
+    /// Returns the version vector of the mirror generation from which this group was seeded, if
+    /// any.
     pub(crate) const fn seeded(&self) -> Option<&VersionVector> {
         self.anti_entropy.seeding.seeded()
     }
 
-    /// Whether a group of a successor has the op ids of the old groups, or gets them without anti-entropy.
+    /// Returns whether a successor group has the old groups' op ids, or will receive them without a
+    /// further anti-entropy round.
     pub(crate) fn has_recalled(&self, group: &Group, catalog: &Catalog) -> bool {
         self.anti_entropy.seeding.has_recalled(group, catalog)
     }
 
-    /// Whether a group that lost its disks has received all that each other zone had: see `refill`.
+    /// Returns whether a group that lost its disks has received all the writes that each other zone
+    /// had. `rebuild` defines the condition.
     pub(crate) fn has_all_of_others(
         &self,
         group: &Group,
@@ -391,7 +419,8 @@ impl Replicator {
         self.refill.has_all_of_others(group, received, catalog)
     }
 
-    /// Whether every group of the keyspace before this one has sent something a moment ago.
+    /// Returns whether every group of this shard in the keyspace `predecessor` has sent a message
+    /// recently.
     pub(crate) fn hears_all(
         &self,
         group: &Group,
@@ -404,7 +433,8 @@ impl Replicator {
             .all(|old| receiver.is_reachable(old.id.into(), now))
     }
 
-    /// What the groups of the keyspace before a group's are known to have, all together; `None` while one of them has not said.
+    /// Returns the join of the vectors that this shard's groups in the keyspace `predecessor` have
+    /// reported, or `None` if any of them has not reported yet.
     pub(crate) fn told_before(
         &self,
         group: &Group,

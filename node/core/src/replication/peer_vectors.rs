@@ -12,17 +12,17 @@ pub(super) struct PeerVectors {
 }
 
 impl PeerVectors {
-    /// What the group of that incarnation is known to hold.
+    /// Returns the vector that the group with this incarnation is known to hold.
     pub(super) fn get(&self, incarnation: Incarnation) -> Option<&VersionVector> {
         self.vectors.get(&incarnation)
     }
 
-    /// All vectors, by incarnation.
+    /// Returns all vectors, by incarnation.
     pub(super) const fn all(&self) -> &BTreeMap<Incarnation, VersionVector> {
         &self.vectors
     }
 
-    /// Records that the group of that incarnation holds at least `vector`.
+    /// Records that the group with this incarnation holds at least `vector`.
     pub(super) fn learn(&mut self, incarnation: Incarnation, vector: &VersionVector) {
         self.vectors.entry(incarnation).or_default().join(vector);
     }

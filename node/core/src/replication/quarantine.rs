@@ -1,12 +1,17 @@
-//! Quarantine: a group with one voter that finds itself on an old copy of its store (protocol rule 5).
+//! Quarantines a single-voter group that was started from an old copy of its store (protocol rule
+//! 5).
 //!
-//! Such a group numbers new writes with dots that other zones know for other writes; they would skip them as repeated.
-//! It is found out by what the other zones say they have of its writes: more than its log held at the start and than
-//! it has offered since. Then it takes no writes and no part in replication, gets another incarnation from the control
-//! group, renames its writes since the start to that one, and goes on; the writes it had forgotten come by relay.
+//! Such a group assigns dots to new writes that other zones already have for different writes, so
+//! those zones would skip the new writes as duplicates. The group detects the rollback when another
+//! zone reports more of its writes than its log held at startup and than it has sent since.
 //!
-//! Its own writes are held back after each start until every other zone has sent something, or for a few seconds: once another
-//! zone has taken one under a dot that a third knows for another write, no renaming helps.
+//! The group then rejects writes and stops replicating. It obtains a new incarnation from the
+//! control group, renames the writes that it has made since startup to that incarnation, and
+//! resumes. Other zones relay the writes that the old copy was missing.
+//!
+//! After each start, the group does not send its own writes until every other zone has sent a
+//! message, or until a few seconds have passed. Once one zone has accepted a write under a dot that
+//! a third zone has for a different write, renaming can no longer repair the conflict.
 //!
 //! See `docs/internals/async-replication.md`, "Quarantine".
 
@@ -22,8 +27,11 @@ use crate::log::command::Op;
 use crate::shard::Shard;
 use crate::store::meta::ShardMeta;
 
-/// Whether a message may be taken up. One that shows this store to be an old copy may not, nor any after it: the
-/// effects of others may have replaced writes that bear the dots of ours.
+/// Returns whether a message may be processed, and starts the quarantine if the message proves that
+/// this store is an old copy.
+///
+/// That message and all later ones must be dropped, because other zones' effects may have replaced
+/// writes that have the same dots as this group's new writes.
 pub(super) fn may_receive(
     proposer: &mut Proposer<'_>,
     arrived: &Arrived,
@@ -61,7 +69,8 @@ pub(super) fn may_receive(
     false
 }
 
-/// Whether this leader may send anything. In quarantine it works at its way out instead.
+/// Returns whether this leader may send replication messages. In quarantine, takes the next step
+/// towards a new incarnation and returns false.
 pub(super) fn may_send(proposer: &mut Proposer<'_>, context: &ReplicationContext<'_>) -> bool {
     if !proposer.group().alone() {
         return true;
@@ -74,7 +83,8 @@ pub(super) fn may_send(proposer: &mut Proposer<'_>, context: &ReplicationContext
     let Some(meta) = proposer.shard().map(Shard::meta) else {
         return false;
     };
-    // The catalog at hand may be older than the last change.
+    // This node's catalog may predate the last change of incarnation, so ignore former
+    // incarnations.
     let displaced =
         named.is_some_and(|named| named != meta.incarnation && !meta.former.contains(&named));
     if proposer.group().quarantined() || displaced {
@@ -84,13 +94,14 @@ pub(super) fn may_send(proposer: &mut Proposer<'_>, context: &ReplicationContext
     true
 }
 
-/// Whether own writes may go out.
+/// Returns whether the group may send its own writes to other zones.
 pub(super) fn may_offer(group: &Group, context: &ReplicationContext<'_>) -> bool {
     let zones = others(context.catalog, group.id).map(|other| other.id.zone);
     !group.alone() || group.history.may_offer(zones, context.now)
 }
 
-/// The next step out of quarantine: log it, have the control group name another incarnation, take that.
+/// Takes the next step out of quarantine. The steps are to log the quarantine, to request a new
+/// incarnation from the control group, and to adopt that incarnation.
 fn leave_incarnation(proposer: &mut Proposer<'_>, context: &ReplicationContext<'_>) {
     let named = named_incarnation(proposer.group(), context);
     let Some((resume, meta)) = proposer
@@ -112,7 +123,8 @@ fn leave_incarnation(proposer: &mut Proposer<'_>, context: &ReplicationContext<'
         });
     }
     if let Some(new) = takes {
-        // What was done after the copy was made may come again.
+        // Clients may retry operations that took effect after the copy was made, so raise the op id
+        // floor first.
         if proposer.forget_before(context.stamped) || is_old {
             proposer.enqueue(Op::TakeIncarnation { old: own, new });
         }
@@ -122,14 +134,15 @@ fn leave_incarnation(proposer: &mut Proposer<'_>, context: &ReplicationContext<'
     }
 }
 
-/// The incarnation that the catalog names for this group.
+/// Returns the incarnation that the catalog has on record for this group.
 fn named_incarnation(group: &Group, context: &ReplicationContext<'_>) -> Option<Incarnation> {
     let id = group.id;
     let record = context.catalog.group_of(id.keyspace, id.shard, id.zone)?;
     (record.id == id).then_some(record.incarnation)
 }
 
-/// Whether a message shows that this group once made more writes than it can have given away since the start.
+/// Returns whether a message proves that the store was rolled back: it refers to more of this
+/// group's writes than `sent_max`, the most that any other zone can have received from this store.
 fn contradicts(body: &Replication, meta: &ShardMeta, given: u64) -> bool {
     let own = meta.incarnation;
     let made = meta.received.get(own);
@@ -138,7 +151,8 @@ fn contradicts(body: &Replication, meta: &ShardMeta, given: u64) -> bool {
         Replication::Subscribe {
             received, known, ..
         } => {
-            // What is told of ourselves may be what we said, and we say what we made, not what we offered.
+            // The peer's vector for this group may be an echo of this group's own report, which
+            // includes all writes that were made, not only those that were sent.
             let told = known.iter().any(|(group, vector)| {
                 let most = if *group == own { made } else { given };
                 vector.get(own) > most
@@ -148,7 +162,8 @@ fn contradicts(body: &Replication, meta: &ShardMeta, given: u64) -> bool {
         Replication::Effects {
             effects, received, ..
         } => {
-            // A client may carry a context from here to another zone before the write itself gets there.
+            // A client may take a causal context from this zone to another before the write itself
+            // is replicated there, so compare contexts with the writes that were made.
             let replaced = |context: &CausalContext| {
                 let mut dots = context.dots().iter();
                 context.vector().get(own) > made

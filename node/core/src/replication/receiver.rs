@@ -1,4 +1,5 @@
-//! The receiving side: subscriptions, and effects turned into merge commands.
+//! The receiving side of replication: sends subscriptions, and turns received effects into merge
+//! commands.
 
 use std::collections::BTreeMap;
 
@@ -14,76 +15,84 @@ use crate::ids::{GroupId, NodeId, Side};
 use crate::limits::REPLICATION_EVERY_MS;
 use crate::time::Now;
 
-/// An incarnation that makes no progress for this long, though some zone holds more of it, is asked of that zone.
+/// If an incarnation makes no progress for this long although another zone holds more of its
+/// effects, that zone is requested to relay them.
 const RELAY_AFTER_MS: u64 = 700;
 
-/// A node of another zone that does not answer for this long is passed over for the next one.
+/// If a node of another zone does not respond for this long, the next replica is tried.
 const NODE_SILENT_MS: u64 = 1_000;
 
-/// Between two subscriptions that say the same as the last, while neither end has anything for the other: senders forget who is silent for
-/// 3 s, and one may be lost.
+/// The interval between identical subscriptions while neither group has effects for the other.
+/// Senders drop a subscriber after 3 s without a subscription, and one subscription may be lost.
 const QUIET_MS: u64 = 800;
 
-/// An old group that has sent nothing for this long may be away: its successors do not count as filled.
+/// A peer that has sent nothing for this long counts as unreachable. While an old group is
+/// unreachable, its successors do not count as filled.
 const REACHABLE_MS: u64 = 2_000;
 
-/// Least time between acknowledgements to one zone, unless much has come.
+/// The minimum interval between acknowledgements to one zone, unless `ACKNOWLEDGE_EFFECTS` effects
+/// have arrived.
 const ACKNOWLEDGE_MS: u64 = REPLICATION_EVERY_MS;
 
-/// Effects after which an acknowledgement does not wait.
+/// The number of newly received effects that triggers an immediate acknowledgement.
 const ACKNOWLEDGE_EFFECTS: u64 = 256;
 
-/// How often a zone is told up to what time nothing live ends here: it is looked for on the disk.
+/// The interval between reports to a zone of the time up to which no live version expires here.
+/// Each report needs a disk lookup.
 const ENDINGS_MS: u64 = 1_000;
 
-/// Least time between two rewinds asked of one zone: what is in flight after the first must have time to arrive.
+/// The minimum interval between two rewind requests to one zone, so that the effects sent after the
+/// first request have time to arrive.
 const REWIND_MS: u64 = 300;
 
-/// The receiver of one shard.
+/// The receiving state of one shard's leader.
 #[derive(Default)]
 pub(super) struct Receiver {
     sources: BTreeMap<Side, Source>,
-    /// Per incarnation, the last counter proposed in this term.
+    /// For each incarnation, the last sequence number that was proposed in this term.
     proposed: BTreeMap<Incarnation, u64>,
-    /// Since when an incarnation stands at a counter though some zone holds more.
+    /// For each incarnation of which another zone holds more, the sequence number that has been
+    /// received here, and the time since which it has not advanced.
     stalled: BTreeMap<Incarnation, (u64, Now)>,
     rewind_wanted: bool,
-    /// Every end has all that this group has, and has been told so.
+    /// Whether every peer has the same vector as this group, and has been notified of that.
     pub(super) is_quiet: bool,
 }
 
-/// A zone effects come from.
+/// The receiver's state for one peer that sends effects.
 #[derive(Default)]
 struct Source {
-    /// The node that answered last.
+    /// The node that responded last.
     node: Option<NodeId>,
-    /// Which of the group's replicas is tried when none answers.
+    /// A round-robin counter that selects the replica to try when no node responds.
     attempt: usize,
     heard_at: Now,
-    /// When anything came from it, a question too.
+    /// The time at which the last message of any kind arrived from the peer, including requests.
     arrived_at: Option<Now>,
     sent_at: Option<Now>,
     unacknowledged: usize,
-    /// How many effects of other groups had been received when it was last told.
+    /// The number of other groups' effects that this group had received when it last sent its
+    /// vector to the peer.
     told: u64,
-    /// What it was told last of who has what, and how often in a row.
+    /// The fingerprint of the vectors in the last subscription, and the number of consecutive
+    /// subscriptions with that fingerprint.
     said: (u64, u32),
     rewound_at: Option<Now>,
     rewind: bool,
-    /// When it is told again up to what time nothing live ends here.
+    /// The time at which the next expiry report to the peer is due.
     endings_due_ns: u64,
 }
 
-/// What became of a delivery.
+/// The result of processing a batch of received effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Taken {
-    /// It is here, or on its way into the log.
+    /// Every effect of the batch has been applied already, or is queued for the log.
     All,
-    /// Something before it is missing.
+    /// Effects that precede the batch are missing.
     Gap,
 }
 
-/// Effects as they arrived.
+/// A batch of consecutive effects of one incarnation, as received.
 pub(super) struct Delivery {
     pub(super) incarnation: Incarnation,
     pub(super) first: u64,
@@ -96,7 +105,8 @@ impl Source {
         self.said = (says, repeats.saturating_add(1));
     }
 
-    /// Whether it was told this more than once: one may be lost.
+    /// Returns whether vectors with this fingerprint were sent at least twice. A single message may
+    /// have been lost.
     const fn has_heard(&self, says: u64) -> bool {
         self.said.0 == says && self.said.1 > 1
     }
@@ -109,12 +119,12 @@ impl Receiver {
         source.heard_at = now;
     }
 
-    /// Something came from the end.
+    /// Records that a message arrived from a peer.
     pub(super) fn arrived(&mut self, side: Side, now: Now) {
         self.sources.entry(side).or_default().arrived_at = Some(now);
     }
 
-    /// Whether something came from the end a moment ago.
+    /// Returns whether a message has arrived from a peer recently.
     pub(super) fn is_reachable(&self, side: Side, now: Now) -> bool {
         let arrived_at = self.sources.get(&side).and_then(|source| source.arrived_at);
         arrived_at.is_some_and(|at| now.mono_ns < at.after_ms(REACHABLE_MS))
@@ -125,7 +135,8 @@ impl Receiver {
         self.rewind_wanted || sources.any(|source| source.unacknowledged > 0 || source.rewind)
     }
 
-    /// Apply refused merges of these incarnations: there was a gap.
+    /// Records that apply rejected merges of these incarnations because of a gap, and schedules a
+    /// rewind.
     pub(super) fn refused(&mut self, incarnations: &[Incarnation]) {
         for incarnation in incarnations {
             self.proposed.remove(incarnation);
@@ -138,7 +149,8 @@ impl Receiver {
         self.rewind_wanted = true;
     }
 
-    /// Proposes what continues the vector; asks for a rewind where something is missing (protocol rule 8).
+    /// Proposes the effects that continue this group's vector, or schedules a rewind if there is a
+    /// gap (protocol rule 8).
     pub(super) fn take_effects(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -160,7 +172,8 @@ impl Receiver {
         }
     }
 
-    /// Lets what is new here of a delivery be merged. `None`: nothing of it is taken now, whatever came before.
+    /// Queues the effects of `delivery` that are new to this group for merging. Returns `None` if
+    /// the group accepts none of the batch at present, whether or not there is a gap.
     pub(super) fn merge_new(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -201,8 +214,11 @@ impl Receiver {
         Some(Taken::All)
     }
 
-    /// Acknowledges to zones from which enough has come, or long enough ago. What waits to be merged is acknowledged when it
-    /// is: nothing is said meanwhile that was said before.
+    /// Sends an acknowledgement to each zone from which enough effects have arrived, or whose last
+    /// acknowledgement is old enough.
+    ///
+    /// Effects that are queued for merging are acknowledged only once they are merged. No identical
+    /// acknowledgement is repeated in the meantime.
     pub(super) fn acknowledge(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -230,7 +246,8 @@ impl Receiver {
         self.subscribe_to(proposer, known, &due, context);
     }
 
-    /// Effects leave for a zone, and with them the vector: no acknowledgement need follow for what it says.
+    /// Records that this group's vector was sent to `side` together with effects, so the effects
+    /// that it covers need no separate acknowledgement.
     pub(super) fn told(&mut self, group: &Group, side: Side) {
         let (told, merging) = (received_of_others(group), !group.merges.is_empty());
         let Some(source) = self.sources.get_mut(&side) else {
@@ -242,7 +259,7 @@ impl Receiver {
         }
     }
 
-    /// Repeats subscriptions that are due.
+    /// Sends the periodic subscriptions that are due.
     pub(super) fn subscribe_due(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -311,7 +328,8 @@ impl Receiver {
             };
             let relay = self.relay_from(proposer.group(), known, *side, context);
             let source = self.sources.entry(*side).or_default();
-            // Nobody knows what a store holds that has just been opened: it may be an older copy.
+            // The first subscription always rewinds, because a store that has just been opened may
+            // be an older copy.
             let rewind = std::mem::take(&mut source.rewind) || source.sent_at.is_none();
             source.rewound_at = if rewind {
                 Some(context.now)
@@ -351,7 +369,8 @@ impl Receiver {
         }
     }
 
-    /// The node of a zone's group to send to: the one that answered last, or the group's replicas in turn.
+    /// Returns the node of a peer group to send to: the node that responded last if it did so
+    /// recently, and otherwise each replica in round-robin order.
     pub(super) fn node_of(
         &mut self,
         id: GroupId,
@@ -372,7 +391,8 @@ impl Receiver {
         Some(replica.node())
     }
 
-    /// Notes since when each incarnation makes no progress though some zone holds more of it.
+    /// Records since when each incarnation has made no progress although another zone holds more of
+    /// its effects.
     fn note_stalls(
         &mut self,
         known: &PeerVectors,
@@ -402,7 +422,7 @@ impl Receiver {
         }
     }
 
-    /// What to ask of a zone beside its own effects.
+    /// Returns the stalled incarnations that `side` should relay in addition to its own effects.
     fn relay_from(
         &self,
         group: &Group,
@@ -428,7 +448,7 @@ impl Receiver {
     }
 }
 
-/// How many effects of other groups this one has received.
+/// Returns the total number of effects that this group has received from other groups.
 fn received_of_others(group: &Group) -> u64 {
     group.shard().map_or(0, |shard| {
         let meta = shard.meta();
@@ -438,14 +458,16 @@ fn received_of_others(group: &Group) -> u64 {
     })
 }
 
-/// Whether another group has what this one has, and no more.
+/// Returns whether the group with this incarnation is known to have exactly the same vector as this
+/// group.
 fn is_level_with(group: &Group, known: &PeerVectors, incarnation: Incarnation) -> bool {
     let theirs = known.get(incarnation);
     let own = group.shard().map(|shard| &shard.meta().received);
     theirs.is_some() && theirs == own
 }
 
-/// What it has to tell of who has what, as one number: all of it only grows.
+/// Returns a fingerprint of all vectors that a subscription reports. Their sum is sufficient,
+/// because vectors only grow.
 fn says(group: &Group, known: &PeerVectors) -> u64 {
     let own = group.shard().map(|shard| &shard.meta().received);
     let all = known.all().values().chain(own);

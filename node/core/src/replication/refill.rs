@@ -1,11 +1,14 @@
-//! When a group that has lost its disks has its data back: it holds all that *each* other zone had when that was first heard from.
+//! Determines when a group that has lost its disks has recovered its data. It has once it holds
+//! every write that *each* other zone reported in its first subscription to this leader.
 //!
-//! * *Why each.* A's write reaches C and not B, and A loses its disk. Filled by B, A would say that a key is absent which it has
-//!   acknowledged, and which is not lost.
-//! * *Why what a zone says itself.* What B knows of C may be old.
-//! * *Why what it said first.* Zones that go on writing are always a little ahead.
+//! * *Every zone must be covered.* Suppose that a write of zone A reaches C but not B, and A then
+//!   loses its disk. If A were rebuilt from B alone, it would report a key as absent that it has
+//!   acknowledged and that is not lost.
+//! * *Only a zone's own report counts,* because B's knowledge of C may be outdated.
+//! * *The first report is the target,* because zones that keep writing are always slightly ahead.
 //!
-//! A zone that has lost as much is no measure, unless all have; nor is one that is lost for good.
+//! Zones that are being retired are ignored, as are zones that have also lost their disks. If all
+//! other zones have lost their disks, there is nothing to wait for.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +17,8 @@ use meridian_causal::{Incarnation, VersionVector};
 use crate::catalog::{Catalog, GroupRecord, ends};
 use crate::consensus::Group;
 
-/// What the groups of other zones had when this leader first heard them.
+/// The vectors that the other zones' groups first reported to this leader, which a rebuild must
+/// reach.
 #[derive(Debug, Default)]
 pub(super) struct Refill {
     wanted: BTreeMap<Incarnation, VersionVector>,
@@ -30,7 +34,10 @@ impl Refill {
         wanted.is_some_and(|wanted| received.includes(wanted))
     }
 
-    /// See the module. Never of a home zone: nobody else has what that had acknowledged, but as a mirror, and that is promoted.
+    /// Returns whether `received` covers the first reported vector of every other zone that counts.
+    ///
+    /// Never true for a home zone. Only a mirror can have the writes that a home zone acknowledged,
+    /// and a mirror is promoted instead.
     pub(super) fn has_all_of_others(
         &self,
         group: &Group,

@@ -1,4 +1,4 @@
-//! Versions that a restore brings: they enter as another zone's effects do.
+//! Imports versions from a backup into a shard, by merging them like the effects of another zone.
 
 use super::Replicator;
 use super::receiver::Delivery;
@@ -8,9 +8,11 @@ use crate::consensus::Proposer;
 use crate::log::command::Op;
 
 impl Replicator {
-    /// Lets versions enter as far as they continue what is here, and tells how far that is. Whoever sends them goes on from there.
+    /// Queues the restored versions that continue this shard's vector, and returns how far the
+    /// restore has been applied. The caller continues to send from that position.
     ///
-    /// Until writers are shown of conflicts what they should be, the floor of op ids counts as 0: so the keyspace does not serve before.
+    /// The op id floor is reported as 0 until the shard has applied the conflict policy `policy`.
+    /// This keeps the keyspace from serving before then.
     pub(crate) fn restore(
         &mut self,
         proposer: &mut Proposer<'_>,

@@ -1,11 +1,13 @@
-//! When the groups of a core send to other zones: together, [`REPLICATION_EVERY_MS`] apart.
+//! Batches the replication messages of a core: all its groups send together, at intervals of at
+//! least [`REPLICATION_EVERY_MS`].
 //!
-//! A message costs both ends more than the small effects in it: its frame, its wake-ups, at the other end a turn with a
-//! write of the disk. So what groups apply soon after the last message leaves with the next one, all groups together.
-//! After a silence nothing waits, nor does the effect of a write that is to reach other zones before it is answered.
+//! A message costs both nodes more than the small effects in it: a frame, thread wake-ups, and a
+//! turn with a disk write on the receiver. Effects that are applied soon after the last send
+//! therefore wait for the next one. Effects are sent immediately after an idle period, and if their
+//! write must reach other zones before it is acknowledged.
 //!
-//! What it is not: what is sent (`sender`, `receiver`). Anti-entropy asks and answers without it, and time's own
-//! subscriptions come with ticks.
+//! `sender` and `receiver` determine the contents of the messages. Anti-entropy messages are not
+//! batched, and periodic subscriptions are sent on ticks.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +15,7 @@ use crate::ids::GroupId;
 use crate::limits::REPLICATION_EVERY_MS;
 use crate::time::Now;
 
-/// Which groups have something to send, and since when they may.
+/// The groups that have replication messages to send, and the earliest time of the next send.
 #[derive(Debug, Default)]
 pub(crate) struct Rhythm {
     unsent: BTreeSet<GroupId>,
@@ -21,7 +23,8 @@ pub(crate) struct Rhythm {
 }
 
 impl Rhythm {
-    /// When the next send is due, in monotonic nanoseconds, if any group has something to send.
+    /// Returns the time of the next send in monotonic nanoseconds, or `None` if no group has
+    /// anything to send.
     pub(crate) fn due_ns(&self) -> Option<u64> {
         (!self.unsent.is_empty()).then_some(self.due_ns)
     }
@@ -31,7 +34,7 @@ impl Rhythm {
         self.unsent.insert(id);
     }
 
-    /// Excludes a group from the next send, because it sends at once.
+    /// Excludes a group from the next send, because it sends immediately.
     pub(crate) fn cancel(&mut self, id: GroupId) {
         self.unsent.remove(&id);
     }

@@ -1,7 +1,9 @@
-//! The newest effects of a leader's own incarnation, in memory: what replication sends is usually what was just applied, and need
-//! not be read back from the engine. Those of others are relayed seldom, and are read from the outbox.
+//! An in-memory cache of the newest effects of a leader's own incarnation.
 //!
-//! Invariant: the effects of an incarnation are contiguous.
+//! Replication usually sends effects that were just applied, and the cache avoids reading them back
+//! from the engine. Effects of other incarnations are rarely relayed, and are read from the outbox.
+//!
+//! Invariant: the cached effects of an incarnation are contiguous.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,10 +11,11 @@ use meridian_causal::{Dot, Incarnation};
 
 use crate::api::write::Effect;
 
-/// Bytes of effects kept per shard; older ones are read from the outbox.
+/// The maximum size of the cached effects per shard, in bytes. Older effects are read from the
+/// outbox.
 const RING_BYTES_MAX: usize = 2 << 20;
 
-/// See the module.
+/// A size-bounded cache of recently applied effects, by incarnation and sequence number.
 #[derive(Default)]
 pub(super) struct Ring {
     effects: BTreeMap<Incarnation, VecDeque<(u64, Effect)>>,
@@ -46,7 +49,7 @@ impl Ring {
         }
     }
 
-    /// The effect after counter `after`, if it is here.
+    /// Returns the effect that follows sequence number `after`, if it is cached.
     pub(super) fn next(&self, incarnation: Incarnation, after: u64) -> Option<&Effect> {
         let of = self.effects.get(&incarnation)?;
         let first = of.front().map(|(counter, _)| *counter)?;
@@ -55,7 +58,8 @@ impl Ring {
         Some(effect)
     }
 
-    /// The effects after counter `after`, at most about `max_bytes` of them, but never part of a transaction's; `None` when the ring does not reach back
+    /// Returns the effects that follow sequence number `after`, up to about `max_bytes`. The
+    /// effects of one transaction are never split. Returns `None` if the cache does not reach back
     /// that far.
     pub(super) fn read(
         &self,

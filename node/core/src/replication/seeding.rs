@@ -1,17 +1,22 @@
-//! How a group of a successor is filled, before it takes effects from the old groups as they come.
+//! Fills a new group of a successor keyspace with its initial data, before the group subscribes to
+//! the old groups' effects.
 //!
-//! First from the mirror of the keyspace before it in its own zone, where there is one: until that is done, or known to be
-//! impossible, the old groups are not subscribed to, as they would send all of it from another zone. Of a promoted mirror it is all
-//! there is, until the successor is open.
+//! If the group's zone has a mirror of the predecessor keyspace, the group is seeded from that
+//! mirror first. It does not subscribe to the old groups until that has completed or proved
+//! impossible, because they would send all the data from another zone. If the mirror is being
+//! promoted, it is the only source until the successor opens.
 //!
-//! Else by comparing with one of the old groups. That brings the newest states and what is remembered of operations; the outbox
-//! would bring each effect that led there, values and all, and merging them would take as long as beside clients it must.
+//! Without a mirror, the group runs anti-entropy with one of the old groups, which transfers the
+//! newest key states and the stored op ids. The outbox would instead deliver every effect that led
+//! to those states, including its value, and the merges would run at the slow rate that protects
+//! client requests.
 //!
-//! A mirror has the op ids of the versions that it shows, and no others. So where the old groups are there, the group compares
-//! with one of them next, though most of it is the same, and is told all operations that are remembered: a retry of a write
-//! that was replaced before the cut must be known (rule 16).
+//! A mirror has only the op ids of the versions that it exposes. If the old groups are available, a
+//! group that was seeded from a mirror therefore also runs anti-entropy with one of them. Most of
+//! the data is equal by then, but the round transfers all stored op ids. They are needed to
+//! recognize a retry of a write that was overwritten before the cut (rule 16).
 //!
-//! Invariant: `done` is the vector of a generation that the group's own vector includes.
+//! Invariant: `seed_vector` is the vector of a generation that the group's own vector includes.
 
 use meridian_causal::VersionVector;
 
@@ -23,38 +28,41 @@ use crate::consensus::Group;
 use crate::ids::{GroupId, NodeId, Side};
 use crate::time::Now;
 
-/// A mirror that has not opened a generation after this long is done without, unless it is promoted.
+/// If the mirror has not opened a generation after this long, the group skips it, unless the mirror
+/// is being promoted.
 const SEED_MS_MAX: u64 = 3_000;
 
-/// How far a group has been filled from its zone's mirror.
+/// The progress of filling a successor group from its zone's mirror or from an old group.
 #[derive(Default)]
 pub(super) struct Seeding {
-    /// What the mirror had, all of which is here.
+    /// The vector of the mirror's generation, once this group holds all of that generation.
     done: Option<VersionVector>,
     since: Option<Now>,
-    /// The mirror has nothing to give.
+    /// Whether the mirror was skipped because it has no generation to offer.
     skipped: bool,
-    /// The operations that an old group remembers are here.
+    /// Whether the op ids that an old group stores have been received.
     recalled: bool,
 }
 
 impl Seeding {
-    /// Whether anti-entropy is to bring all operations, and not only those whose effects are missing.
+    /// Returns whether anti-entropy must fetch all op ids, rather than only those of missing
+    /// effects.
     pub(super) const fn recalls_all(&self) -> bool {
         self.done.is_some() && !self.recalled
     }
 
-    /// What a generation that this group holds whole had received, once it was filled from a mirror.
+    /// Returns the vector of the mirror generation that this group holds completely, if the group
+    /// was seeded from a mirror.
     pub(super) const fn seeded(&self) -> Option<&VersionVector> {
         self.done.as_ref()
     }
 
-    /// Whether the group waits for states before it asks for effects.
+    /// Returns whether the group must receive key states before it subscribes to effects.
     pub(super) fn awaits_states(&self, group: &Group, context: &ReplicationContext<'_>) -> bool {
         self.awaits_seed(group, context) || self.lacks_all(group, context.catalog)
     }
 
-    /// Whether the group takes over from old ones and has nothing of theirs.
+    /// Returns whether the group takes over from old groups and has received nothing from them yet.
     fn lacks_all(&self, group: &Group, catalog: &Catalog) -> bool {
         let meta = group.shard().map(crate::shard::Shard::meta);
 
@@ -65,14 +73,17 @@ impl Seeding {
             && old_groups(catalog, group.id).next().is_some()
     }
 
-    /// Whether the group waits for what a mirror has before it asks the old groups.
+    /// Returns whether the group must be seeded from a mirror before it contacts the old groups.
     fn awaits_seed(&self, group: &Group, context: &ReplicationContext<'_>) -> bool {
         let settled = self.done.is_some() || self.skipped;
         !settled && seed_of(context.catalog, group.id).is_some()
     }
 
-    /// Returns the end to compare with in order to be filled, or gives up on a mirror that has nothing. `gives_up_opening` cancels the
-    /// round with that mirror, and returns false if the round has already begun.
+    /// Returns the mirror or old group to run anti-entropy with next, if any. Skips a mirror that
+    /// has not opened a generation in time.
+    ///
+    /// `try_cancel` cancels the round with that mirror, and returns false if the round has already
+    /// begun.
     pub(super) fn seed_tick(
         &mut self,
         group: &Group,
@@ -92,8 +103,8 @@ impl Seeding {
         Some(side)
     }
 
-    /// Returns an old group to compare with, if all its states or the operations that it remembers are missing: that of this
-    /// node's zone, if there is one.
+    /// Returns an old group to run anti-entropy with, if this group is missing all key states or
+    /// the stored op ids. Prefers the old group in this node's zone.
     fn recall(&self, group: &Group, context: &ReplicationContext<'_>) -> Option<Side> {
         if !self.recalls_all() && !self.lacks_all(group, context.catalog) {
             return None;
@@ -105,18 +116,21 @@ impl Seeding {
         nearest.map(|old| Side::from(old.id))
     }
 
-    /// Whether the operations that the old groups remember have come or come by other ways.
+    /// Returns whether the old groups' op ids have arrived, or will arrive without an additional
+    /// round because the group is not seeded from a mirror.
     pub(super) fn has_recalled(&self, group: &Group, catalog: &Catalog) -> bool {
         seed_of(catalog, group.id).is_none() || self.skipped || self.recalled
     }
 
-    /// Anti-entropy has come to its end.
+    /// Records that an anti-entropy round with `side` has completed.
     pub(super) fn compared_with(&mut self, group: &Group, side: Side, catalog: &Catalog) {
         let is_old = peer(catalog, group.id, side).is_some() && side.keyspace != group.id.keyspace;
         self.recalled |= is_old;
     }
 
-    /// The mirror says what its generation had received. Whether nothing of it is missing here.
+    /// Handles the vector `snapshot` of a view that `side` has opened. If `side` is the seeding
+    /// mirror and this group already holds everything in the vector, completes the seeding and
+    /// returns true.
     pub(super) fn has_seed(
         &mut self,
         group: &Group,
@@ -135,7 +149,8 @@ impl Seeding {
     }
 }
 
-/// The mirror that a group of a successor is filled from: the end that it is in replication, and its node.
+/// Returns the mirror from which a successor group is seeded, as its replication endpoint and its
+/// node.
 pub(super) fn seed_of(catalog: &Catalog, id: GroupId) -> Option<(Side, NodeId)> {
     let own = catalog.keyspaces.get(&id.keyspace)?;
     let before = own.before.filter(|_| !own.is_open())?;
@@ -148,7 +163,7 @@ pub(super) fn seed_of(catalog: &Catalog, id: GroupId) -> Option<(Side, NodeId)> 
     Some((side, node))
 }
 
-/// The old groups that a group of a successor takes over from.
+/// Returns the old groups from which a successor group takes over.
 fn old_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupRecord> {
     let own = catalog.keyspaces.get(&id.keyspace);
     let is_filling = own.is_some_and(|own| !own.is_open() && !own.moved);
@@ -156,7 +171,8 @@ fn old_groups(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = &GroupReco
     groups_of(catalog, before, id)
 }
 
-/// Whether the successor that a group belongs to is being made of a promoted mirror, and of nothing else yet.
+/// Returns whether the group's keyspace is being created from a promoted mirror, which is its only
+/// source for now.
 fn is_promoted(catalog: &Catalog, id: GroupId) -> bool {
     let own = catalog.keyspaces.get(&id.keyspace);
     let before = own.and_then(|own| catalog.keyspaces.get(&own.before?));

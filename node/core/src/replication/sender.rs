@@ -1,8 +1,9 @@
-//! The sending side: a window of effects in flight to each zone that subscribes.
+//! The sending side of replication: keeps a window of effects in flight to each subscribed zone.
 //!
-//! What was applied just now is sent from memory, as soon as the core sends (`rhythm`). What is older, in memory or read back
-//! from the store, goes in small chunks, and only in answer to what the other side sends: so catching up goes at its pace and
-//! holds nobody up here.
+//! Effects that were just applied are sent from memory with the core's next batch (`batching`).
+//! Older effects, whether cached or read from the outbox, are sent in small chunks, and only in
+//! response to a message from the subscriber. A subscriber therefore catches up at its own pace,
+//! without delaying clients in this zone.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,40 +27,41 @@ use crate::limits::{
 use crate::shard::{Shard, outbox};
 use crate::time::Now;
 
-/// A subscriber not heard of for this long is no longer sent to: its leader is gone or cut off, and will subscribe anew.
+/// A subscriber that has not renewed its subscription for this long is dropped. Its leader has
+/// failed or is partitioned, and the group will subscribe again.
 const SUBSCRIBER_IDLE_MS: u64 = 3_000;
 
-/// Effects in flight and not acknowledged for this long are sent again.
+/// Effects that are in flight without an acknowledgement for this long are sent again.
 const RESEND_MS: u64 = 2_000;
 
-/// Least time between two requests to compare.
+/// The minimum interval between two `MustCompare` messages to one subscriber.
 const MUST_COMPARE_MS: u64 = 1_000;
 
 fn is_backlog(effect: &Effect, now: Now) -> bool {
     now.wall_ms.saturating_sub(effect.written_at.wall_ms()) > BACKLOG_AGE_MS
 }
 
-/// The sender of one shard.
+/// The sending state of one shard's leader.
 #[derive(Default)]
 pub(super) struct Sender {
     links: BTreeMap<Side, Link>,
-    /// Views held open for zones that compare, by session.
+    /// The views that are open for other zones' anti-entropy rounds, by session id.
     pub(super) views: BTreeMap<u64, CompareView>,
     pub(super) ring: Ring,
-    /// Effects were applied since the last `replication_flush`.
+    /// Whether effects have been applied since the last `Replicator::flush`.
     pub(super) fresh: bool,
 }
 
-/// A view held open for anti-entropy.
+/// A view that is kept open for another zone's anti-entropy round.
 pub(super) struct CompareView {
     pub(super) view: Box<dyn View>,
     pub(super) snapshot: VersionVector,
     pub(super) used_at: Now,
-    /// The other end has been told all that it asks for.
+    /// Whether the last response of the round has been sent.
     pub(super) told: bool,
 }
 
-/// A zone that subscribed.
+/// The sender's state for one subscribed peer.
 struct Link {
     node: NodeId,
     incarnation: Incarnation,
@@ -73,14 +75,14 @@ struct Link {
     compare_sent_at: Option<Now>,
 }
 
-/// A message of effects not acknowledged yet.
+/// A batch of effects that has been sent and is not yet acknowledged.
 struct Flight {
     incarnation: Incarnation,
     last: u64,
     bytes: usize,
 }
 
-/// What a subscription says.
+/// The fields of a `Subscribe` message that the sender uses.
 pub(super) struct Subscription {
     pub(super) received: VersionVector,
     pub(super) relay: Vec<Incarnation>,
@@ -110,7 +112,7 @@ impl Link {
         self.flight_bytes = 0;
     }
 
-    /// Takes what is acknowledged out of the window.
+    /// Removes the batches that `received` acknowledges from the window.
     fn acknowledge(&mut self, received: &VersionVector, now: Now) {
         self.acked.join(received);
         let before = self.flight.len();
@@ -146,7 +148,7 @@ impl Link {
 }
 
 impl Sender {
-    /// A zone subscribed, acknowledged or rewound.
+    /// Handles a subscription, which may also be an acknowledgement or a request to rewind.
     pub(super) fn subscribed(
         &mut self,
         side: Side,
@@ -162,8 +164,8 @@ impl Sender {
             *link = Link::new(node, subscription.incarnation, now);
         }
         if link.node != node || subscription.rewind {
-            // Another leader at the other end: what its predecessor was sent may never have been proposed. Or it has lost what it had
-            // acknowledged, with its disk.
+            // Either the peer has a new leader, and the effects sent to the previous one may never
+            // have been proposed, or the peer has lost acknowledged effects with its disk.
             link.rewind();
             link.acked.clone_from(&subscription.received);
             link.node = node;
@@ -173,8 +175,8 @@ impl Sender {
         link.acknowledge(&subscription.received, now);
     }
 
-    /// Effects that come the other way bear the vector of whoever sends them: that acknowledges as a subscription does.
-    /// Returns whether that made room in the window.
+    /// Handles the vector that accompanies effects from a subscriber, which is an acknowledgement
+    /// just like a subscription. Returns whether it freed capacity in the window.
     pub(super) fn acknowledged_beside(
         &mut self,
         side: Side,
@@ -193,7 +195,7 @@ impl Sender {
         link.flight.len() < before
     }
 
-    /// Sends what is new to every subscriber.
+    /// Sends newly applied effects to every subscriber.
     pub(super) fn pump_all(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -206,7 +208,8 @@ impl Sender {
         }
     }
 
-    /// Sends a zone what it lacks, at most so many chunks of what is not fresh.
+    /// Sends a subscriber the effects that it is missing, including at most `backlog_chunks` chunks
+    /// of older effects per incarnation.
     pub(super) fn pump(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -227,7 +230,7 @@ impl Sender {
         }
     }
 
-    /// Sends effects of one incarnation as far as the window allows.
+    /// Sends the effects of one incarnation as far as the window allows.
     fn pump_incarnation(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -262,7 +265,8 @@ impl Sender {
                 }
                 chunks_read -= 1;
             } else if self.fresh {
-                // It leaves when the core sends, with what comes until then.
+                // New effects wait for the core's next batch, together with any that are applied
+                // until then.
                 return;
             }
             let effects = ring.read(incarnation, after, room).unwrap_or_else(|| {
@@ -279,8 +283,11 @@ impl Sender {
         }
     }
 
-    /// Reads effects from the outbox; returns none if that fails. Another replica can send a damaged effect once it leads. Without one,
-    /// the subscriber catches up by anti-entropy, which succeeds as soon as the key is overwritten or deleted.
+    /// Reads effects from the outbox, or returns none if the read fails.
+    ///
+    /// If an effect is damaged on this node, another replica can send it once that replica is the
+    /// leader. If there is no such replica, the subscriber catches up by anti-entropy, which
+    /// succeeds as soon as the key is overwritten or deleted.
     fn read_back(
         &mut self,
         group: &Group,
@@ -347,7 +354,8 @@ impl Sender {
         context.send(id, side, link.node, Replication::MustCompare);
     }
 
-    /// Effects in flight for too long were lost: begin again behind what is acknowledged.
+    /// Treats effects that have been in flight for too long as lost, and sends again from the last
+    /// acknowledged position.
     pub(super) fn resend_due(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -369,8 +377,11 @@ impl Sender {
     }
 }
 
-/// Whose effects a subscriber is sent: this group's own, and what it asks for beside them. A deposed home hands over all that it
-/// has: it hears of nobody, so nobody hears from it what to ask for.
+/// Returns the incarnations whose effects are sent to a subscriber: this group's own, and those
+/// whose relay the subscriber has requested.
+///
+/// A deposed home zone sends every incarnation that it holds. It does not subscribe to other
+/// groups, so they never learn from it which incarnations to request.
 fn offers(group: &Group, link: &Link, context: &ReplicationContext<'_>) -> Vec<Incarnation> {
     let Some(meta) = group.shard().map(Shard::meta) else {
         return Vec::new();
@@ -388,7 +399,8 @@ fn offers(group: &Group, link: &Link, context: &ReplicationContext<'_>) -> Vec<I
     offers
 }
 
-/// Whether the group has another voter to which a damaged node transfers leadership.
+/// Returns whether the group has another eligible voter to which a damaged node can transfer the
+/// leadership.
 fn has_fit_peer(group: &Group, context: &ReplicationContext<'_>) -> bool {
     let record = context
         .catalog

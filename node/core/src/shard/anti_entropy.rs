@@ -1,13 +1,19 @@
-//! What anti-entropy asks of a shard's view, on either side (protocol rules 11 and 12).
+//! The reads that anti-entropy performs on a shard, at both the sender and the receiver (protocol
+//! rules 11 and 12).
 //!
-//! The hash of a range is the sum over its keys of the digest of the siblings' dots and values; for a key with nothing
-//! but tombstones, of their dots. They must not be left out. Else: this zone holds a tombstone, the other has not heard
-//! of the key, finds the range equal and takes the vector; a write concurrent with the delete, still in flight to both,
-//! then stands beside a `deleted` sibling here and alone there. Where one zone has dropped a tombstone that the other
-//! still holds, equal content hashes differently, which costs a transfer and changes nothing.
+//! The hash of a key range is the sum of the hashes of its keys. A key's hash is the digest of its
+//! siblings' dots and values, or of the dots alone if the key has only tombstones.
 //!
-//! A key whose context goes beyond the shard's received vector counts with all its bytes: what it covers is still to
-//! come to both zones, and must be recognised in both.
+//! Tombstones must be included. Suppose that this zone has a tombstone for a key that the other
+//! zone has never received. Without the tombstone in the hash, the other zone would find the range
+//! equal and adopt this zone's version vector. A write that is concurrent with the delete, and
+//! still in flight to both zones, would then have a `deleted` sibling here but not there. The price
+//! is that equal content hashes differently if only one zone has dropped a tombstone. That causes a
+//! transfer, which changes nothing.
+//!
+//! If a key's context exceeds the shard's received vector, its entire encoded sibling set is
+//! hashed. Such a context covers writes that have yet to arrive, and both zones must recognize
+//! them.
 
 use std::ops::ControlFlow;
 
@@ -21,8 +27,10 @@ use crate::ids::GroupId;
 use crate::limits::COMPARE_STATES_BYTES_MAX;
 use crate::store::keys::{OpIdRecord, OpOrderKey, Place, VersionKey, corrupt, successor};
 
-/// Hashes of consecutive ranges from `from` on, at most `max_ranges`, of `keys_per_range` keys each. A range is named
-/// by its end, exclusive; an empty end is the end of the shard.
+/// Returns the hashes of up to `max_ranges` consecutive ranges of `keys_per_range` keys each,
+/// starting at `from`.
+///
+/// Each range is identified by its exclusive end. An empty end means the end of the shard.
 pub fn range_hashes(
     read: &dyn Read,
     group: GroupId,
@@ -41,7 +49,8 @@ pub fn range_hashes(
     )
 }
 
-/// The same of a shard that has received a vector which does not stand in `read`.
+/// Like `range_hashes`, for a shard whose received vector is supplied by the caller because it is
+/// not stored in `read`.
 pub fn range_hashes_at(
     read: &dyn Read,
     place: Place,
@@ -74,7 +83,7 @@ pub fn range_hashes_at(
     Ok(ranges)
 }
 
-/// The hash of `[from, to)`; an empty `to` is the end of the shard.
+/// Returns the hash of the range `[from, to)`. An empty `to` means the end of the shard.
 pub fn range_hash(read: &dyn Read, group: GroupId, from: &[u8], to: &[u8]) -> Result<u128, Error> {
     let received = received(read, group)?;
     let mut sum = 0_u128;
@@ -90,8 +99,10 @@ pub fn range_hash(read: &dyn Read, group: GroupId, from: &[u8], to: &[u8]) -> Re
     Ok(sum)
 }
 
-/// Keys of `[from, to)` with their encoded sets, of at most `max_bytes` together (one always fits), and the end of what
-/// they are all of.
+/// Returns the keys in `[from, to)` with their encoded sibling sets, and the exclusive end of the
+/// range that the result covers completely.
+///
+/// The result is limited to `max_bytes`, but the first key is always included.
 pub fn states(
     read: &dyn Read,
     place: impl Into<Place>,
@@ -122,26 +133,29 @@ pub fn states(
     Ok((states, end))
 }
 
-/// Whether states received from another zone read as sets: to be asked before they are proposed.
+/// Returns whether all key states received from another zone decode as sibling sets. Call this
+/// before proposing them.
 pub fn states_are_valid(states: &[(Bytes, Bytes)]) -> bool {
     states
         .iter()
         .all(|(_, set)| SiblingSet::decode(set).is_ok())
 }
 
-/// Operations that a view remembers.
+/// A page of the op id records in a view of a shard.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Recalled {
-    /// Op ids, 16 bytes each, and what they did.
+    /// Pairs of a 16-byte op id and its encoded `OpIdRecord`.
     pub operations: Vec<(Bytes, Bytes)>,
-    /// Where to go on: a place in the view. Empty at the end.
+    /// The position at which the next page starts. Empty on the last page.
     pub next: Bytes,
-    /// Stamps below this are forgotten.
+    /// The shard's op id floor: op ids with an earlier timestamp have been evicted.
     pub floor_ms: u64,
 }
 
-/// Operations remembered, from a place in the view on (`from`: empty, or [`Recalled::next`]), whose effects `received` does not
-/// have; at most `max_seen` are looked at.
+/// Returns a page of the op id records whose effects are not covered by `received`. At most
+/// `max_scanned` records are examined.
+///
+/// `from` is empty for the first page, and otherwise the [`OpIdPage::next`] of the previous page.
 pub fn recall(
     read: &dyn Read,
     group: GroupId,
@@ -153,7 +167,7 @@ pub fn recall(
     recall_matching(read, group, from, &is_missing, max_seen)
 }
 
-/// Like [`recall`], but returns the operations that `is_wanted` selects.
+/// Like [`read_op_ids`], but returns the records that `is_wanted` selects.
 pub(super) fn recall_matching(
     read: &dyn Read,
     group: GroupId,
@@ -187,14 +201,15 @@ pub(super) fn recall_matching(
 
 struct Recalling<'a> {
     is_wanted: &'a dyn Fn(&OpIdRecord) -> bool,
-    /// How many may still be looked at.
+    /// The number of records that may still be examined.
     left: usize,
     bytes: usize,
     recalled: Recalled,
 }
 
 impl Recalling<'_> {
-    /// What a log entry has entered, but for its first operations.
+    /// Scans the op ids that one log entry recorded, except for the first `skip`, and adds the
+    /// selected ones to the page. Breaks when the page is full.
     fn take(
         &mut self,
         stored: &[u8],
@@ -220,12 +235,13 @@ impl Recalling<'_> {
     }
 }
 
-/// The position of the first operation that a log entry after `index` enters.
+/// Returns the position of the first op id that a log entry after `index` records.
 pub(super) fn position_after(index: u64) -> Bytes {
     place(index.saturating_add(1), 0)
 }
 
-/// A log index and a number of operations of that entry: `[u64 BE][u32 BE]`.
+/// Encodes a page position as `[u64 BE][u32 BE]`: a log index, and the number of that entry's op
+/// ids to skip.
 fn place(index: u64, operations: usize) -> Bytes {
     let operations = u32::try_from(operations).unwrap_or(u32::MAX);
     Bytes::from([&index.to_be_bytes()[..], &operations.to_be_bytes()].concat())
@@ -240,7 +256,8 @@ fn read_place(place: &[u8]) -> Option<(u64, usize)> {
     ))
 }
 
-/// What a remembered operation did, as another zone tells it; nothing if it does not read.
+/// Decodes an op id and its record as received from another zone. Returns `None` if either is
+/// malformed.
 pub fn recalled(id: &[u8], operation: &[u8]) -> Option<(OpId, OpIdRecord)> {
     let id = u128::from_be_bytes(<[u8; 16]>::try_from(id).ok()?);
     let operation = OpIdRecord::decode(operation).ok()?;
@@ -258,7 +275,7 @@ fn received(read: &dyn Read, group: GroupId) -> Result<VersionVector, Error> {
         .unwrap_or_default())
 }
 
-/// What a record adds to the hash of its range.
+/// Returns the contribution of one version record to the hash of its range.
 fn key_hash(stored: &[u8], record: &[u8], received: &VersionVector) -> Result<u128, Error> {
     let (_, set) = VersionKey::decode_visited(stored, record)?;
     let key = VersionKey::user_key(stored)?;
@@ -283,7 +300,8 @@ fn tombstones_hash(key: &[u8], set: &SiblingSet) -> u128 {
     })
 }
 
-/// These tell the hashes from each other and from all others that blake3 is used for.
+/// The blake3 keys that separate these two kinds of hash from each other and from all other uses of
+/// blake3.
 const AHEAD_KEY: &[u8; 32] = b"meridian hash of sets in advance";
 const TOMBSTONES_KEY: &[u8; 32] = b"meridian hash of tombstones only";
 

@@ -1,12 +1,14 @@
-//! The numbers of a shard's changes, by which a watcher says what it has seen.
+//! Assigns consecutive numbers to a shard's changes. A watcher's position in the shard is such a
+//! number.
 //!
-//! Every effect that enters the outbox, own or another zone's, takes the next number, and so does a version that comes to
-//! its end by itself. Apply is a function of (state, entry), so a change has the same number on every replica.
+//! Every effect that is added to the outbox, whether written locally or received from another zone,
+//! gets the next number. So does every version that expires. Apply is a function of (state, entry),
+//! so a change has the same number on every replica.
 //!
-//! Invariant: of the numbers in `(changes_floor, changes]`, each stands in exactly one record: in the outbox, or under
-//! [`ChangeKey`](crate::store::keys::ChangeKey).
+//! Invariant: each number in `(changes_floor, changes]` appears in exactly one record, either in
+//! the outbox or under a [`ChangeKey`](crate::store::keys::ChangeKey).
 //!
-//! Read `docs/internals/watch.md`, then `reads::changes`, which shows them.
+//! `reads::watch` serves the changes to watchers. The design is in `docs/internals/watch.md`.
 
 use std::ops::ControlFlow;
 
@@ -17,7 +19,7 @@ use crate::error::Error;
 use crate::store::keys::{ChangeKey, LocalChange};
 
 impl Step<'_, '_, '_> {
-    /// The number of a change that is being applied.
+    /// Allocates the number of the change that is being applied.
     pub(super) fn next_change(&mut self) -> u64 {
         let next = self.meta.changes.checked_add(1);
         #[expect(
@@ -29,7 +31,7 @@ impl Step<'_, '_, '_> {
         next
     }
 
-    /// Keeps a change that is in no outbox.
+    /// Numbers and stores a change that has no outbox record, such as an expiry.
     pub(super) fn note_change(&mut self, change: &LocalChange) {
         let number = self.next_change();
         self.work.put(
@@ -38,7 +40,8 @@ impl Step<'_, '_, '_> {
         );
     }
 
-    /// Keys have changed in a way that is not shown change by change. Whoever watches has to read them anew.
+    /// Invalidates all watch positions, after keys have changed in a way that cannot be reported as
+    /// individual changes. Watchers must read the keys again.
     pub(super) fn lose_changes(&mut self) -> Result<(), Error> {
         if self.planted.compare_in_silence.is_on() {
             return Ok(());
@@ -47,7 +50,8 @@ impl Step<'_, '_, '_> {
         self.forget_changes(lost)
     }
 
-    /// A record of the change numbered `through` is gone.
+    /// Raises the change floor to `through`, because that change is no longer stored, and deletes
+    /// the local change records up to it.
     pub(super) fn forget_changes(&mut self, through: u64) -> Result<(), Error> {
         if through <= self.meta.changes_floor {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Whether comparisons of a transaction hold in one state of a shard.
+//! Evaluates a transaction's comparisons against one state of a shard.
 
 use meridian_causal::Sameness;
 use meridian_storage::{Read, TolerantRead};
@@ -12,18 +12,19 @@ use crate::error::Error;
 use crate::shard::versions;
 use crate::store::keys::{Place, ShardMetaKey};
 
-/// What is shown to whoever compares.
+/// The settings that determine which versions of a key a comparison sees.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader {
-    /// Of conflicts.
+    /// The keyspace's conflict policy.
     pub conflicts: Conflicts,
-    /// Of the shard.
+    /// The shard's feature level.
     pub level: Level,
-    /// What counts as one version.
+    /// The rule for which siblings count as one version.
     pub sameness: Sameness,
 }
 
-/// Whether all hold, for a reader.
+/// Returns whether all comparisons hold, under the rules for a read and the shard's stored
+/// settings.
 pub(crate) fn all_hold(read: &dyn Read, place: Place, compare: &[Compare]) -> Result<bool, Error> {
     let meta = ShardMetaKey::newest(read, place)?;
     let reader = Reader {
@@ -39,7 +40,7 @@ pub(crate) fn all_hold(read: &dyn Read, place: Place, compare: &[Compare]) -> Re
     Ok(true)
 }
 
-/// Whether one holds.
+/// Returns whether one comparison holds.
 pub(crate) fn holds(
     read: &dyn Read,
     place: Place,

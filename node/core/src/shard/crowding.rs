@@ -1,5 +1,7 @@
-//! How many siblings a key may hold, and of what size, before a client's write that would add to them is told to resolve them. What
-//! other zones bring is never refused.
+//! Limits on the number and total size of a key's siblings.
+//!
+//! A client write that would grow a key beyond a limit is rejected, and the client must resolve the
+//! conflict. Writes replicated from other zones are never rejected.
 
 use meridian_causal::{CausalContext, Content, Sibling, SiblingSet};
 
@@ -31,7 +33,8 @@ impl From<Crowding> for Error {
 }
 
 impl Step<'_, '_, '_> {
-    /// Why a write that replaces `replaced` may not be added to `set`.
+    /// Returns the limit that a write of `content` would exceed, if any, when it replaces the
+    /// siblings of `set` that `replaced` covers.
     pub(super) fn crowding(
         &self,
         set: &SiblingSet,

@@ -1,12 +1,14 @@
 //! Applying entries to a key whose large value is damaged on this replica.
 //!
-//! Most operations depend on the dots, times and lengths of a key's siblings, and on which of their values are equal. The engine
-//! provides these without the value: it returns a stand-in of the same length ([`PartialRecord`]). So this replica computes the same
-//! result as the intact ones, and replacing the sibling repairs the key.
+//! Most operations depend on the dots, times and lengths of a key's siblings, and on which of their
+//! values are equal. The engine provides these without the value: it returns a stand-in of the same
+//! length ([`PartialRecord`]). So this replica computes the same result as the intact ones, and
+//! replacing the sibling repairs the key.
 //!
 //! Invariants:
-//! * a stand-in is never stored, sent or returned: an operation that needs the content fails with `CORRUPTION` instead
-//!   ([`needs_value`]), and a damaged sibling that survives a write stays damaged;
+//! * a stand-in is never stored, sent or returned: an operation that needs the content fails with
+//!   `CORRUPTION` instead ([`needs_value`]), and a damaged sibling that survives a write stays
+//!   damaged;
 //! * two values count as equal if one is damaged and both have the same length and checksum;
 //! * a damaged value is not a number, because numbers are too short to be stored in value files.
 
@@ -19,7 +21,8 @@ use crate::error::Error;
 use crate::log::values::place_in;
 use crate::store::keys::{self, VersionKey};
 
-/// Whether a write depends on the content of the value that it finds: it compares it, or copies it.
+/// Returns whether a write needs the content of the existing value, because it compares or copies
+/// that value.
 pub(crate) fn needs_value(intent: &WriteIntent, content: &Content) -> bool {
     matches!(intent, WriteIntent::IfValue(_)) || *content == Content::Same
 }
@@ -61,7 +64,8 @@ impl DamagedValues {
         found.map(|(_, value)| value)
     }
 
-    /// Makes each stand-in compare equal to an intact sibling with the same length and checksum. Call this after a sibling is added.
+    /// Makes each stand-in compare equal to an intact sibling with the same length and checksum.
+    /// Call this after a sibling is added.
     pub(super) fn equalize(&self, set: &mut SiblingSet) {
         for (dot, damaged) in &self.0 {
             let equal =
@@ -105,7 +109,7 @@ impl DamagedValues {
     }
 }
 
-/// The dot and the value of each sibling that has one.
+/// Returns the dot and the value of each sibling that has a value.
 fn values(set: &SiblingSet) -> impl Iterator<Item = (Dot, &Bytes)> {
     let siblings = set.siblings().iter();
     siblings.filter_map(|sibling| Some((sibling.dot, sibling.content.value()?)))

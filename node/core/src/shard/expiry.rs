@@ -1,11 +1,13 @@
-//! Versions past their time (protocol rule 4).
+//! Expires versions whose TTL has passed (protocol rule 4).
 //!
-//! A version turns into a tombstone of the same dot when an entry says so and the entry's own time is past the version's.
-//! So every replica of the zone sees it live up to the same index; and of two zones the one that has logged the expiry
-//! wins wherever their states meet. Nothing is shipped: every zone logs it for itself.
+//! A version becomes a tombstone with the same dot when a log entry names it and the entry's own
+//! timestamp has reached the version's expiry time. All replicas in a zone therefore see the
+//! version as live up to the same log index. When the states of two zones are merged, the one that
+//! has logged the expiry wins. Expiries are not replicated: each zone logs its own.
 //!
-//! An entry that bears the agreed time first ends what is past it on the keys that its clients ask of. So time is up when it is up,
-//! whether or not a round of expiries has come by.
+//! An entry that carries the agreed time first expires the due versions of the keys that its client
+//! operations access. A TTL therefore takes effect on time, even if the periodic expiry scan has
+//! not reached the key yet.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -19,11 +21,15 @@ use super::{Shard, versions};
 use crate::error::Error;
 use crate::store::keys::{ExpiryKey, LocalChange, Place};
 
-/// Versions that are due end first, then counts that have outlived them get their end, and then those end, too.
+/// The maximum number of passes needed to expire a key. The first expires the due versions, the
+/// second assigns the expiry time to counter siblings that outlived them, and the third expires
+/// those siblings.
 const ROUNDS: usize = 3;
 
 impl Shard {
-    /// Keys with the dots of their versions that are due at `now_ms`, the longest due first; at most about `limit`.
+    /// Returns the keys that have versions due to expire at `now_ms`, with the dots of those
+    /// versions. Returns at most about `limit` keys, preferring those that have been due the
+    /// longest.
     pub(crate) fn due(
         &mut self,
         read: &dyn Read,
@@ -39,7 +45,8 @@ impl Shard {
         Ok(keys.into_iter().collect())
     }
 
-    /// Up to what time nothing live expires here.
+    /// Returns the latest time up to which no live version in this shard expires, or `u64::MAX` if
+    /// none has an expiry time.
     pub(crate) fn nothing_ends_by_ms(&mut self, read: &dyn Read) -> Result<u64, Error> {
         let first = self.ends_by(read, u64::MAX - 1, 1)?;
         Ok(first
@@ -47,7 +54,8 @@ impl Shard {
             .map_or(u64::MAX, |(at, _)| at.saturating_sub(1)))
     }
 
-    /// The first entries of the index of ends, up to `now_ms`.
+    /// Returns the expiry time and key of the first `limit` entries of the expiry index that are
+    /// due at `now_ms`.
     fn ends_by(
         &mut self,
         read: &dyn Read,
@@ -76,7 +84,7 @@ impl Shard {
     }
 }
 
-/// The live versions whose time is over at `now_ms`.
+/// Returns the live siblings whose expiry time is at or before `now_ms`.
 fn past(set: &SiblingSet, now_ms: u64) -> impl Iterator<Item = &Sibling> {
     let is_past = move |sibling: &&Sibling| {
         sibling.is_live() && sibling.expires_at_ms.is_some_and(|at| at <= now_ms)
@@ -84,14 +92,16 @@ fn past(set: &SiblingSet, now_ms: u64) -> impl Iterator<Item = &Sibling> {
     set.siblings().iter().filter(is_past)
 }
 
-/// All that has had its time at `now_ms`.
+/// Returns the dots of all siblings that are due at `now_ms`, including counter siblings that have
+/// outlived their key's expiry time.
 fn over(set: &SiblingSet, now_ms: u64) -> Vec<Dot> {
     let mut dots: Vec<Dot> = past(set, now_ms).map(|sibling| sibling.dot).collect();
     dots.extend(outlived(set, now_ms));
     dots
 }
 
-/// What a reader is shown of a key: as if what has ended by then had expired already.
+/// Returns `set` as readers see it: versions that are due at `expire_at_ms` appear expired, even if
+/// their expiry is not logged yet.
 pub(crate) fn in_time(mut set: SiblingSet, ended_by_ms: Option<u64>) -> SiblingSet {
     let Some(now_ms) = ended_by_ms else {
         return set;
@@ -103,7 +113,8 @@ pub(crate) fn in_time(mut set: SiblingSet, ended_by_ms: Option<u64>) -> SiblingS
     set
 }
 
-/// Counts that have outlived their key's time.
+/// Returns the dots of the counter siblings that are still live although their key's expiry time is
+/// at or before `now_ms`.
 fn outlived(set: &SiblingSet, now_ms: u64) -> Vec<Dot> {
     let outlived = set.outlived().into_iter();
     let outlived = outlived.filter(|(end_ms, _)| *end_ms <= now_ms);
@@ -111,7 +122,8 @@ fn outlived(set: &SiblingSet, now_ms: u64) -> Vec<Dot> {
 }
 
 impl Step<'_, '_, '_> {
-    /// Expires versions of `keys` that are past their time at the time of the entry.
+    /// Expires the listed versions that are due at the entry's timestamp. Skips locked keys, and
+    /// does nothing in a sealed shard.
     pub(super) fn expire(&mut self, keys: &[(Bytes, Vec<Dot>)]) -> Result<(), Error> {
         for (key, dots) in keys {
             if !self.is_locked(key) && !self.meta.is_sealed() {
@@ -121,7 +133,8 @@ impl Step<'_, '_, '_> {
         Ok(())
     }
 
-    /// Takes up a key for a client's operation, once what has had its time there has ended. The key is not locked.
+    /// Loads a key for a client operation, after expiring its due versions and the due versions of
+    /// its map's expiry subkey. The key must not be locked.
     pub(super) fn hold_in_time(&mut self, key: &Bytes) -> Result<Held, Error> {
         let held = self.hold_own_in_time(key)?;
         if held.parts.is_none() {
@@ -137,7 +150,8 @@ impl Step<'_, '_, '_> {
         self.hold(key)
     }
 
-    /// Expires the key's versions that are due, without reading a large value unless one is. The key is not locked.
+    /// Expires the key's due versions, without reading a large value unless a version is due. The
+    /// key must not be locked.
     pub(super) fn expire_if_due(&mut self, key: &Bytes) -> Result<(), Error> {
         let is_current = |held: Held| over(&held.set, self.agreed_ms.unwrap_or(0)).is_empty();
         if !self.hold_without_value(key)?.is_some_and(is_current) {
@@ -192,7 +206,7 @@ impl Step<'_, '_, '_> {
         self.store(key, held)
     }
 
-    /// A version of `key` has expired: watchers are told.
+    /// Records the expiry of a version of `key` as a change for watchers.
     fn expired(&mut self, key: &Bytes, dot: Dot) {
         self.note_change(&LocalChange {
             key: key.clone(),
@@ -200,7 +214,8 @@ impl Step<'_, '_, '_> {
         });
     }
 
-    /// Whether a prepared transaction has locked the key: nothing but the transaction may change it then.
+    /// Returns whether a prepared transaction has locked the key, in which case only that
+    /// transaction may change it.
     pub(super) fn is_locked(&self, key: &[u8]) -> bool {
         self.locks.holder_of(key_of(key)).is_some()
     }

@@ -1,43 +1,48 @@
-//! Where the indexes begin that are emptied from their beginning: ends by their time, tombstones by their dots.
+//! Low watermarks for the indexes whose entries are deleted from the front: the expiry index,
+//! ordered by time, and the tombstone index, ordered by dot.
 //!
-//! A store keeps what was deleted until it merges its files, and a search from the first possible key goes through all of that. So each
-//! replica remembers before which key nothing stands. In memory: the first search after a start finds out anew.
+//! The storage engine keeps deleted entries until compaction, and a scan from the start of an index
+//! has to step over all of them. Each replica therefore tracks the key below which the index is
+//! empty. The watermarks are kept only in memory, and the first scan after a restart determines
+//! them again.
 //!
-//! Invariant: no entry of an index stands before its front.
+//! Invariant: an index has no entry below its low watermark.
 
 use std::collections::BTreeMap;
 
 use meridian_causal::{Dot, Incarnation};
 
-/// The front of one index, or of a part of it.
+/// The low watermark of one index, or of one section of an index.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Front {
-    /// Nothing stands before this stored key.
+    /// The index has no entry below this store key.
     first: Vec<u8>,
-    /// The last search found more than it could take, and ended before this one.
+    /// The store key at which the next scan resumes, if the previous scan stopped at its limit.
     goes_on: Option<Vec<u8>>,
 }
 
 impl Front {
-    /// Where to search from, in a range that begins with `from`.
+    /// Returns the store key at which to start scanning a range that begins at `from`.
     pub(super) fn begin(&self, from: Vec<u8>) -> Vec<u8> {
         let known = self.goes_on.as_ref().unwrap_or(&self.first);
         from.max(known.clone())
     }
 
-    /// An entry comes.
+    /// Records that an entry was inserted, and lowers the watermark if the entry is below it.
     pub(super) fn entered(&mut self, stored: &[u8]) {
         if stored < self.first.as_slice() {
             self.first = stored.to_vec();
         }
     }
 
-    /// A search from the front found this first; or nothing, and ended there.
+    /// Sets the watermark after a scan that started at it. `first` is the first entry found, or the
+    /// end of the scanned range if there was none.
     pub(super) fn found(&mut self, first: &[u8]) {
         self.first = first.to_vec();
     }
 
-    /// A search found entries that may stay, up to `next`; `None`: all that there are, so the next one begins at the front.
+    /// Records a scan whose entries may remain in the index. The next scan resumes at `next`, or
+    /// restarts at the watermark if `next` is `None` because this scan reached the end.
     pub(super) fn searched(&mut self, first: &[u8], next: Option<Vec<u8>>) {
         if self.goes_on.is_none() {
             self.found(first);
@@ -46,7 +51,7 @@ impl Front {
     }
 }
 
-/// Those of a shard.
+/// The low watermarks of a shard's expiry index and tombstone index.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fronts {
     pub(super) ends: Front,
@@ -54,12 +59,12 @@ pub(super) struct Fronts {
 }
 
 impl Fronts {
-    /// Of an incarnation's tombstones.
+    /// Returns the watermark for the tombstones of one incarnation.
     pub(super) fn tombstones(&mut self, of: Incarnation) -> &mut Front {
         self.tombstones.entry(of).or_default()
     }
 
-    /// A tombstone comes.
+    /// Records that an entry for `dot` was inserted into the tombstone index.
     pub(super) fn buried(&mut self, dot: Dot, stored: &[u8]) {
         if let Some(front) = self.tombstones.get_mut(&dot.incarnation) {
             front.entered(stored);

@@ -1,15 +1,22 @@
-//! Tombstones that no zone needs any more (protocol rule 13).
+//! Garbage collection of tombstones that no zone needs any more (protocol rule 13).
 //!
-//! A key that holds nothing but tombstones may be dropped here when every zone has everything this key has seen, and
-//! when every write that did not know of the tombstones has arrived. Without the second: a zone writes the key before
-//! a tombstone reaches it; this zone, told meanwhile that the other has the tombstone, drops it; the write arrives, and
-//! stands alone here but beside a `deleted` sibling there. [`Stability`] sees to it. A write made where no other
-//! sibling lives replaces the tombstones that were received there, whatever context it bears; and where another lives,
-//! that one has arrived here, and what replaced it here has arrived there.
+//! A key that has only tombstones may be dropped when two conditions hold, both of which
+//! [`StabilityTracker`] establishes:
+//! 1. Every zone has received all writes in the key's context.
+//! 2. Every write that was made without knowledge of the tombstones has arrived in this zone.
 //!
-//! What an expiry replaced is the exception, as no zone ships one: a zone may have a version live, and keep old tombstones
-//! beside it, that another dropped with the expired version. So such a key stays until every zone has said that it holds nothing
-//! live that ends by then ([`Said`]).
+//! Without the second condition, another zone could write the key before the tombstone reaches it.
+//! This zone then learns that the other zone has the tombstone, and drops it. When the write
+//! arrives, it is the only sibling here, but has a `deleted` sibling in the other zone.
+//!
+//! Later writes are safe. If the key has no live sibling in the writer's zone, the write replaces
+//! the tombstones received there, regardless of its context. If the key does have a live sibling
+//! there, that sibling has arrived here, and the write that replaced it here has arrived there.
+//!
+//! Expired versions are the exception, because expiries are not replicated. One zone may still have
+//! a version live, together with older tombstones that another zone would drop along with the
+//! expired version. A key with an expired version is therefore kept until every zone has reported
+//! that it has no live version expiring by that time ([`GcReport`]).
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -26,7 +33,8 @@ use crate::limits::PARTS_SWEPT_MAX;
 use crate::store::keys::{Place, TombstoneKey, successor};
 
 impl Step<'_, '_, '_> {
-    /// Drops the keys that hold nothing but the tombstones named, if nothing they have seen is still to come.
+    /// Drops each key whose siblings are exactly the listed tombstones, provided that this shard
+    /// has received every write in the key's context.
     pub(super) fn drop_tombstones(&mut self, keys: &[(Bytes, Vec<Dot>)]) -> Result<(), Error> {
         let mut swept = 0;
         for (key, dots) in keys {
@@ -39,7 +47,8 @@ impl Step<'_, '_, '_> {
             let is_over =
                 |part: &Part<'_>| part.label == Label::End && held.set.over_before_ms() > 0;
             match Part::named(key).filter(is_over) {
-                // No zone has prolonged the map, or will.
+                // The map has expired, and no zone has extended its TTL or can still do so. Its
+                // fields can be deleted.
                 Some(end) if swept < PARTS_SWEPT_MAX && self.may_write(end.key) => {
                     swept += self.sweep(end.key)?;
                 }
@@ -55,31 +64,37 @@ impl Step<'_, '_, '_> {
     }
 }
 
-/// What the leader has found of the other zones.
+/// The leader's knowledge of other zones and mirrors, which limits the tombstones that may be
+/// dropped.
 #[derive(Clone, Copy, Debug)]
 pub struct Settled<'a> {
-    /// The vector of a [`Stability`].
+    /// The stable vector computed by a [`StabilityTracker`].
     pub stable: &'a VersionVector,
-    /// What all other zones have said: keys within it whose versions have expired by then are live nowhere.
+    /// The combined report of all other zones. An expired version is live in no zone if this report
+    /// covers its key's context and its expiry time.
     pub ended: &'a Said,
-    /// Log index up to which every mirror of the shard has passed; what was deleted later stays (protocol rule 24).
+    /// The log index that every mirror of the shard has passed. Keys deleted after it keep their
+    /// tombstones (protocol rule 24).
     pub through: u64,
 }
 
-/// Keys whose tombstones may go.
+/// The result of a scan for keys whose tombstones can be dropped.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Droppable {
-    /// With the dots of all of them.
+    /// The keys that can be dropped, each with the dots of all its tombstones.
     pub keys: Vec<(Bytes, Vec<Dot>)>,
-    /// Others were not looked at.
+    /// Whether the scan stopped at its limit, so that more tombstones may remain to be examined.
     pub more: bool,
-    /// How many were.
+    /// The number of tombstones examined.
     pub looked_at: usize,
 }
 
 impl Shard {
-    /// Looks at the next `limit` tombstones: a search goes on where the last one ended, so that those which have to stay hold up no
-    /// others, and a round costs the same however many there are.
+    /// Examines the next `limit` tombstones and returns the keys that can be dropped.
+    ///
+    /// Each scan resumes where the previous one stopped. Tombstones that must be kept therefore do
+    /// not block the others, and the cost of a scan does not depend on the total number of
+    /// tombstones.
     pub(crate) fn droppable(
         &mut self,
         read: &dyn Read,
@@ -109,7 +124,8 @@ impl Shard {
         })
     }
 
-    /// The keys of an incarnation's next tombstones up to `through`.
+    /// Returns the keys of the next `limit` tombstones of `incarnation`, up to sequence number
+    /// `through`.
     fn next_tombstones(
         &mut self,
         read: &dyn Read,
@@ -134,7 +150,8 @@ impl Shard {
     }
 }
 
-/// The next `limit` entries of the index with the keys they name.
+/// Returns the first `limit` entries of the tombstone index in `[from, to)`, as pairs of store key
+/// and user key.
 fn indexed(
     read: &dyn Read,
     (from, to): (&[u8], &[u8]),
@@ -154,7 +171,7 @@ fn indexed(
     outcome.map(|()| entries)
 }
 
-/// The dots of a key's tombstones, if the key may go.
+/// Returns the dots of a key's tombstones if the key can be dropped.
 fn droppable(
     read: &dyn Read,
     place: Place,
@@ -169,17 +186,19 @@ fn droppable(
     Ok(droppable.then(|| versions::dots(&set).collect()))
 }
 
-/// What a group says of its shard at one point of its log.
+/// A group's report of its shard's state at one log index, which other zones use for garbage
+/// collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Said {
-    /// What it had received.
+    /// The writes that the group had received.
     pub received: VersionVector,
-    /// Up to what time nothing live expired there, in milliseconds since 1970.
+    /// The time up to which no live version of the group was due to expire, in Unix milliseconds.
     pub nothing_ends_by_ms: u64,
 }
 
 impl Said {
-    /// Whether no version of a key that has expired here is live there.
+    /// Returns whether the report proves that none of the expired versions in `set` is live in the
+    /// reporting group.
     fn covers(&self, set: &SiblingSet) -> bool {
         let expired = set.siblings().iter().filter(|sibling| sibling.is_expired());
         let mut times = expired.filter_map(|sibling| sibling.expires_at_ms);
@@ -187,10 +206,12 @@ impl Said {
     }
 }
 
-/// Finds the vector of writes that every zone has, and that no write still on its way here is ignorant of.
+/// Computes the stable vector: the writes that every zone has received, and that no write still in
+/// flight to this zone is concurrent with.
 ///
-/// It takes what each zone has said it received, waits until this zone has received all of that too (so also whatever
-/// those zones wrote before they said so), and only then counts what they all had as stable.
+/// The tracker takes a report from each zone and waits until this zone has received all writes in
+/// those reports, which include every write that the zones made before reporting. Only then does it
+/// treat the writes common to all reports as stable.
 #[derive(Clone, Debug, Default)]
 pub struct Stability {
     asked: BTreeMap<Incarnation, Said>,
@@ -198,9 +219,12 @@ pub struct Stability {
 }
 
 impl Stability {
-    /// What is stable, given what this group has `received` and what its `peers`, the groups of this shard in all other
-    /// zones, have said of themselves. A peer that is not known has nothing; another set of peers, or one that has
-    /// less than before, begins the search anew.
+    /// Updates and returns the stable state.
+    ///
+    /// `received` is this group's vector, `peers` are the groups of this shard in all other zones,
+    /// and `report_of` returns a peer's latest report. An unknown peer counts as having received
+    /// nothing. The tracker starts over if the set of peers changes, or if a peer reports less than
+    /// before.
     pub fn observe(
         &mut self,
         received: &VersionVector,
@@ -227,7 +251,8 @@ impl Stability {
     }
 }
 
-/// What holds in all zones; of this one it is known.
+/// Returns the greatest lower bound of `received` and all peers' reports. This zone's expiry times
+/// are not included, because they are known locally.
 fn meet(received: &VersionVector, peers: &BTreeMap<Incarnation, Said>) -> Said {
     let mut everywhere = Said {
         received: received.clone(),

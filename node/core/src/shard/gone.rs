@@ -1,11 +1,15 @@
-//! Which keys have gone from the shard, for backups that know the others (protocol rule 37).
+//! A log of the keys whose records were removed from the shard, for incremental backups (protocol
+//! rule 37).
 //!
-//! A record tells by its log index when it changed last; one that is gone tells nothing. So while there are backups, each key
-//! whose record goes is noted, within a bound. What went before the last whole backup is forgotten.
+//! An incremental backup finds changed keys by the log index in each record, but a removed record
+//! leaves no trace. While backups are in use, each removed key is therefore added to the deletion
+//! log, up to a size limit. Entries from before the last complete backup are discarded.
 //!
-//! Keeping the tombstones themselves would cost more: the search for those that may go would pass over all of them every second.
+//! Keeping the tombstones instead would cost more, because the tombstone GC scan would step over
+//! all of them every second.
 //!
-//! Invariant: see [`GoneKeys`](crate::store::meta::GoneKeys).
+//! Invariant: every key that was removed after the deletion log's floor either has an entry in the
+//! log or exists in the shard again.
 
 use std::ops::ControlFlow;
 
@@ -21,7 +25,8 @@ use crate::log::command::BackupNote;
 use crate::store::keys::GoneKey;
 
 impl Step<'_, '_, '_> {
-    /// The record of a key goes.
+    /// Adds a key whose record is being removed to the deletion log. If logging is off or the log
+    /// is full, abandons the log instead.
     pub(super) fn note_gone(&mut self, key: &[u8]) {
         let is_part = Part::named(key).is_some();
         if is_part || self.meta.level < Level::BACKUPS || self.planted.forget_gone_keys.is_on() {
@@ -40,7 +45,8 @@ impl Step<'_, '_, '_> {
         }
     }
 
-    /// Something goes that is not noted: what is on record is of no use any more.
+    /// Discards the deletion log and turns logging off. A removal that is not logged makes the
+    /// existing entries useless.
     fn give_up_gone(&mut self) {
         let gone = &mut self.meta.gone;
         if gone.entered_bytes > gone.forgotten_bytes {
@@ -52,16 +58,17 @@ impl Step<'_, '_, '_> {
         gone.floor = self.header.index;
     }
 
-    /// The log has risen to a feature level.
+    /// Raises the shard's feature level to `level`.
     pub(super) fn rise(&mut self, level: Level) {
         if self.meta.level < Level::BACKUPS && level >= Level::BACKUPS {
-            // What went before was not noted.
+            // Removals before this entry were not logged.
             self.meta.gone.floor = self.header.index;
         }
         self.meta.level = self.meta.level.max(level);
     }
 
-    /// A backup begins, or is whole.
+    /// Applies the start or the completion of a backup. A start turns the deletion log on, and a
+    /// completion truncates it.
     pub(super) fn backup_noted(&mut self, note: &BackupNote) -> Result<(), Error> {
         if self.meta.level < Level::BACKUPS {
             return Ok(());
@@ -98,7 +105,8 @@ impl Step<'_, '_, '_> {
     }
 }
 
-/// Bytes of all that went before the first key that is kept.
+/// Given the first entry that a truncation keeps, returns the total size of all keys logged before
+/// it.
 fn first_kept(stored: &[u8], record: &[u8]) -> Result<u64, Error> {
     let own = u64::try_from(GoneKey::user_key(stored)?.len()).unwrap_or(u64::MAX);
     Ok(GoneKey::decode_record(stored, record)?.saturating_sub(own))

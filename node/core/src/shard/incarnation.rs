@@ -1,11 +1,15 @@
-//! Another incarnation for a group whose store came back as an old copy (protocol rule 5).
+//! Quarantines a group whose store was restored from an old copy, and moves it to a new incarnation
+//! (protocol rule 5).
 //!
-//! The writes made here since then bear dots that other zones may know for other writes, and no other zone has seen
-//! them. So they are renamed, all of them and everywhere: in the sets of their keys, in their effects, in what is
-//! remembered of their operations. What (I, R + n) was is (J, n) afterwards, and V[I] is R again: the writes that
-//! other zones know as (I, R + n) are foreign ones from now on, and come by relay.
+//! Let I be the old incarnation, R its last sequence number in the copy, J the new incarnation and
+//! V the shard's received vector. Writes made since the restore have dots that other zones may
+//! already associate with different writes, and no other zone has received them. They are therefore
+//! all renamed, wherever they occur: in sibling sets, in outbox effects and in op id records. The
+//! dot (I, R + n) becomes (J, n), and `V[I]` returns to R. From then on, the writes that other
+//! zones know as (I, R + n) are treated as remote writes and arrive by relay.
 //!
-//! Superseded writes are renamed too, so that what they replaced is replaced in other zones as well.
+//! Superseded writes are renamed too, so that the versions they replaced are also replaced in other
+//! zones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -23,7 +27,8 @@ use crate::store::keys::{IntentKey, OutboxKey, VersionKey};
 use crate::store::meta::ShardMeta;
 
 impl ShardMeta {
-    /// Whether the group may go on as `new`: as nobody it was, or has had writes of.
+    /// Returns whether the group may switch to the incarnation `new`. It must belong to the same
+    /// zone, and the group must never have used it or received writes from it.
     pub fn may_become(&self, new: Incarnation) -> bool {
         new != self.incarnation
             && new.zone() == self.incarnation.zone()
@@ -32,17 +37,19 @@ impl ShardMeta {
     }
 }
 
-/// Own effects beyond the last one of the copy.
+/// The effects that this group wrote after its store was restored.
 struct Since {
     effects: Vec<(u64, Effect)>,
-    /// Where the own lines of counts ended in the copy, by key.
+    /// For each key with a counter, the point that this group's total had reached in the restored
+    /// copy.
     parted: BTreeMap<Bytes, Parted>,
-    /// Bytes of the incarnation that had entered the outbox before them.
+    /// The total bytes that the incarnation had added to the outbox before these effects.
     bytes_before: Option<u64>,
 }
 
 impl Step<'_, '_, '_> {
-    /// Says where the copy ended; the first to say so is right.
+    /// Puts the group in quarantine. `resume` is the last sequence number in the restored copy. If
+    /// the group is already in quarantine, the first value is kept.
     pub(super) fn quarantine(&mut self, incarnation: Incarnation, resume: u64) {
         let made = self.meta.received.get(incarnation);
         if incarnation == self.meta.incarnation && self.meta.quarantined.is_none() && resume <= made
@@ -51,7 +58,8 @@ impl Step<'_, '_, '_> {
         }
     }
 
-    /// Goes on as `new`. No effect unless the group is `old` and in quarantine, or on an incarnation it has seen.
+    /// Switches from the incarnation `old` to `new`, and renames the writes made since the restore.
+    /// Does nothing unless the group is in quarantine under `old` and has never seen `new`.
     pub(super) fn take_incarnation(
         &mut self,
         old: Incarnation,
@@ -75,7 +83,8 @@ impl Step<'_, '_, '_> {
             .map(|(_, effect)| effect.key.clone())
             .collect();
         if self.meta.outbox_floor.get(old) > resume {
-            // The outbox was cut at its bound, and no longer tells which keys were written.
+            // The outbox was trimmed at its size limit, so it no longer identifies all keys that
+            // were written.
             keys.extend(self.all_keys()?);
         }
         let made = self.meta.received.get(old);
@@ -94,12 +103,12 @@ impl Step<'_, '_, '_> {
         }
         let (from, to) = OutboxKey::range(self.place, old, resume.saturating_add(1), made);
         self.work.delete_range(from, to);
-        // The changes that were shown under the old name are not among those that are kept.
+        // The changes that watchers received under the old dots are no longer stored.
         self.lose_changes()?;
         self.rename_intents(renaming)
     }
 
-    /// What prepared writes are to replace bears the old dots too.
+    /// Renames the dots in the contexts that prepared transactions will replace.
     fn rename_intents(&mut self, renaming: Renaming) -> Result<(), Error> {
         let prepared: Vec<_> = self.locks.prepared().keys().copied().collect();
         for id in prepared {
@@ -165,14 +174,15 @@ impl Step<'_, '_, '_> {
         Ok(keys)
     }
 
-    /// What the shard knows of itself, in the new incarnation.
+    /// Updates the shard's metadata, and this entry's results so far, for the new incarnation.
     fn leave(&mut self, renaming: Renaming, bytes_before: Option<u64>) {
         let meta = &mut *self.meta;
         let Renaming { from, above, to } = renaming;
         meta.incarnation = to;
         meta.former.insert(from);
         meta.quarantined = None;
-        // Anti-entropy may have begun with a view that knows the other writes of `from`.
+        // A running anti-entropy round may use a view that contains the other writes of `from`,
+        // which the restore lost.
         meta.compare = None;
         meta.received = renaming.vector(&meta.received);
         meta.dropped = renaming.vector(&meta.dropped);
@@ -185,11 +195,12 @@ impl Step<'_, '_, '_> {
         let moved = totals.entered.saturating_sub(entered);
         totals.entered = entered;
         meta.outbox_bytes = meta.outbox_bytes.saturating_sub(moved);
-        // What the store handed out since the copy was made is not known: no token of it may come again.
+        // The fencing tokens issued after the copy was taken are unknown, and none of them may be
+        // issued again.
         meta.fencing = meta.fencing.max(self.header.hlc.wall_ms());
         self.applied.reincarnated = true;
         self.applied.compare_changed = true;
-        // What this entry did under the old name is said under the new one.
+        // Report this entry's earlier writes under their new dots.
         for (_, _, outcome) in &mut self.applied.outcomes {
             if let WriteOutcome::Written { dot, context, .. } = outcome {
                 *dot = renaming.dot(*dot);
@@ -227,7 +238,8 @@ impl Step<'_, '_, '_> {
         Ok(())
     }
 
-    /// A retry gets the receipt of the write as it is called now. The order in which op ids are forgotten stays.
+    /// Renames the dots in an op id record, so that a retry gets a receipt with the new dot. The
+    /// eviction order of op ids is unchanged.
     fn rename_op_id(&mut self, renaming: Renaming, id: u128) -> Result<(), Error> {
         self.amend_operation(id, |operation| {
             operation.dot = renaming.dot(operation.dot);

@@ -1,8 +1,10 @@
-//! Catching up by comparing: whole key states of another zone joined into this shard (protocol rule 11).
+//! Applies an anti-entropy round: joins complete key states from another zone into this shard
+//! (protocol rule 11).
 //!
-//! Until the end is logged, no ordered effect of an incarnation that the other zone's view is ahead in is applied.
-//! Anti-entropy may be given up at any time, by beginning anew: what was joined stays right, since each joined set
-//! carries the context of what it has seen.
+//! Until the end of the round is logged, the shard applies no effects of any incarnation for which
+//! the other zone's view is ahead. A round can be abandoned at any time by starting a new one. The
+//! states joined so far remain correct, because each joined sibling set carries the context of the
+//! writes that it has seen.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -19,8 +21,12 @@ use crate::store::keys::VersionKey;
 use crate::store::meta::CompareState;
 
 impl Step<'_, '_, '_> {
-    /// Begins to compare with a view of `source` that has received `snapshot`. A zone that claims to have more of our
-    /// own writes than we made holds another history of this group: nothing of it is taken (protocol rule 5).
+    /// Starts an anti-entropy round with a view of the zone `source`, whose received vector is
+    /// `snapshot`.
+    ///
+    /// Does nothing if `source` is fenced, or if it claims to have more of this group's writes than
+    /// the group has made. Such a zone has a different history of this group, so none of its data
+    /// is accepted (protocol rule 5).
     pub(super) fn compare_begin(&mut self, source: ZoneId, snapshot: &VersionVector) {
         let own = self.meta.incarnation;
         if snapshot.get(own) > self.meta.received.get(own) || self.meta.has_fenced(source) {
@@ -40,7 +46,8 @@ impl Step<'_, '_, '_> {
             .is_some_and(|compare| compare.snapshot == *snapshot)
     }
 
-    /// Joins `states`, which are all that the view holds in a range, with all that stands here in it.
+    /// Joins `states`, which are all keys that the remote view has in a range, with all local keys
+    /// in that range.
     pub(super) fn compare_join(
         &mut self,
         snapshot: &VersionVector,
@@ -53,7 +60,8 @@ impl Step<'_, '_, '_> {
         }
         let to = (!to.is_empty()).then_some(to);
         let Some(theirs) = read_states(states) else {
-            // Every replica finds the same damage; without this range all the others are worth nothing.
+            // Every replica fails to decode the same states. The round is useless without this
+            // range, so it is aborted.
             self.meta.compare = None;
             self.applied.compare_changed = true;
             return Ok(());
@@ -74,7 +82,8 @@ impl Step<'_, '_, '_> {
         Ok(())
     }
 
-    /// The same, where the entry says what time it is.
+    /// Like `join_range`, for an entry that also carries the agreed time, so that versions that
+    /// expired too early can be revived.
     pub(super) fn compare_join_at(&mut self, join: &JoinAt) -> Result<(), Error> {
         self.compare_join(
             &join.snapshot,
@@ -84,7 +93,8 @@ impl Step<'_, '_, '_> {
         )
     }
 
-    /// Every key of ours in a range, each with the empty set: what the other side holds unless it says otherwise.
+    /// Returns every local key in a range with an empty sibling set, which is the remote state of
+    /// any key that the other zone did not send.
     fn keys_in(
         &self,
         from: &[u8],
@@ -106,7 +116,7 @@ impl Step<'_, '_, '_> {
         Ok(keys)
     }
 
-    /// Whether the key is another one now.
+    /// Joins the remote state of one key into the local state. Returns whether the key changed.
     fn join_key(
         &mut self,
         key: &[u8],
@@ -124,13 +134,17 @@ impl Step<'_, '_, '_> {
         }
         let takes_over = self.meta.received.get(self.meta.incarnation) == 0;
         if takes_over && snapshot.includes(&self.meta.received) {
-            // What is here came from a mirror, which sweeps tombstones. They have seen all of it, and keep those that must be kept.
+            // The local data came from a mirror, which drops tombstones. The other zone has seen
+            // all of this data, and still has the tombstones that must be kept.
             held.set.keep_tombstones(theirs);
         }
-        // What the other side has deleted and forgotten it need not keep for the mirrors of this one: they would show a key that just
-        // went here for ever (protocol rule 24). A tombstone goes by `drop_tombstones` alone, which waits for them.
+        // If the join emptied the key, leave a tombstone. The other zone may have dropped its own,
+        // because it does not wait for this zone's mirrors. If the key simply disappeared here,
+        // those mirrors would serve it forever (protocol rule 24). Only `drop_tombstones` removes a
+        // tombstone, and only after the mirrors have passed it.
         if Part::named(key).is_some() {
-            // An end that was deleted has not passed.
+            // Clear the expiry times, so that a deleted expiry subkey is not mistaken for one that
+            // has expired.
             held.set.leave_tombstone(&before.clone().without_ends());
         } else {
             held.set.leave_tombstone(&before);
@@ -167,8 +181,11 @@ impl Step<'_, '_, '_> {
         Ok(true)
     }
 
-    /// Enters operations that the view remembers: of versions that were replaced before it was taken, no state tells the op id.
-    /// What the view has forgotten, nobody can tell.
+    /// Records op ids from the remote view. They are sent separately because no key state contains
+    /// the op id of a version that was replaced before the view was taken.
+    ///
+    /// Also raises the op id floor to `floor_ms`, because the op ids that the view has evicted
+    /// cannot be recovered.
     pub(super) fn compare_remember(
         &mut self,
         snapshot: &VersionVector,
@@ -183,10 +200,10 @@ impl Step<'_, '_, '_> {
         Ok(())
     }
 
-    /// Enters op id records of another group that this shard does not have yet.
+    /// Stores the op id records of another group that this shard does not have yet.
     pub(super) fn enter_recalled(&mut self, operations: &[(Bytes, Bytes)]) -> Result<(), Error> {
         for (id, record) in operations {
-            // Every replica finds the same damage.
+            // Every replica skips the same malformed records.
             if let Some((op_id, operation)) = anti_entropy::recalled(id, record)
                 && self.is_to_remember(op_id)?
             {
@@ -196,11 +213,15 @@ impl Step<'_, '_, '_> {
         Ok(())
     }
 
-    /// Every range is joined: what the view had received counts as received here. The effects in between never come
-    /// one by one, so this zone cannot relay them: its outbox begins after them. Nor can it show them to watchers.
+    /// Completes the round after all ranges are joined: every write that the view had received now
+    /// counts as received here.
     ///
-    /// Tombstones among them may never have come at all: a mirror keeps none, and a group that another one takes over from may have
-    /// dropped some that a third still has. So all of that counts as dropped here, for writes to keys that hold nothing.
+    /// The effects in between never arrive individually, so this zone can neither relay them nor
+    /// report them to watchers. Its outbox starts after them.
+    ///
+    /// Tombstones among those effects may not have arrived at all. A mirror keeps none, and a
+    /// predecessor group may have dropped some that a third group still has. The whole interval is
+    /// therefore added to the `dropped` vector, which writes to empty keys replace.
     pub(super) fn compare_end(&mut self, snapshot: &VersionVector) -> Result<(), Error> {
         if !self.is_comparing(snapshot) {
             return Ok(());
@@ -232,9 +253,12 @@ impl Step<'_, '_, '_> {
     }
 }
 
-/// What one side has expired and the other has live lives on in what both have joined, if whoever has it live has seen all that the
-/// other one has seen of the key: else it may have been replaced. What lives here does so until its expiry is logged here; what
-/// has expired here comes back only where its time is still to come.
+/// Revives versions in `joined` that are expired on one side and live on the other.
+///
+/// A version is revived only if the side where it is live has seen every write to the key that the
+/// other side has seen. Otherwise it may have been replaced. A version that is live here stays live
+/// until this zone logs its expiry. A version that has expired here is revived only if it expires
+/// after `revive_after_ms`.
 fn live_on(
     joined: &mut SiblingSet,
     [ours, theirs]: [&SiblingSet; 2],
@@ -250,7 +274,7 @@ fn live_on(
     }
 }
 
-/// The states as sets; none when one does not read.
+/// Decodes key states into sibling sets. Returns `None` if any of them is malformed.
 fn read_states(states: &[(Bytes, Bytes)]) -> Option<BTreeMap<Bytes, SiblingSet>> {
     states
         .iter()

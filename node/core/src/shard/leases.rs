@@ -1,11 +1,13 @@
-//! Leases: who gets one, when it ends, and what vanishes with it.
+//! Applies lease operations: grants and ends leases, and deletes the keys attached to them.
 //!
-//! Apply knows no time: it ends a lease because an entry says so. When a leader may say so is `lead::leases`.
+//! Apply does not read a clock. It ends a lease only because a log entry specifies it.
+//! `leader::leases` decides when a leader may propose such an entry.
 //!
 //! Invariants:
-//! * a fencing token is taken when a lease is granted or blocked by a handover, and is greater than every earlier one of the shard;
-//! * a key is attached to a lease by one record per lease and key, which names the write; what that write left vanishes
-//!   with the lease, and nothing that was written later does.
+//! * a fencing token is issued when a lease is granted or is blocked by a handover, and is greater
+//!   than every earlier token of the shard;
+//! * each attachment of a key to a lease is one record, which identifies the attaching write. The
+//!   version that this write created is deleted with the lease, and later versions are not.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -25,7 +27,7 @@ use crate::limits::LEASED_KEYS_VANISH_MAX;
 use crate::log::command::{WriteOp, WriteOutcome};
 use crate::store::keys::{HandoverKey, LeaseKey, LeasedKey, Place};
 
-/// The lease of that name, if it stands.
+/// Loads the active lease with this name, if there is one.
 pub fn load(read: &dyn Read, place: Place, name: &[u8]) -> Result<Option<LeaseRecord>, Error> {
     let stored = LeaseKey::encode(place, name);
     let record = read.get(&stored)?;
@@ -34,14 +36,15 @@ pub fn load(read: &dyn Read, place: Place, name: &[u8]) -> Result<Option<LeaseRe
         .transpose()
 }
 
-/// Whether this very holding stands.
+/// Returns whether `lease` is still active, that is, whether the stored lease with its name has the
+/// same fencing token.
 pub fn stands(read: &dyn Read, place: Place, lease: &LeaseRef) -> Result<bool, Error> {
     let held = load(read, place, &lease.name)?;
     Ok(held.is_some_and(|held| held.token == lease.token))
 }
 
-/// The fencing token of a group's `counter`-th grant. It exceeds the tokens of the groups that this one succeeded, even those of a
-/// group that was recreated during the alter and so reached the same epoch.
+/// Returns the fencing token of a group's `counter`-th grant. The token exceeds those of all
+/// predecessor groups, even one that was recreated during the alter and so reached the same epoch.
 pub(super) fn token_at(
     read: &dyn Read,
     place: Place,
@@ -52,7 +55,7 @@ pub(super) fn token_at(
     Ok(lease::token(epoch, counter).max(floor.saturating_add(counter)))
 }
 
-/// Every key that is attached to a lease, with the operations that attached it.
+/// Returns every key that is attached to a lease, with the op ids of the writes that attached it.
 pub(crate) fn all_attached(
     read: &dyn Read,
     place: Place,
@@ -77,7 +80,8 @@ pub(crate) fn all_attached(
 }
 
 impl Step<'_, '_, '_> {
-    /// Grants a lease that is free; tells its owner of the one it has.
+    /// Grants the lease if it is free. If the requester already owns it, returns the existing
+    /// grant.
     pub(super) fn lease_acquire(&mut self, op: &AcquireOp) -> Result<(), Error> {
         let outcome = match load(self.work, self.place, &op.name)? {
             _ if self.meta.is_sealed() => LeaseOutcome::Moving,
@@ -110,7 +114,8 @@ impl Step<'_, '_, '_> {
         Ok(granted)
     }
 
-    /// Ends those of `leases` that stand, with what is attached to them here.
+    /// Ends those of `leases` that are still active, and deletes the keys attached to them in this
+    /// shard.
     pub(super) fn lease_end(
         &mut self,
         leases: &[LeaseRef],
@@ -135,17 +140,21 @@ impl Step<'_, '_, '_> {
         Ok(())
     }
 
-    /// A lease of another shard has ended; or one of this shard, which had more keys than one entry may make vanish.
+    /// Deletes the keys attached to a lease that has ended. The lease belongs either to another
+    /// shard, or to this shard if it had more keys than one entry may delete.
     pub(super) fn lease_gone(&mut self, lease: &LeaseRef) -> Result<(), Error> {
         if self.meta.is_sealed() || stands(self.work, self.place, lease)? {
-            // Of this shard, and it stands: no leader says so. A name of another shard is not found here.
+            // No leader proposes this for an active lease of this shard. The check never matches a
+            // lease of another shard, whose name is not stored here.
             return Ok(());
         }
         self.vanish(lease)
     }
 
-    /// A client's write that is attached to a lease. One of this shard must stand; of one of another shard, its home
-    /// is asked afterwards.
+    /// Applies a client write and attaches its key to a lease.
+    ///
+    /// A lease of this shard must be active. A lease of another shard is checked with that shard
+    /// afterwards.
     pub(super) fn leased_write(
         &mut self,
         lease: &LeaseRef,
@@ -163,7 +172,8 @@ impl Step<'_, '_, '_> {
             return Ok(());
         }
         if known.is_none() && self.is_locked(&op.key) {
-            // What waits behind a transaction is proposed again as a plain write; this one is told to come again.
+            // A write that waits for a lock is proposed again as a plain write, without its lease.
+            // The client must retry this one instead.
             let outcome = WriteOutcome::Locked;
             self.applied.outcomes.push((op.waiter, op.op_id, outcome));
             return Ok(());
@@ -189,7 +199,8 @@ impl Step<'_, '_, '_> {
         Ok(())
     }
 
-    /// Deletes what is attached to a lease that has ended, as far as one operation may; the index keeps the rest.
+    /// Deletes the keys attached to an ended lease, up to the limit for one operation. The
+    /// remaining keys stay in the index of attached keys.
     fn vanish(&mut self, lease: &LeaseRef) -> Result<(), Error> {
         for (stored, key, op_id) in self.attached(lease)? {
             if self.is_locked(&key) {
@@ -220,7 +231,8 @@ impl Step<'_, '_, '_> {
         outcome.map(|()| attached)
     }
 
-    /// Replaces what one write left of a key, and nothing else, by a tombstone.
+    /// Replaces the version that the write `op_id` created with a tombstone, and leaves the key's
+    /// other siblings unchanged.
     pub(super) fn delete_version(&mut self, key: &Bytes, op_id: OpId) -> Result<(), Error> {
         let held = self.hold(key)?;
         let replaced = self.left_by(op_id, &held.set);
@@ -235,7 +247,8 @@ impl Step<'_, '_, '_> {
     fn left_by(&self, op_id: OpId, set: &SiblingSet) -> CausalContext {
         let mut context = CausalContext::new();
         for sibling in set.siblings() {
-            // An adopted key was written by an old group, possibly of another zone.
+            // A key adopted in a handover was written by a predecessor group, possibly in another
+            // zone.
             let own = self.meta.level >= Level::HANDOVER
                 || sibling.dot.zone() == self.meta.incarnation.zone();
             if own && sibling.is_live() && sibling.op_id == Some(op_id) {

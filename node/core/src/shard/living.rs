@@ -1,4 +1,7 @@
-//! How long counts live (`meridian_causal::ends`): what a write tells of it, and what becomes of counts that have outlived their end.
+//! TTLs of counters: records a counter's lifetime in each write, and expires counter siblings that
+//! have outlived their key's expiry time.
+//!
+//! The rules are defined in `counter::expiry` of `meridian_causal`.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Dot, Moment, SiblingSet};
@@ -9,7 +12,10 @@ use crate::catalog::level::Level;
 use crate::error::Error;
 
 impl Step<'_, '_, '_> {
-    /// What a write leaves, and when it expires, where `left` is what groups at earlier feature levels say.
+    /// Returns the content and expiry time that a write stores, including the counter's lifetime.
+    ///
+    /// `resolved` is the result without lifetime tracking, which groups at earlier feature levels
+    /// use unchanged.
     pub(super) fn living(
         &self,
         set: &SiblingSet,
@@ -30,8 +36,12 @@ impl Step<'_, '_, '_> {
         set.living(asked, replaced, left.0, write)
     }
 
-    /// What was added in one zone while another gave the key an end gets that end by an ordinary write: nobody else would ever give it one.
-    /// Where it is not known who gave which end, it goes at once.
+    /// Expires counter siblings that were incremented in one zone while another zone set the key's
+    /// expiry time.
+    ///
+    /// An ordinary write assigns that expiry time to them, because nothing else ever would. If the
+    /// counter does not record which zone set which expiry time, the siblings are deleted
+    /// immediately.
     pub(super) fn end_outlived(
         &mut self,
         key: &Bytes,
@@ -46,7 +56,8 @@ impl Step<'_, '_, '_> {
                 key: key.clone(),
                 content: overdue.content,
                 replaced: overdue.replaced,
-                // Nobody has written anything: what the key shows stays what it was.
+                // This is not a client write, so under last-writer-wins it must not change which
+                // version wins.
                 written_at: if self.meta.shows.shows_newest() {
                     overdue.written_at
                 } else {

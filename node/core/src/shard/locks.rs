@@ -1,9 +1,12 @@
-//! Keys that prepared transactions hold until they are resolved: in memory, and always what the intents on disk say.
+//! The in-memory table of the locks that prepared transactions hold until they are resolved. It
+//! always matches the stored intents.
 //!
-//! A key that a transaction will write is locked against readers and writers, one that it has compared or read against
-//! writers. Effects of other zones are merged whatever is locked: what they bring is concurrent with the transaction.
+//! A key that a transaction will write is locked against readers and writers. A key that it has
+//! compared or read is locked against writers. Effects from other zones are merged regardless of
+//! locks, because they are concurrent with the transaction.
 //!
-//! Invariant: a lock is held exactly while its intent is stored. So whoever loads a shard loads its locks.
+//! Invariant: a lock is held exactly while its intent is stored. Loading a shard therefore also
+//! loads its locks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
@@ -17,26 +20,26 @@ use crate::ids::ShardId;
 use crate::store::keys::{DecisionKey, IntentKey, Place};
 use crate::store::promises::{Decided, Intent};
 
-/// Who holds a key.
+/// The transactions that hold a lock on one key.
 #[derive(Clone, Debug, Default)]
 struct Holders {
     writer: Option<TransactionId>,
     readers: BTreeSet<TransactionId>,
 }
 
-/// What is known of a prepared transaction in memory.
+/// The in-memory summary of a transaction part that is prepared in this shard.
 #[derive(Clone, Debug)]
 pub struct PreparedPart {
-    /// The shard that decides.
+    /// The anchor shard, which decides whether the transaction commits.
     pub anchor: ShardId,
-    /// Its own comparisons hold.
+    /// Whether the comparisons of this part hold.
     pub holds: bool,
-    /// Keys it will write, in one list or the other.
+    /// The keys that this part writes in either its `then` or its `otherwise` branch.
     pub writes: Vec<Bytes>,
     reads: Vec<Bytes>,
 }
 
-/// The locks of a shard, and the decisions it has not forgotten.
+/// The locks of a shard, and the commit decisions that it still stores as an anchor shard.
 #[derive(Clone, Debug, Default)]
 pub struct Locks {
     prepared: BTreeMap<TransactionId, PreparedPart>,
@@ -46,7 +49,7 @@ pub struct Locks {
 }
 
 impl Locks {
-    /// What the store says.
+    /// Rebuilds the table from the stored intents and decisions.
     pub(crate) fn load(read: &dyn Read, place: Place) -> Result<Self, Error> {
         let mut locks = Self::default();
         each(read, IntentKey::all(place), &mut |stored, record| {
@@ -62,17 +65,18 @@ impl Locks {
         Ok(locks)
     }
 
-    /// Transactions prepared here.
+    /// Returns the transactions that are prepared in this shard.
     pub fn prepared(&self) -> &BTreeMap<TransactionId, PreparedPart> {
         &self.prepared
     }
 
-    /// Decisions taken here that not every part is known to have followed, with the index of the deciding entry.
+    /// Returns this shard's commit decisions that some participant may not have applied yet, each
+    /// with the log index of the deciding entry.
     pub fn decided(&self) -> &BTreeMap<TransactionId, (u64, Decided)> {
         &self.decided
     }
 
-    /// Nothing is locked.
+    /// Returns whether no transaction is prepared, so that nothing is locked.
     pub fn is_empty(&self) -> bool {
         self.prepared.is_empty()
     }
@@ -134,12 +138,13 @@ impl Locks {
         self.decided.remove(&id);
     }
 
-    /// The transaction because of which nobody may read a key.
+    /// Returns the transaction that holds the write lock on `key`, which blocks reads.
     pub fn writer_of(&self, key: &[u8]) -> Option<TransactionId> {
         self.keys.get(key)?.writer
     }
 
-    /// The transactions because of which nobody may read `[from, to)`; without `to`, to the end of the shard.
+    /// Returns the transactions that hold write locks in `[from, to)`, which block reads of that
+    /// range. Without `to`, the range extends to the end of the shard.
     pub fn writers_in(&self, from: &[u8], to: Option<&[u8]>) -> BTreeSet<TransactionId> {
         if to.is_some_and(|to| to <= from) {
             return BTreeSet::new();
@@ -151,7 +156,8 @@ impl Locks {
             .collect()
     }
 
-    /// A transaction because of which nobody may write a key.
+    /// Returns a transaction that blocks writes to `key` with a write lock, a read lock or a range
+    /// lock.
     pub fn holder_of(&self, key: &[u8]) -> Option<TransactionId> {
         if self.prepared.is_empty() {
             return None;
@@ -166,7 +172,7 @@ impl Locks {
         })
     }
 
-    /// A transaction that another one's part would have to wait for.
+    /// Returns a prepared transaction whose locks conflict with `part`, if there is one.
     pub(super) fn against(&self, part: &Part) -> Option<TransactionId> {
         if self.prepared.is_empty() {
             return None;
@@ -199,7 +205,7 @@ impl Locks {
     }
 }
 
-/// Takes a stored key and its record.
+/// A callback that receives a store key and its record.
 type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> Result<(), Error> + 'v;
 
 fn each(

@@ -1,11 +1,17 @@
-//! Versions that have lost, where the newest one counts: they stand beside it until somebody resolves them, their time is over, or a
-//! write needs their place. So do deletes, which nobody is shown.
+//! Retention of last-writer-wins (LWW) losers: siblings that reads hide because another sibling has
+//! a later timestamp.
 //!
-//! Their time is counted from when every zone has what has won, and from when the newest version began to count: until then somebody may
-//! not have seen that they lost, however old they are. Each zone counts by itself, and the first to find it over ends them everywhere.
+//! A loser is kept until a client resolves the conflict, its retention time ends, or a write needs
+//! its space under the sibling limits. The same applies to deletes that lost, which are never
+//! returned to clients.
 //!
-//! Invariant: a version goes by its time only when every zone has whatever its key has seen. So no zone is left without the version
-//! that has won.
+//! The retention time starts when every zone has the winner, or when the keyspace switched to LWW
+//! if that is later. Until then, clients may not have been able to see that a version lost, however
+//! old it is. Each zone measures the time independently, and the first zone in which it ends
+//! removes the loser in all zones.
+//!
+//! Invariant: a loser is dropped at the end of its retention time only if every zone has received
+//! all writes in its key's context. No zone is therefore left without the winner.
 
 use std::ops::ControlFlow;
 
@@ -24,36 +30,37 @@ use crate::limits::LOST_LOOKED_AT_MAX;
 use crate::store::keys::{ConflictKey, Losers, Place, successor};
 use crate::store::meta::ShardMeta;
 
-/// What is to be looked at, from a key on.
+/// The parameters of one scan for LWW losers.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
-    /// First key.
+    /// The first key to scan.
     pub from: &'a [u8],
-    /// The agreed time.
+    /// The current agreed time, in Unix milliseconds.
     pub now_ms: u64,
-    /// How long what has lost is kept.
+    /// The retention time of LWW losers, in milliseconds.
     pub keep_ms: u64,
-    /// What every zone has.
+    /// The writes that every zone has received.
     pub stable: &'a VersionVector,
-    /// The planted bug: time is counted from when a version was written.
+    /// Injected bug: measures the retention time from when a version was written.
     pub by_age: BugSwitch,
 }
 
-/// Versions by their keys.
+/// A list of keys, each with the dots of some of its versions.
 pub type ByKey = Vec<(Bytes, Vec<Dot>)>;
 
-/// What is to be done about versions that have lost.
+/// The LWW losers for which the leader should propose an operation, as found by one scan.
 #[derive(Debug, Default)]
 pub struct Found {
-    /// Every zone knows that they have: their time begins.
+    /// Losers whose winner every zone has received, so that their retention time can start.
     pub lost: ByKey,
-    /// Their time is over.
+    /// Losers whose retention time has ended.
     pub overdue: ByKey,
-    /// Where to go on; from the start again when that is empty.
+    /// The key at which the next scan starts. If empty, it starts from the beginning.
     pub next: Bytes,
 }
 
-/// Looks at the next keys in conflict.
+/// Scans the next batch of conflicting keys for losers whose retention time should start or has
+/// ended.
 pub fn look(
     read: &dyn Read,
     place: Place,
@@ -96,7 +103,8 @@ fn some(key: &Bytes, dots: Vec<Dot>) -> Option<(Bytes, Vec<Dot>)> {
     (!dots.is_empty()).then(|| (key.clone(), dots))
 }
 
-/// Those of a key whose time is to begin, and those whose time is over.
+/// Returns two lists of a key's losers: those whose retention time should start, and those whose
+/// retention time has ended.
 fn judge(
     set: &SiblingSet,
     losers: &Losers,
@@ -124,7 +132,7 @@ fn judge(
 }
 
 impl Step<'_, '_, '_> {
-    /// What is shown of conflicts from here on.
+    /// Sets the conflict policy for subsequent operations, and records the time of a switch to LWW.
     pub(super) fn show(&mut self, conflicts: Conflicts) {
         let begins = conflicts.shows_newest() && !self.meta.shows.shows_newest();
         if begins && self.meta.level >= Level::AGREED_TIME {
@@ -133,7 +141,7 @@ impl Step<'_, '_, '_> {
         self.meta.shows = conflicts;
     }
 
-    /// The time of these versions begins, as far as they have lost.
+    /// Starts the retention time of the listed versions, if they are still losers.
     pub(super) fn note_lost(&mut self, keys: &[(Bytes, Vec<Dot>)]) -> Result<(), Error> {
         if self.meta.level < Level::AGREED_TIME || !self.meta.shows.shows_newest() {
             return Ok(());
@@ -157,7 +165,8 @@ impl Step<'_, '_, '_> {
         Ok(())
     }
 
-    /// Since when versions of a key in conflict have lost, as far as that is on record.
+    /// Returns the losers recorded for a conflicting key, each with the start of its retention
+    /// time.
     fn losers(&self, key: &[u8]) -> Result<Losers, Error> {
         let stored = ConflictKey::encode(self.place, key);
         let record = self.get(&stored)?;
@@ -166,12 +175,14 @@ impl Step<'_, '_, '_> {
         })
     }
 
-    /// The agreed time; if that isn't certain, the entry's own.
+    /// Returns the entry's agreed time, or the entry's own timestamp if the agreed time was
+    /// uncertain.
     fn time_ms(&self) -> u64 {
         self.agreed_ms.unwrap_or(self.header.hlc.wall_ms())
     }
 
-    /// These versions go, as far as they have lost.
+    /// Removes the listed versions, if they are still losers. Skips locked keys, and does nothing
+    /// while the shard is sealed or in quarantine.
     pub(super) fn drop_lost(&mut self, keys: &[(Bytes, Vec<Dot>)]) -> Result<(), Error> {
         let waits = self.meta.is_sealed() || self.meta.quarantined.is_some();
         for (key, dots) in keys.iter().filter(|_| !waits) {
@@ -206,7 +217,10 @@ impl Step<'_, '_, '_> {
         self.take_effect(dot, effect, held).map(drop)
     }
 
-    /// What a write replaces that has room: where the newest version counts, the oldest that have lost make place for it.
+    /// Returns the context that a write must replace to stay within the sibling limits, or the
+    /// limit that it would exceed.
+    ///
+    /// Under LWW, the oldest losers are added to `replaced` until the write fits.
     pub(super) fn with_room(
         &self,
         set: &SiblingSet,

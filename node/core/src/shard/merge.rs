@@ -1,4 +1,4 @@
-//! Effects received from another zone (protocol rule 8).
+//! Applies effects received from another zone (protocol rule 8).
 
 use meridian_causal::{Dot, Incarnation, Part, key_of};
 
@@ -9,8 +9,11 @@ use crate::error::Error;
 use crate::store::keys::OpIdRecord;
 
 impl Step<'_, '_, '_> {
-    /// Skips the counters that are here, applies from the next one on; does nothing when there is a gap or when
-    /// anti-entropy is to bring these effects, and asks for them again.
+    /// Applies consecutive effects of `incarnation`, starting at sequence number `first`, and skips
+    /// those already received.
+    ///
+    /// If there is a gap before `first`, or if a running anti-entropy round will deliver these
+    /// writes, applies nothing and requests a rewind.
     pub(super) fn merge(
         &mut self,
         incarnation: Incarnation,
@@ -18,7 +21,8 @@ impl Step<'_, '_, '_> {
         effects: Vec<Effect>,
     ) -> Result<(), Error> {
         if incarnation == self.meta.incarnation || first == 0 {
-            // Our own effects are here, in whatever number they return; and no effect has counter 0.
+            // This group already has all of its own effects, however many are sent back. No effect
+            // has sequence number 0.
             return Ok(());
         }
         if self.meta.has_fenced(incarnation.zone()) && !self.planted.heed_retired.is_on() {

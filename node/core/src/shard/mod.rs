@@ -1,20 +1,33 @@
-//! A shard of a data group: what its log entries do to its state.
+//! The replicated state machine of a data group: applies log entries to the state of one shard.
 //!
-//! What it is: [`Shard::apply`], a function of (state, entry), the same on every replica (invariant 10); and readers
-//! that tell replication what to ship, drop, forget and compare.
+//! [`Shard::apply`] is a function of (state, entry), so it has the same result on every replica
+//! (invariant 10). This module also has the read-only queries with which replication decides which
+//! data to send, drop, evict and compare.
 //!
-//! What it is not: it knows no Raft, no messages and no time but a command's own. What a leader proposes is decided
-//! elsewhere; whatever it proposes, applying it keeps the invariants.
+//! The module does not depend on Raft or on messages, and its only source of time is the command
+//! that it applies. Other modules decide which operations a leader proposes. Applying any operation
+//! preserves the invariants below.
 //!
 //! Invariants:
-//! * a counter is taken exactly when a write takes effect; effects of one incarnation are applied gapless and in order
-//!   (protocol rule 8);
-//! * everything an entry changes goes into one [`Workspace`], so that a batch has all of it or none;
-//! * an index is applied once: an entry at or below [`ShardMeta::applied`] changes nothing.
+//! * a sequence number is consumed exactly when a write takes effect, and the effects of one
+//!   incarnation are applied in order and without gaps (protocol rule 8);
+//! * all changes of an entry go into one [`Workspace`], so a batch contains either all of them or
+//!   none;
+//! * each log index is applied once: an entry at or below `ShardMeta`'s applied index changes
+//!   nothing.
 //!
-//! After an error the workspace holds half an entry and must not be written.
+//! After an error, the workspace contains a partially applied entry and must not be written.
 //!
-//! Read `write` (a client's write), `merge` (another zone's), `join` (anti-entropy), `incarnation` (a new actor), `seal` (the end), `changes` (what watchers see), then the files named after tables.
+//! Start with `applier` (the context of one entry) and `write` (a client's write). The other
+//! modules are:
+//! * `records`: stored sibling sets and their indexes;
+//! * `maps`, `transactions` and `leases`: the operations of these features;
+//! * `sibling_limits`: limits on the number and size of a key's siblings;
+//! * `op_ids` and `op_index`: deduplication of retries;
+//! * `change_sequence`: change numbers for watchers;
+//! * `replication`: the outbox, writes from other zones, anti-entropy and new incarnations;
+//! * `cleanup`: expiry and garbage collection;
+//! * `seal` and `handover`: the transfer of a shard to its successor when the keyspace is altered.
 
 pub mod anti_entropy;
 pub(crate) mod conditions;
@@ -70,7 +83,7 @@ use crate::store::meta::ShardMeta;
 use crate::store::record::Header;
 use crate::store::workspace::Workspace;
 
-/// A shard of one group, as far as it is held in memory.
+/// The in-memory state of one replica of a shard.
 #[derive(Clone, Debug)]
 pub struct Shard {
     group: GroupId,
@@ -79,39 +92,41 @@ pub struct Shard {
     op_index: OpIndex,
     fronts: Fronts,
     planted: PlantedBugs,
-    /// Op ids entered up to this index are treated as unknown; 0 unless a bug is planted.
+    /// Op ids recorded at or below this log index are treated as unknown. It is 0 unless a bug is
+    /// injected.
     op_ids_lost_through: u64,
 }
 
-/// What applying an entry did, for those who wait for it.
+/// The results of applying one log entry, for the requests and components that wait for it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Applied {
-    /// What became of each client write.
+    /// The outcome of each client write.
     pub outcomes: Vec<(Waiter, OpId, WriteOutcome)>,
-    /// Everything that entered the outbox, in order.
+    /// The effects that were added to the outbox, in order.
     pub effects: Vec<(Dot, Effect)>,
-    /// Incarnations whose effects were refused because of a gap or anti-entropy: to be asked for again.
+    /// The incarnations whose effects were rejected because of a gap or a running anti-entropy
+    /// round. These effects must be requested again.
     pub rewind: Vec<Incarnation>,
-    /// Anti-entropy began or ended.
+    /// Whether an anti-entropy round started or ended.
     pub compare_changed: bool,
-    /// The group goes on under another incarnation.
+    /// Whether the group switched to a new incarnation.
     pub reincarnated: bool,
-    /// What became of each transaction, prepare, decision and resolution.
+    /// The outcome of each single-shard transaction, prepare, decision and resolution.
     pub transactions: Vec<(Waiter, Result<Response, Error>)>,
-    /// Writes that met a prepared transaction, to be proposed again.
+    /// Writes that were blocked by the lock of a prepared transaction and must be proposed again.
     pub locked: Vec<WriteOp>,
-    /// Prepared parts that were resolved.
+    /// The prepared transaction parts that were committed or aborted.
     pub resolved: Vec<Resolved>,
-    /// What became of each operation on a lease that somebody waits for.
+    /// The outcome of each lease operation that has a waiting request.
     pub leases: Vec<(Waiter, LeaseOutcome)>,
-    /// Leases that came or went, in order.
+    /// The leases that were granted or ended, in order.
     pub lease_changes: Vec<LeaseChange>,
-    /// The operations of versions that have expired.
+    /// The op ids of the versions that expired.
     pub ended: Vec<OpId>,
 }
 
 impl Shard {
-    /// A shard that has seen nothing. Nothing is stored until [`Shard::save`].
+    /// Creates an empty shard. Nothing is stored until [`Shard::save`] is called.
     pub fn create(group: GroupId, incarnation: Incarnation, planted: PlantedBugs) -> Self {
         Self {
             group,
@@ -124,7 +139,7 @@ impl Shard {
         }
     }
 
-    /// The shard as it is stored, if it is.
+    /// Loads the shard of `group` from the store. Returns `None` if the shard was never saved.
     pub fn load(
         group: GroupId,
         read: &dyn Read,
@@ -155,32 +170,33 @@ impl Shard {
         }))
     }
 
-    /// The group it belongs to.
+    /// Returns the group that this shard belongs to.
     pub const fn group(&self) -> GroupId {
         self.group
     }
 
-    /// The injected bugs that it runs with.
+    /// Returns the injected bugs that are enabled for this shard.
     pub(crate) const fn planted(&self) -> PlantedBugs {
         self.planted
     }
 
-    /// What it knows of itself.
+    /// Returns the shard's metadata.
     pub const fn meta(&self) -> &ShardMeta {
         &self.meta
     }
 
-    /// The members have changed as this revision of the catalog wants it.
+    /// Records that the group's members were changed to match this catalog revision.
     pub(crate) fn members_changed(&mut self, revision: u64) {
         self.meta.members_at = self.meta.members_at.max(revision);
     }
 
-    /// What prepared transactions hold, and decisions not forgotten.
+    /// Returns the locks of prepared transactions, and the commit decisions that are still stored.
     pub const fn locks(&self) -> &Locks {
         &self.locks
     }
 
-    /// Applies a log entry.
+    /// Applies the log entry at `index` and adds its changes to the workspace. Does nothing if the
+    /// entry was already applied.
     pub fn apply(
         &mut self,
         index: u64,
@@ -216,12 +232,13 @@ impl Shard {
         Ok(step.finish())
     }
 
-    /// Applies an entry that says nothing: Raft's own.
+    /// Advances the applied index past a Raft-internal entry, which contains no command.
     pub fn apply_empty(&mut self, index: u64) {
         self.meta.applied = self.meta.applied.max(index);
     }
 
-    /// Writes what the shard knows of itself: once per turn, after its entries.
+    /// Adds the shard's metadata to the workspace. Call this once per turn, after applying the
+    /// turn's entries.
     pub fn save(&self, work: &mut Workspace<'_>) {
         work.put(
             ShardMetaKey::encode(self.group),
@@ -230,7 +247,7 @@ impl Shard {
     }
 }
 
-/// What a stored shard knows of itself.
+/// Loads the metadata of a shard. Returns `None` if the shard was never saved.
 pub fn load_meta(read: &dyn Read, group: GroupId) -> Result<Option<ShardMeta>, Error> {
     let stored = ShardMetaKey::encode(group);
     let record = read.get(&stored)?;

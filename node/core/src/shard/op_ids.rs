@@ -1,8 +1,14 @@
-//! Op ids: how a retry takes effect once (protocol rule 16).
+//! Deduplicates retries by op id, so that an operation takes effect at most once (protocol rule
+//! 16).
+//!
+//! The op ids that one log entry records are stored together, with their results, in one *order
+//! record* (`OpOrder`).
 //!
 //! Invariants:
-//! * what a remembered operation did stands in the order record of the log entry that entered it, which the index names;
-//! * what is forgotten has a stamp below the floor, so a later retry is told that its outcome is unknown.
+//! * the result of every retained operation is in the order record of the entry that recorded it,
+//!   and the `OpIndex` points to that entry;
+//! * every evicted op id has a timestamp below the op id floor, so a later retry gets
+//!   `OUTCOME_UNKNOWN`.
 
 use std::ops::{ControlFlow, Range};
 
@@ -23,12 +29,17 @@ use crate::store::keys::{self, OpIdRecord, OpOrderKey, OpOrderSummary, Place};
 use crate::store::meta::ShardMeta;
 use crate::store::record::Header;
 
-/// The last bits of a remembered key's hash tell how many fields changed, and one: a retry of `HSET` is told what the first attempt was.
+/// The mask for the low bits of a stored key hash, into which the number of changed map fields plus
+/// one is XORed. This lets a retry of `HSET` return the same number as the first attempt.
 const CHANGED_MAX: u64 = (1 << 11) - 1;
 const _: () = assert!(2 * MAP_FIELDS_MAX < 1 << 11);
 
 impl Step<'_, '_, '_> {
-    /// What became of an earlier attempt of this op id, if it can be told. Who adds is told the sum as it is now.
+    /// Returns the outcome for a retry of `op_id`, or `None` if the write is new and should be
+    /// applied.
+    ///
+    /// A retried increment returns the counter's current value. If the op id may have been evicted,
+    /// the outcome is `OutcomeUnknown`.
     pub(super) fn remembered(
         &self,
         op_id: OpId,
@@ -46,7 +57,8 @@ impl Step<'_, '_, '_> {
                 let set = versions::load_tolerant(&*self.work, self.place, key)?;
                 let shown = self.meta.shows.shown(&set);
                 let numbers = shown.versions();
-                // Where the count has gone since, or a text stands, nothing is left of it.
+                // Return 0 if the counter has since been deleted or replaced by a non-integer
+                // value.
                 Some(numbers.iter().find_map(Version::number).unwrap_or(0))
             } else {
                 beside_hash
@@ -65,7 +77,8 @@ impl Step<'_, '_, '_> {
                 WriteOutcome::OpIdReused
             }));
         }
-        // A put that was taken by a deposed home, too, is one version when it comes back. An add would count twice.
+        // Increments have an additional floor. A put that a deposed home zone also applied becomes
+        // one version when it is recovered, but an increment would count twice.
         let add_floor_ms = if adds { self.meta.add_floor_ms } else { 0 };
         let known_since_ms = if self.planted.redo_forgotten.is_on() {
             self.meta.op_floor_ms
@@ -76,19 +89,24 @@ impl Step<'_, '_, '_> {
         Ok((op_id.stamp_ms < floor_ms).then_some(WriteOutcome::OutcomeUnknown))
     }
 
-    /// Whether a received op id is to be entered: retries of one below the floor are refused anyway, and of two
-    /// attempts in two zones the first to be known here answers.
+    /// Returns whether an op id received from another group should be recorded.
+    ///
+    /// An op id below the floor is not needed, because its retries are rejected anyway. If an
+    /// operation was applied in two zones, retries get the result that was recorded here first.
     pub(super) fn is_to_remember(&self, op_id: OpId) -> Result<bool, Error> {
         Ok(op_id.stamp_ms >= self.meta.op_floor_ms && self.known(op_id)?.is_none())
     }
 
-    /// What was done before a time is remembered only as far as other zones tell it.
+    /// Records that this group may have lost op ids with timestamps before `before_ms`. Such op ids
+    /// are known only if another zone sends them.
     pub(super) fn forgot(&mut self, before_ms: u64) {
         self.meta.forgot_before_ms = self.meta.forgot_before_ms.max(before_ms);
     }
 
-    /// What is known of an operation. The index is asked before this entry's own operations are looked through, too: anti-entropy
-    /// brings thousands in one.
+    /// Returns the record of `op_id`, if it is retained.
+    ///
+    /// The index is consulted even for op ids recorded by the current entry, because one
+    /// anti-entropy entry can contain thousands.
     pub(super) fn known(&self, op_id: OpId) -> Result<Option<OpIdRecord>, Error> {
         let heeded = self.op_ids_lost_through.saturating_add(1);
         let heeded = heeded.max(self.meta.op_first_index);
@@ -109,14 +127,15 @@ impl Step<'_, '_, '_> {
         Ok(None)
     }
 
-    /// What an earlier entry has entered of an operation, and which.
+    /// Returns the log index and the record of an op id that an earlier entry recorded.
     fn find(&self, id: u128) -> Result<Option<(u64, OpIdRecord)>, Error> {
-        // What this entry enters is not stored yet, but in the index.
+        // The current entry's op ids are already in the index, but are not stored yet.
         let stored = self.meta.op_first_index..self.header.index;
         find(self.work, self.place, self.op_index, stored, id)
     }
 
-    /// Remembers what an operation did, and how many fields came or went by it, where that is known.
+    /// Records the result of a write under its op id, including the number of map fields that it
+    /// added or removed, if known.
     pub(super) fn enter_op_id(
         &mut self,
         op_id: OpId,
@@ -139,7 +158,7 @@ impl Step<'_, '_, '_> {
         self.enter_operation(op_id, operation);
     }
 
-    /// Remembers an operation.
+    /// Adds an op id record to the current entry's order record and to the index.
     pub(super) fn enter_operation(&mut self, op_id: OpId, operation: OpIdRecord) {
         if self.meta.op_count == 0 {
             self.meta.op_first_index = self.header.index;
@@ -151,7 +170,7 @@ impl Step<'_, '_, '_> {
         self.op_index.stamp_ms_max = self.op_index.stamp_ms_max.max(op_id.stamp_ms);
     }
 
-    /// Changes what is remembered of an operation, where it stands.
+    /// Updates the record of an op id in place. Does nothing if the op id is not retained.
     pub(super) fn amend_operation(
         &mut self,
         id: u128,
@@ -176,11 +195,11 @@ impl Step<'_, '_, '_> {
         Ok(())
     }
 
-    /// Forgets what entries up to `through_index` have entered: of the oldest ones at most [`OP_ID_EVICTIONS_MAX`]
-    /// entries.
+    /// Evicts the op ids recorded by log entries up to `through_index`, oldest first, and raises
+    /// the floor above them. One call handles at most [`OP_ID_EVICTIONS_MAX`] entries.
     pub(super) fn evict_op_ids(&mut self, through_index: u64, floor_ms: u64) -> Result<(), Error> {
         self.meta.op_floor_ms = self.meta.op_floor_ms.max(floor_ms);
-        // This entry's own ids are not in a record yet.
+        // The current entry's op ids are not stored yet, so they cannot be evicted.
         let last = through_index.min(self.header.index.saturating_sub(1));
         let mut doomed = Vec::new();
         let more = visit(
@@ -211,13 +230,14 @@ impl Step<'_, '_, '_> {
 }
 
 impl Shard {
-    /// New op ids are stamped beyond this: whatever was entered since the shard was opened, and every floor.
+    /// Returns the timestamp that new op ids must exceed: the maximum of all floors and of all op
+    /// ids recorded since the shard was opened.
     pub fn stamp_ms(&self) -> u64 {
         let floor_ms = self.meta.known_since_ms().max(self.meta.add_floor_ms);
         floor_ms.max(self.op_index.stamp_ms_max)
     }
 
-    /// Whether an operation is remembered, by what is written.
+    /// Returns whether the store contains a record for `op_id`.
     pub fn remembers(&self, read: &dyn Read, op_id: OpId) -> Result<bool, Error> {
         let place = self.group.into();
         let stored = self.meta.op_first_index..self.meta.applied.saturating_add(1);
@@ -226,7 +246,8 @@ impl Shard {
     }
 }
 
-/// What a remembered operation did, and the log entry that entered it, among entries whose operations are stored.
+/// Looks up an op id in the given range of log indexes, whose order records must be stored. Returns
+/// the log index and the op id's record.
 fn find(
     read: &dyn Read,
     place: Place,
@@ -242,7 +263,7 @@ fn find(
     Ok(None)
 }
 
-/// What an operation did, if that stored log entry has entered it.
+/// Returns the record of an op id if the stored order record of the entry at `index` contains it.
 fn entered_by(
     read: &dyn Read,
     place: Place,
@@ -261,7 +282,8 @@ fn entered_by(
         .map_err(|error| keys::corrupt(&stored, error))
 }
 
-/// The stored operations of a log entry that has entered some which are not forgotten.
+/// Returns the store key and the order record of the entry at `index`. The entry must have recorded
+/// op ids that are not evicted yet.
 fn order_of(read: &dyn Read, place: Place, index: u64) -> Result<(Vec<u8>, Bytes), Error> {
     let stored = OpOrderKey::encode(place, index);
     let missing = || {
@@ -274,19 +296,22 @@ fn order_of(read: &dyn Read, place: Place, index: u64) -> Result<(Vec<u8>, Bytes
     Ok((stored, record))
 }
 
-/// Which op ids a leader may let its group forget.
+/// The limits that determine which op ids a leader may evict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Forgettable {
-    /// The oldest, where there are more than this.
+    /// The number of op ids to retain. The oldest ones in excess of it are evicted.
     pub beyond: u64,
-    /// But none of a later log entry: a floor is to rise only to stamps that all nodes have heard of. So what is remembered is
-    /// bounded by this number and what is written in that time.
+    /// The last log index whose op ids may be evicted because of their number. The floor may only
+    /// rise to timestamps that every node has learned of. The retained op ids are therefore bounded
+    /// by `max_retained` plus those written in the meantime.
     pub settled_through: u64,
-    /// All up to this log entry: they are past their age.
+    /// The last log index whose op ids have exceeded their maximum age. All op ids up to it are
+    /// evicted.
     pub aged_through: u64,
 }
 
-/// The operation that forgets op ids past their age or beyond their number, if there are any.
+/// Returns the log operation that evicts op ids that are too old or too many, or `None` if there
+/// are none.
 pub fn eviction(
     read: &dyn Read,
     meta: &ShardMeta,
@@ -320,8 +345,8 @@ pub fn eviction(
     }))
 }
 
-/// Visits order records of the log indexes `first..=last`, oldest first, at most [`OP_ID_EVICTIONS_MAX`]. Breaks when
-/// the visitor did, or at that bound.
+/// Visits up to [`OP_ID_EVICTIONS_MAX`] order records with log indexes in `first..=last`, oldest
+/// first. Returns `Break` if the visitor stopped the scan or the limit was reached.
 fn visit(
     read: &dyn Read,
     place: Place,

@@ -1,15 +1,21 @@
-//! Which log entry entered an op id, in memory. What operations did is stored entry by entry, as they came, so that it costs a write
-//! next to nothing; this says where to look for one of them. Almost every write brings an op id that nobody has seen, and learns so
-//! from one line of the processor's cache for each part.
+//! An in-memory index from an op id to the log entry that recorded it.
 //!
-//! The index is in parts, each of the ids of some consecutive entries: op ids are forgotten in the order of the log, and a part goes
-//! when the last of its entries has gone. A part has a Bloom filter in which the bits of an id lie in one line of the processor's
-//! cache (Putze, Sanders, Singler: Cache-, Hash- and Space-Efficient Bloom Filters, 2007), and for each id, in order, a mark of
-//! sixteen bits and its entry: what the filter lets pass, two in a thousand and every retry, is looked for among the marks.
+//! Op id records are stored per log entry, in arrival order, which adds almost no cost to a write.
+//! This index finds the entry that contains a given op id. Almost every write has a new op id, and
+//! the index establishes that by reading one CPU cache line per segment.
 //!
-//! What it is not: an answer. An entry that it names is read.
+//! Each segment holds the op ids of consecutive log entries. Op ids are evicted in log order, and a
+//! segment is dropped once its last entry is evicted. A segment has a blocked Bloom filter, in
+//! which all bits of an op id are in one cache line (Putze, Sanders, Singler: Cache-, Hash- and
+//! Space-Efficient Bloom Filters, 2007). It also lists a 16-bit fingerprint and the log entry of
+//! each op id, in order. The fingerprints are searched only for op ids that pass the filter: every
+//! retry, and two in a thousand new op ids.
 //!
-//! Invariant: it names the entry of every op id that is remembered. Ids enter where the entry is applied, and at [`OpIndex::load`].
+//! The index can return false positives, so the caller must read the order record of each entry
+//! returned.
+//!
+//! Invariant: the index returns the entry of every retained op id. Op ids are inserted when their
+//! entry is applied, and by [`OpIndex::load`].
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -20,40 +26,46 @@ use crate::error::Error;
 use crate::store::keys::{OpOrderKey, Place};
 use crate::store::meta::ShardMeta;
 
-/// Ids of the first part; each further one has room for four times as many as the one before.
+/// The capacity of the first segment, in op ids. Each further segment has four times the capacity
+/// of the previous one.
 const FIRST_PART_IDS: usize = 1 << 10;
-/// Ids of a part at most: it goes as a whole, so a shard never keeps more than so many for nothing. It takes 8 bytes for each. Fewer
-/// would make more parts, and each write looks into all of them: of the million ids that a busy shard remembers, 16 parts of 2^16.
+/// The maximum capacity of a segment, in op ids, each of which takes 8 bytes.
+///
+/// A segment is dropped as a whole, so this bounds the number of evicted op ids that a shard keeps
+/// in memory. A smaller value would give more segments, and every write checks all of them: the
+/// million op ids of a busy shard would need 16 segments of 2^16.
 const PART_IDS_MAX: usize = 1 << 18;
-/// Ids for which a line is made.
+/// The number of op ids that one filter block is sized for.
 const LINE_IDS: usize = 32;
-/// Bits that an id sets in its line.
+/// The number of bits that an op id sets in its filter block.
 const BITS: u32 = 6;
 
-/// A line of the processor's cache.
+/// One block of a Bloom filter, the size of a CPU cache line.
 type Line = [u64; 8];
 
-/// See the module.
+/// Maps an op id to the log entries that may have recorded it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OpIndex {
     parts: VecDeque<Part>,
-    /// The largest stamp of all that have entered.
+    /// The largest timestamp of all op ids that were inserted.
     pub(super) stamp_ms_max: u64,
 }
 
-/// Invariant: `marks` and `entries` are of the same ids, in the order of the log.
+/// The op ids of a run of consecutive log entries.
+///
+/// Invariant: `fingerprints` and `offsets` describe the same op ids, in log order.
 #[derive(Clone, Debug)]
 struct Part {
     first_index: u64,
     last_index: u64,
     lines: Vec<Line>,
     marks: Vec<u16>,
-    /// Log index of the entry, less `first_index`.
+    /// The log index of each op id's entry, relative to `first_index`.
     entries: Vec<u32>,
 }
 
 impl OpIndex {
-    /// Of what a stored shard remembers.
+    /// Builds the index from a shard's stored order records.
     pub(super) fn load(read: &dyn Read, place: Place, meta: &ShardMeta) -> Result<Self, Error> {
         let mut loaded = Self::default();
         if meta.op_count == 0 {
@@ -81,7 +93,8 @@ impl OpIndex {
         outcome.map(|()| loaded)
     }
 
-    /// A log entry, none before those of earlier calls, enters an id.
+    /// Inserts an op id that the entry at `index` recorded. `index` must not be less than in
+    /// earlier calls.
     pub(super) fn enter(&mut self, index: u64, id: u128) {
         let fits = |part: &Part| part.ids() < part.room() && part.entry(index).is_some();
         if !self.parts.back().is_some_and(fits) {
@@ -97,7 +110,7 @@ impl OpIndex {
         }
     }
 
-    /// Log entries before this one have been forgotten.
+    /// Drops the segments that contain only entries before `first_index`, which have been evicted.
     pub(super) fn forget_before(&mut self, first_index: u64) {
         while self
             .parts
@@ -108,7 +121,8 @@ impl OpIndex {
         }
     }
 
-    /// Log entries that may have entered an id, the newest part first; some may have been forgotten.
+    /// Returns the log indexes of the entries that may have recorded `id`, newest segment first.
+    /// Some of them may already be evicted.
     pub(super) fn entries(&self, id: u128) -> impl Iterator<Item = u64> + '_ {
         let bits = Bits::of(id);
         let mark = bits.mark;
@@ -138,7 +152,8 @@ impl Part {
         self.lines.len().saturating_mul(LINE_IDS)
     }
 
-    /// A log index as this part writes it, if it can.
+    /// Returns `index` relative to the start of this segment, or `None` if the offset does not fit
+    /// in a `u32`.
     fn entry(&self, index: u64) -> Option<u32> {
         u32::try_from(index.checked_sub(self.first_index)?).ok()
     }
@@ -181,11 +196,11 @@ impl Part {
     }
 }
 
-/// What stands for an id.
+/// The hash values that represent an op id in the index.
 struct Bits {
-    /// Its upper bits choose the line.
+    /// The hash whose upper bits select the filter block.
     hash: u64,
-    /// What it sets in the line.
+    /// The bits that the op id sets in its filter block.
     mask: Line,
     mark: u16,
 }
@@ -212,7 +227,8 @@ impl Bits {
     }
 }
 
-/// Fixed for ever, so that a simulation is repeated. (The finaliser of splitmix64: Steele, Lea, Flood 2014.)
+/// Hashes a word with the splitmix64 finalizer (Steele, Lea, Flood 2014). The function is fixed so
+/// that simulations are reproducible.
 const fn mixed(word: u64) -> u64 {
     let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

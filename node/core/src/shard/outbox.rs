@@ -1,8 +1,10 @@
-//! Effects kept for other zones (protocol rules 7 and 10) and for watchers: of this group, and of all whose effects it
-//! has merged.
+//! The outbox: the effects that a group keeps for other zones (protocol rules 7 and 10) and for
+//! watchers. It contains both the group's own effects and those that it has merged.
 //!
-//! Invariants: per incarnation, the outbox holds exactly the counters above the floor and up to the received vector;
-//! bytes and change numbers grow with the counter.
+//! Invariants:
+//! * for each incarnation, the outbox contains exactly the sequence numbers above the floor and up
+//!   to the received vector;
+//! * cumulative byte totals and change numbers increase with the sequence number.
 
 use std::ops::ControlFlow;
 
@@ -17,11 +19,12 @@ use crate::ids::GroupId;
 use crate::store::keys::{self, OutboxFrame, OutboxKey, OutboxRecord, Place};
 use crate::store::meta::ShardMeta;
 
-/// How much more than its bound is kept for watchers before a part goes: one part in so many. Cutting costs a search.
+/// The outbox may exceed the size retained for watchers by `1 / SLACK_DIVISOR` before it is
+/// trimmed, because each trim requires a search.
 const SLACK_DIVISOR: u64 = 8;
 
 impl Step<'_, '_, '_> {
-    /// Keeps an effect, as the next change of the group.
+    /// Appends an effect to the outbox and assigns it the group's next change number.
     pub(super) fn put_outbox(&mut self, dot: Dot, effect: &Effect) {
         let change = self.next_change();
         let totals = self.meta.outbox_totals.entry(dot.incarnation).or_default();
@@ -35,7 +38,8 @@ impl Step<'_, '_, '_> {
         self.work.put(OutboxKey::encode(self.place, dot), record);
     }
 
-    /// Drops effects at or below `through`, of what was received; never back.
+    /// Drops the effects at or below `through`. The floor never moves past the received vector, and
+    /// never moves backwards.
     pub(super) fn trim(&mut self, through: &VersionVector) -> Result<(), Error> {
         for (incarnation, through) in through.iter() {
             let last = through.min(self.meta.received.get(incarnation));
@@ -48,7 +52,8 @@ impl Step<'_, '_, '_> {
         Ok(())
     }
 
-    /// Drops the effects of `incarnation` up to `last`, with which `bytes_through` had entered.
+    /// Drops the effects of `incarnation` up to sequence number `last`. `bytes_through` is the
+    /// incarnation's cumulative byte total up to and including that effect.
     pub(super) fn drop_outbox(&mut self, incarnation: Incarnation, last: u64, bytes_through: u64) {
         let floor = self.meta.outbox_floor.get(incarnation);
         let totals = self.meta.outbox_totals.entry(incarnation).or_default();
@@ -66,7 +71,7 @@ impl Step<'_, '_, '_> {
     }
 }
 
-/// A record whose value may be a stand-in.
+/// Loads the outbox record of `dot`. If its value is damaged, the record contains a stand-in.
 fn record(read: &dyn Read, place: Place, dot: Dot) -> Result<OutboxRecord, Error> {
     let stored = OutboxKey::encode(place, dot);
     OutboxKey::decode_record(&stored, &bytes_of(read, &stored)?)
@@ -82,8 +87,11 @@ fn bytes_of(read: &dyn Read, stored: &[u8]) -> Result<Bytes, Error> {
     TolerantRead(read).get(stored)?.ok_or_else(missing)
 }
 
-/// The last effect of an incarnation among those in `(low, high]` that are in the outbox, of those for which `holds` is
-/// true: of all up to some counter, and of none after it. `low` when it holds for none. Looks near `high` first.
+/// Returns the last sequence number of `incarnation` in `(low, high]` whose outbox record satisfies
+/// `predicate`, or `low` if there is none.
+///
+/// The range must be in the outbox, and `predicate` must be true up to some sequence number and
+/// false after it. The search probes near `high` first.
 pub fn last_where(
     read: &dyn Read,
     place: Place,
@@ -108,9 +116,12 @@ pub fn last_where(
     Ok(low)
 }
 
-/// What of the outbox is to go, so that about `keep_bytes` of the newest changes stay for watchers. Nothing before there
-/// is an eighth more than that. One change is the bound for all incarnations: what is kept before it is of no use to a
-/// watcher.
+/// Returns the vector up to which the outbox can be trimmed while about `keep_bytes` of the newest
+/// changes remain for watchers. The vector is empty until the outbox exceeds that size by an
+/// eighth.
+///
+/// All incarnations are cut at the same change number, because a watcher cannot use any effect that
+/// is kept before that change.
 pub fn beyond_watchers(
     read: &dyn Read,
     meta: &ShardMeta,
@@ -156,15 +167,17 @@ pub fn beyond_watchers(
     Ok(through)
 }
 
-/// What `part` of `whole` has of `bytes`.
+/// Returns `bytes * part / total`, without intermediate overflow.
 fn share(bytes: u64, part: u64, whole: u64) -> u64 {
     let share = u128::from(bytes) * u128::from(part) / u128::from(whole.max(1));
     u64::try_from(share).unwrap_or(u64::MAX)
 }
 
-/// Effects of `incarnation` that follow `after`, contiguous, of at most `max_bytes` together; one always fits, and so do
-/// all of one transaction, which are not parted. None
-/// when the next one is not here: not received yet, or dropped.
+/// Returns consecutive effects of `incarnation`, starting after sequence number `after`, up to a
+/// total of `max_bytes`.
+///
+/// The first effect is always included, and the effects of one transaction are never split. The
+/// result is empty if the next effect has not been received yet or was already dropped.
 pub fn read(
     read: &dyn Read,
     group: GroupId,
@@ -206,8 +219,11 @@ fn read_next(stored: &[u8], record: &[u8], next: u64) -> Result<Option<Effect>, 
     OutboxKey::decode_record(stored, record).map(|record| Some(record.effect))
 }
 
-/// What a receiver that has acknowledged `acked` has not: effects, their bytes as far as they are kept, and when the
-/// oldest kept one was written. No scan.
+/// Returns the backlog of a receiver that has acknowledged `incarnation` up to `acked`, without
+/// scanning the outbox.
+///
+/// The result is the number of missing effects, the size of those that are still in the outbox, and
+/// the write time of the oldest of these.
 pub fn pending(
     read: &dyn Read,
     meta: &ShardMeta,

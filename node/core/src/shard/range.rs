@@ -1,6 +1,7 @@
-//! Ranges as transactions read and compare them: live keys in order, and one stamp over all records.
+//! Range reads for transactions. A read returns the live keys in order, and a *stamp*: a hash over
+//! all records in the range, with which the commit detects changes.
 //!
-//! Tombstones count in the stamp: a key that came and went must not leave a range as it was.
+//! The stamp includes tombstones, so a key that was created and deleted again still changes it.
 
 use std::ops::ControlFlow;
 
@@ -15,8 +16,10 @@ use crate::limits::{RANGE_KEYS_MAX, SCAN_BYTES_MAX};
 use crate::shard::whole::{Whole, is_counted, map_bytes};
 use crate::store::keys::{Place, VersionKey};
 
-/// The hash over keys and stamps of a range. Equal for equal content in the same order; it resists chance, not intent:
-/// a client that forges it deceives itself.
+/// Computes the stamp of a range from its keys and the log index of each key's last change.
+///
+/// Equal input in the same order gives an equal stamp. The stamp protects against accidental
+/// collisions only: a client that forges one affects only its own transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct RangeHash(blake3::Hasher);
 
@@ -25,7 +28,7 @@ impl RangeHash {
         Self(blake3::Hasher::new())
     }
 
-    /// Takes in the next key that has a record, and the log index of its last change.
+    /// Adds the next key that has a record, with the log index of its last change.
     pub(crate) fn add(&mut self, key: &[u8], index: u64) {
         let length = u64::try_from(key.len()).unwrap_or(u64::MAX);
         self.0.update(&length.to_be_bytes());
@@ -40,7 +43,8 @@ impl RangeHash {
     }
 }
 
-/// A page of live keys from `from` on, and the stamp of what it covers.
+/// Returns a page of live keys starting at `from`, with the stamp of the range that the page
+/// covers.
 pub(crate) fn read(
     read: &dyn Read,
     place: Place,
@@ -80,7 +84,8 @@ pub(crate) fn read(
     })
 }
 
-/// The stamp of `[from, to)` as it is now, or nothing when it holds more keys than a transaction may compare.
+/// Returns the current stamp of `[from, to)`, or `None` if the range has more keys than a
+/// transaction may compare.
 pub(crate) fn stamp(
     read: &dyn Read,
     place: Place,

@@ -1,6 +1,9 @@
-//! Writes of a zone that is lost for good (protocol rules 14 and 15): from an entry on none is taken, whoever brings it. What other zones
-//! have more of them comes by comparing. Once that is done, nothing more will ever come, so all of it counts as received: contexts that
-//! name writes which nobody has, and the tombstones that bear them, need not be kept.
+//! Fences the writes of a retired zone (protocol rules 14 and 15).
+//!
+//! Once the fence is logged, the shard merges no more effects of that zone, even if another zone
+//! relays them. Any further writes that the surviving zones have are fetched by anti-entropy. After
+//! that no more can arrive, so all of the zone's writes are treated as received. Contexts that
+//! refer to writes that no zone has, and the tombstones with such contexts, can then be dropped.
 
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
 
@@ -9,39 +12,45 @@ use crate::error::Error;
 use crate::log::command::Fence;
 use crate::store::meta::ShardMeta;
 
-/// Stands for the last write of an incarnation while others may have more of it than this zone.
+/// The placeholder for an incarnation's final sequence number while other zones may still have more
+/// of its writes than this zone.
 const OPEN: u64 = u64::MAX;
 
-/// The marker for "every surviving write" of a retired incarnation: more writes than any incarnation makes, and too few to overflow a sum.
+/// The marker for "every surviving write" of a retired incarnation. It exceeds the number of writes
+/// that any incarnation makes, but is small enough not to overflow a sum.
 const ALL: u64 = 1 << 48;
 
 impl ShardMeta {
-    /// Whether no more writes of a zone are taken.
+    /// Returns whether `zone` is fenced, so that its effects are no longer merged.
     pub(crate) fn has_fenced(&self, zone: ZoneId) -> bool {
         self.of_zone(zone).next().is_some()
     }
 
-    /// Whether what has been received of a zone is all that there is.
+    /// Returns whether `zone` is fenced and this shard has received all of its surviving writes.
     pub(crate) fn has_last_of(&self, zone: ZoneId) -> bool {
         self.has_fenced(zone) && self.of_zone(zone).all(|(_, last)| last != OPEN)
     }
 
-    /// Whether nothing is kept on account of a zone.
+    /// Returns whether the retirement of `zone` is complete in this shard, so that no data is
+    /// retained because of it.
     pub(crate) fn has_dropped(&self, zone: ZoneId) -> bool {
         let is_all = |(incarnation, _)| self.received.get(incarnation) >= ALL;
         self.has_last_of(zone) && self.of_zone(zone).all(is_all)
     }
 
-    /// `vector` with each marker replaced by the final counter of its incarnation. Sessions compare real counters, so this applies to
-    /// every vector that enters a session token or comes from one.
+    /// Returns `vector` with each `ALL_WRITES` marker replaced by the final sequence number of its
+    /// incarnation. Sessions compare real sequence numbers, so every vector that enters or comes
+    /// from a session token must be converted.
     ///
-    /// A group that was created after the retirement inherits the marker by anti-entropy and has no final counter. There it stays.
+    /// A group that was created after the retirement inherits the marker by anti-entropy and has no
+    /// final sequence number. In such a group the marker is left unchanged.
     pub(crate) fn resolve_markers(&self, vector: &VersionVector) -> VersionVector {
         let resolve = |(incarnation, counter): (Incarnation, u64)| {
             if counter < ALL || !self.has_last_of(incarnation.zone()) {
                 return (incarnation, counter);
             }
-            // An earlier incarnation that only another zone knew arrives after the fence, and gets no entry.
+            // An earlier incarnation that only another zone knew of arrives after the fence, and so
+            // has no final sequence number recorded.
             let last = self.finals.get(&incarnation).copied();
             let last = last.unwrap_or_else(|| self.received.get(incarnation));
             (incarnation, last)
@@ -50,12 +59,12 @@ impl ShardMeta {
         resolved.filter(|(_, counter)| *counter > 0).collect()
     }
 
-    /// The writes that a session has observed after reading this state.
+    /// Returns the writes that a session has observed after reading this state.
     pub(crate) fn observed(&self) -> VersionVector {
         self.resolve_markers(&self.received)
     }
 
-    /// The zones whose writes are not taken any more.
+    /// Returns the zones that are fenced.
     pub(crate) fn fenced_zones(&self) -> impl Iterator<Item = ZoneId> {
         let mut last = None;
         let zones = self.finals.keys().map(|incarnation| incarnation.zone());
@@ -84,7 +93,8 @@ impl Step<'_, '_, '_> {
         Ok(())
     }
 
-    /// An incarnation that the lost group had before is fenced too. What was being compared with it will never be whole.
+    /// Fences all known incarnations of the retired zone, including those that its group had
+    /// earlier. Aborts any anti-entropy round with that zone, because it can never complete.
     fn open_fence(&mut self, incarnation: Incarnation) {
         let zone = incarnation.zone();
         if self.meta.has_fenced(zone) {

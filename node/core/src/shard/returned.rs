@@ -1,13 +1,17 @@
-//! Writes that a promoted mirror lacked and that come back: each is listed (protocol rule 25).
+//! Lists recovered writes: writes that a mirror was missing when it was promoted, and that arrive
+//! later (protocol rule 25).
 //!
-//! A shard that was made of a mirror's generation has a *base*, the vector of that generation. No other zone writes to it, so
-//! whatever comes from elsewhere later was written by a deposed home zone after the cut. It is merged like any other write:
-//! beside what the new home zone has written on the key meanwhile, or in the place of what the cut had. Where the two zones
-//! compare key states, writes that the old home zone itself had replaced do not come one by one; they are counted.
+//! A shard that was created from a mirror's generation has a *base*, the version vector of that
+//! generation. No other zone writes to such a shard, so every remote write that arrives later was
+//! made by a deposed home zone after the cut. It is merged like any other write: it becomes a
+//! sibling if the new home zone has written the key in the meantime, and otherwise replaces the
+//! version from the cut. If the two zones use anti-entropy, the writes that the old home zone had
+//! itself replaced do not arrive individually, and are only counted.
 //!
-//! What it is not: a decision. The list is for whoever reconciles; it goes with the keyspace.
+//! The list does not resolve any conflict. It exists so that users can reconcile the data, and is
+//! deleted with the keyspace.
 //!
-//! Invariant: `counts.keys` is the number of keys listed, at most [`RETURNED_KEYS_MAX`].
+//! Invariant: `counts.keys` is the number of listed keys, and is at most `RETURNED_KEYS_MAX`.
 
 use std::ops::ControlFlow;
 
@@ -26,9 +30,11 @@ use crate::store::keys::{Place, ReturnedKey, successor};
 use crate::store::meta::{Base, ShardMeta};
 
 impl Step<'_, '_, '_> {
-    /// The shard holds all of a mirror's generation, which had received `base`.
+    /// Records that the shard now contains a complete mirror generation, whose received vector is
+    /// `base`. An existing base is kept.
     pub(super) fn found(&mut self, base: &VersionVector) {
-        // Below that level there are no adds, and no record that would keep it.
+        // Below this feature level there are no increments, and the stored metadata has no field
+        // for their floor.
         if self.meta.base.is_none() && self.meta.level >= Level::COUNTS {
             self.meta.add_floor_ms = self.header.hlc.wall_ms();
         }
@@ -38,7 +44,8 @@ impl Step<'_, '_, '_> {
         });
     }
 
-    /// Versions have come from elsewhere and are stored: those that the mirror lacked are listed.
+    /// Lists those of `dots` that the promoted mirror was missing. Call this after storing remote
+    /// versions of `key`.
     pub(super) fn list_returned(&mut self, key: &[u8], dots: &[Dot]) -> Result<(), Error> {
         let Some(base) = &self.meta.base else {
             return Ok(());
@@ -70,7 +77,8 @@ impl Step<'_, '_, '_> {
         Ok(())
     }
 
-    /// Counts versions that came back to one key; whether that is listed.
+    /// Counts the recovered versions of one key. Returns whether the key is listed, which a new key
+    /// is only if the list is not full.
     fn count_returned(&mut self, versions: usize, is_new: bool) -> bool {
         let Some(base) = self.meta.base.as_mut() else {
             return false;
@@ -82,7 +90,7 @@ impl Step<'_, '_, '_> {
         is_listed
     }
 
-    /// Writes the counts where readers find them.
+    /// Stores the totals of recovered writes in the record that `read_page` reads.
     pub(super) fn save_returned(&mut self) {
         let writes = self.meta.writes_returned();
         let Some(base) = self.meta.base.as_mut() else {
@@ -95,7 +103,8 @@ impl Step<'_, '_, '_> {
 }
 
 impl ShardMeta {
-    /// Writes of other groups beyond the base: those of a deposed home zone after the cut.
+    /// Returns the number of writes of other groups beyond the base, which a deposed home zone made
+    /// after the cut.
     fn writes_returned(&self) -> u64 {
         let Some(base) = &self.base else {
             return 0;
@@ -117,7 +126,8 @@ fn became(set: &SiblingSet, dot: Dot) -> Became {
     }
 }
 
-/// A page of the list of a shard, from the key `from` on, with the counts of the whole shard.
+/// Returns a page of a shard's recovered writes, starting at the key `from`, with the totals for
+/// the entire shard.
 pub fn page(read: &dyn Read, place: Place, from: &[u8]) -> Result<Answer, Error> {
     let stored = ReturnedKey::counts(place);
     let counts = match read.get(&stored)? {

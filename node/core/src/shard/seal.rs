@@ -1,10 +1,13 @@
-//! The end of a shard whose keyspace is altered: no more writes of its own, so that its successor can have them all.
+//! Seals a shard whose keyspace is being altered. A sealed shard accepts no new writes, so that its
+//! successor can receive all of them.
 //!
-//! A sealed shard still resolves what was prepared before, and merges what other zones bring. Its leases are frozen for the
-//! successor to adopt (`handover`). Where the successor will not renew them, sealing deletes their attached keys.
+//! A sealed shard still resolves transactions that were already prepared, and still merges effects
+//! from other zones. Its leases are frozen so that the successor can adopt them (`handover`). If
+//! the successor will not renew the leases, sealing deletes their attached keys.
 //!
-//! Invariant: once [`Shard::last_vector`] returns a vector, the shard's own counter does not grow while it stays sealed. It
-//! is unsealed only by a revision of the catalog later than the round it was sealed for.
+//! Invariant: once [`Shard::final_vector`] returns a vector, the shard's own sequence number does
+//! not increase while the shard stays sealed. Only a catalog revision later than the sealing round
+//! can unseal it.
 
 use std::ops::ControlFlow;
 
@@ -20,8 +23,11 @@ use crate::store::keys::{LeasedKey, Place};
 use crate::store::meta::ShardMeta;
 
 impl Shard {
-    /// What the shard has received, once it makes no more writes of its own. `read`: the state as it is written.
-    /// Unless the successor `keeps_leases`, the attached keys are still to be deleted first.
+    /// Returns the shard's received vector if the shard is sealed and will make no more writes of
+    /// its own. `read` must reflect the written state.
+    ///
+    /// All prepared transactions must be resolved first. Unless `keeps_leases` is set because the
+    /// successor keeps the leases, all attached keys must be deleted first too.
     pub fn last_vector(
         &self,
         read: &dyn Read,
@@ -37,7 +43,8 @@ impl Shard {
 }
 
 impl Step<'_, '_, '_> {
-    /// Seals the shard, and makes some of what is attached to leases vanish; repeated until nothing is.
+    /// Seals the shard and deletes a batch of the keys attached to leases. The leader repeats this
+    /// operation until none is left.
     pub(super) fn seal(&mut self, round: u64) -> Result<(), Error> {
         self.seal_keeping_leases(round);
         for (stored, key, op_id) in attached(self.work, self.place, LEASED_KEYS_VANISH_MAX)? {
@@ -54,7 +61,8 @@ impl Step<'_, '_, '_> {
         self.meta.sealed = self.meta.sealed.max(round);
     }
 
-    /// The shard serves again, unless it was sealed for a round that `revision` does not know yet.
+    /// Unseals the shard, unless it was sealed in a round that started at or after the catalog
+    /// revision `revision`.
     pub(super) const fn unseal(&mut self, revision: u64) {
         if revision > self.meta.sealed {
             self.meta.sealed = 0;
@@ -63,13 +71,14 @@ impl Step<'_, '_, '_> {
 }
 
 impl ShardMeta {
-    /// It takes no more writes of clients.
+    /// Returns whether the shard is sealed and therefore rejects client writes.
     pub const fn is_sealed(&self) -> bool {
         self.sealed > 0
     }
 }
 
-/// Keys attached to whatever lease, with the op id of the write that attached them; at most `limit`.
+/// Returns up to `limit` attachments of keys to any lease: the store key, the user key and the op
+/// id of the attaching write.
 fn attached(
     read: &dyn Read,
     place: Place,

@@ -1,4 +1,4 @@
-//! One entry being applied: what every operation of it reads and writes.
+//! The context in which the operations of one log entry are applied.
 
 use bytes::Bytes;
 use meridian_causal::{Dot, SiblingSet};
@@ -17,12 +17,16 @@ use crate::store::meta::ShardMeta;
 use crate::store::record::Header;
 use crate::store::workspace::Workspace;
 
-/// One entry being applied.
+/// Applies one log entry. It borrows the shard's state and the workspace, and collects the entry's
+/// results.
+///
+/// The methods for each kind of operation are in the module for that operation.
 pub(super) struct Step<'s, 'w, 'e> {
     pub(super) place: Place,
     pub(super) epoch: u32,
     pub(super) header: Header,
-    /// What most nodes' clocks said when the entry was proposed, if that was certain.
+    /// The agreed time, on which most nodes' clocks agreed when the entry was proposed. `None` if
+    /// that time was uncertain.
     pub(super) agreed_ms: Option<u64>,
     pub(super) planted: PlantedBugs,
     pub(super) op_ids_lost_through: u64,
@@ -32,14 +36,15 @@ pub(super) struct Step<'s, 'w, 'e> {
     pub(super) fronts: &'s mut Fronts,
     pub(super) work: &'w mut Workspace<'e>,
     pub(super) applied: Applied,
-    /// Operations that this entry has entered.
+    /// The op ids that this entry has recorded so far.
     pub(super) entered: OpOrder,
 }
 
-/// A key's set before and while an operation changes it.
+/// The sibling set of a key or subkey that is loaded for modification, together with its state
+/// before the modification.
 pub(super) struct Held {
     pub(super) stored: Vec<u8>,
-    /// The record as it was.
+    /// The encoded record as it was loaded, if there was one.
     pub(super) record: Option<Bytes>,
     pub(super) before: Facts,
     pub(super) set: SiblingSet,
@@ -72,7 +77,7 @@ impl<'s, 'w, 'e> Step<'s, 'w, 'e> {
         }
     }
 
-    /// Writes what concerns the entry as a whole.
+    /// Stores the op ids that the entry recorded, and returns the entry's results.
     pub(super) fn finish(self) -> Applied {
         if !self.entered.operations.is_empty() {
             let stored = OpOrderKey::encode(self.place, self.header.index);
@@ -88,7 +93,8 @@ impl<'s, 'w, 'e> Step<'s, 'w, 'e> {
         Ok(self.work.get(stored)?)
     }
 
-    /// Fails if a value of `held` is damaged. Call this before a value is compared, copied or returned.
+    /// Fails if a value in `state` is damaged. Call this before a value is compared, copied or
+    /// returned.
     pub(super) fn require_values(&self, held: &Held) -> Result<(), Error> {
         if held.damaged.is_empty() {
             return Ok(());
@@ -97,7 +103,8 @@ impl<'s, 'w, 'e> Step<'s, 'w, 'e> {
         Err(keys::corrupt(&held.stored, "a value is unreadable"))
     }
 
-    /// The counter of `dot` is taken and its effect kept for other zones.
+    /// Adds an effect to the outbox for other zones, and to the entry's results. The sequence
+    /// number of `dot` must already be allocated.
     pub(super) fn ship(&mut self, dot: Dot, effect: Effect) {
         self.put_outbox(dot, &effect);
         self.applied.effects.push((dot, effect));

@@ -1,10 +1,17 @@
-//! Transactions in apply: checked against the state as it is, done in one go, or prepared and later resolved.
+//! Applies transactions. A transaction is checked against the current state, and is then either
+//! committed in one step, or prepared and later resolved by two-phase commit.
+//!
+//! A *part* is the share of a transaction that concerns one shard. Its comparisons select one of
+//! two *branches* of actions, `then` or `otherwise`.
 //!
 //! Invariants:
-//! * all writes of a transaction in one shard take effect in one entry, with consecutive counters;
-//! * a prepared part that was not refused can always take effect: its conditions were checked, and its keys are locked;
-//! * a part takes effect once: the attempt's id is remembered with the op ids, so that a prepare that arrives after its
-//!   attempt took effect is refused. One that arrives after its attempt was given up locks until it has asked.
+//! * all writes of a transaction in one shard take effect in one entry, with consecutive sequence
+//!   numbers;
+//! * a part that was prepared successfully can always be committed, because its conditions were
+//!   checked and its keys are locked;
+//! * a part takes effect at most once. The attempt's id is recorded with the op ids, so a prepare
+//!   that arrives after its attempt took effect is rejected. A prepare that arrives after its
+//!   attempt was aborted holds its locks until the shard has queried the anchor shard.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Dot, OpId, SiblingSet, TransactionTag, key_of};
@@ -25,35 +32,41 @@ use crate::shard::conditions;
 use crate::store::keys::{ConflictKey, DecisionKey, IntentKey, OpIdRecord, VersionKey};
 use crate::store::promises::{Decided, Intent, IntentWrite};
 
-/// What stands for the key's hash in a remembered transaction, by the list that was done. No key's hash is looked for
-/// under a transaction's op id; a client that uses it for a put meets one chance in 2^63.
+/// The values that replace the key hash in a transaction's op id record, and identify the branch
+/// that ran.
+///
+/// No key hash is looked up under a transaction's op id. If a client reuses the op id for a put,
+/// the probability of a collision is 1 in 2^63.
 const THEN_MARK: u64 = 0x7472_616e_7361_6374;
 const OTHERWISE_MARK: u64 = THEN_MARK + 1;
 
-/// Whether an op id record is that of a transaction.
+/// Returns whether an op id record belongs to a transaction.
 pub(super) const fn is_transaction(record: &OpIdRecord) -> bool {
     matches!(record.key_hash, THEN_MARK | OTHERWISE_MARK)
 }
 
-/// A prepared part that was resolved, for views that were opened before.
+/// The resolution of a prepared part, for views that were opened before it was resolved.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Resolved {
-    /// The attempt.
+    /// The id of the transaction attempt.
     pub id: TransactionId,
-    /// What became of it.
+    /// Whether the attempt committed or aborted.
     pub verdict: Verdict,
-    /// Records as they are now: of its keys, and of the index of conflicts.
+    /// The store keys and new contents of the part's version records and conflict index entries.
+    /// `None` means that the record does not exist.
     pub records: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// The writes of a list whose conditions hold. A small set that was read for the check is kept for the write.
+/// The writes of a branch whose conditions hold. A small sibling set that was loaded for the check
+/// is kept for the write.
 type Plan = Vec<(IntentWrite, Option<Held>)>;
 
-/// The largest record that a plan keeps: a transaction may replace thousands of large values.
+/// The size of the largest record that a plan keeps in memory. A transaction may replace thousands
+/// of large values.
 const PLANNED_RECORD_BYTES_MAX: usize = 4 << 10;
 
 impl Step<'_, '_, '_> {
-    /// A transaction in this shard alone.
+    /// Applies a transaction that involves only this shard.
     pub(super) fn transact(&mut self, op: &TransactOp) -> Result<(), Error> {
         let outcome = self.transact_once(op)?;
         self.applied.transactions.push((op.waiter, outcome));
@@ -86,7 +99,8 @@ impl Step<'_, '_, '_> {
         Ok(Ok(self.transacted(op.op_id, holds, results, 1)))
     }
 
-    /// A part whose transaction is decided elsewhere.
+    /// Prepares this shard's part of a transaction that another shard decides, and reports the
+    /// vote.
     pub(super) fn prepare(&mut self, op: &PrepareOp) -> Result<(), Error> {
         let outcome = self.prepare_once(op)?;
         self.applied.transactions.push((
@@ -109,7 +123,8 @@ impl Step<'_, '_, '_> {
             Ok(holds) => holds,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        // Of a list that is not done for sure, the conditions must hold all the same: the decision is elsewhere.
+        // The anchor shard chooses the branch, so the write conditions must hold in every branch
+        // that could still run.
         let then = if holds { op.part.then.as_slice() } else { &[] };
         let (then_plan, otherwise_plan) = match (self.plan(then)?, self.plan(&op.part.otherwise)?) {
             (Ok(then), Ok(otherwise)) => (then, otherwise),
@@ -134,7 +149,8 @@ impl Step<'_, '_, '_> {
         self.vote(&intent).map(Ok)
     }
 
-    /// Why an attempt may not be prepared, whatever its part says.
+    /// Returns the error for an attempt that cannot be prepared regardless of its content, because
+    /// too many are prepared or because it arrived too late.
     fn may_not_prepare(&self, op: &PrepareOp) -> Result<Option<Error>, Error> {
         if self.locks.prepared().len() >= PREPARED_MAX {
             let what = "the table of prepared transactions".to_owned();
@@ -161,7 +177,7 @@ impl Step<'_, '_, '_> {
         })
     }
 
-    /// The anchor's part, and the decision.
+    /// Applies the anchor shard's part of a transaction and stores the commit decision.
     pub(super) fn decide(&mut self, op: &DecideOp) -> Result<(), Error> {
         let outcome = self.decide_once(op)?;
         self.applied.transactions.push((op.waiter, outcome));
@@ -202,14 +218,16 @@ impl Step<'_, '_, '_> {
         Ok(Ok(self.transacted(op.op_id, holds, results, parts)))
     }
 
-    /// What a remembered operation without a write of this shard is remembered with.
+    /// Returns the dot and context for the op id record of a transaction that wrote nothing in this
+    /// shard.
     fn no_write(&self) -> (Dot, CausalContext) {
         let own = self.meta.incarnation;
         let counter = self.meta.received.get(own).max(1);
         (Dot::new(own, counter), CausalContext::new())
     }
 
-    /// A prepared part takes effect or goes. One that is not there was resolved before.
+    /// Commits or aborts a prepared part. If its intent is not stored, the part was already
+    /// resolved.
     pub(super) fn resolve(&mut self, op: &ResolveOp) -> Result<(), Error> {
         let stored = IntentKey::encode(self.place, op.id);
         if let Some(record) = self.get(&stored)? {
@@ -264,7 +282,8 @@ impl Step<'_, '_, '_> {
                 VersionKey::encode(self.place, &key),
                 ConflictKey::encode(self.place, &key),
             ] {
-                // An empty record does not decode, so a view that reads a damaged key fails instead of returning a stand-in.
+                // An empty record does not decode, so a view that reads a damaged key fails instead
+                // of returning a stand-in.
                 let record = self.work.get_partial(&stored)?.map(|record| {
                     if record.damaged.is_empty() {
                         record.bytes
@@ -278,7 +297,7 @@ impl Step<'_, '_, '_> {
         Ok(records)
     }
 
-    /// Every part has followed these decisions.
+    /// Deletes commit decisions that every participant has applied.
     pub(super) fn forget(&mut self, ids: &[TransactionId]) {
         for id in ids {
             self.work.delete(DecisionKey::encode(self.place, *id));
@@ -286,7 +305,8 @@ impl Step<'_, '_, '_> {
         }
     }
 
-    /// What became of an earlier attempt, if it can be told.
+    /// Returns the outcome for a retry of a transaction, or `None` if the transaction is new. The
+    /// outcome is `OutcomeUnknown` if the op id may have been evicted.
     fn known_transaction(&self, op_id: OpId) -> Result<Option<Result<Response, Error>>, Error> {
         if let Some(OpIdRecord { key_hash, .. }) = self.known(op_id)? {
             let succeeded = match key_hash {
@@ -335,8 +355,10 @@ impl Step<'_, '_, '_> {
         }))
     }
 
-    /// Whether the comparisons of a part hold; an error when it meets a prepared transaction, or when it must hold
-    /// (`refuse`) and does not.
+    /// Returns whether the comparisons of a part hold.
+    ///
+    /// The inner result is an error if the shard is sealed, if the part conflicts with the locks of
+    /// a prepared transaction, or if a comparison fails and `must_hold` is set.
     fn checked(&mut self, part: &Part, refuse: bool) -> Result<Result<bool, Error>, Error> {
         if self.meta.is_sealed() {
             return Ok(Err(Error::KeyspaceMoving));
@@ -373,7 +395,8 @@ impl Step<'_, '_, '_> {
         Ok(Ok(true))
     }
 
-    /// The writes of a list, if the conditions they bring hold.
+    /// Plans the writes of a branch. The inner result is an error if one of the writes is rejected,
+    /// for example because its condition fails.
     fn plan(&self, list: &[Action]) -> Result<Result<Plan, Error>, Error> {
         let mut plan = Plan::new();
         for action in list {
@@ -393,7 +416,8 @@ impl Step<'_, '_, '_> {
                 expires_at_ms: *expires_at_ms,
             };
             if plan.last().is_some_and(|(before, _)| before.key == *key) {
-                // An add to the number that the previous write puts. The coordinator has checked that it succeeds.
+                // This is an increment of the integer that the previous write puts. The coordinator
+                // has checked that it succeeds.
                 plan.push((write, None));
                 continue;
             }
@@ -428,7 +452,8 @@ impl Step<'_, '_, '_> {
         got_keys(list).iter().map(read).collect()
     }
 
-    /// Reads the set that `write` changes. A delete does not read the value that it replaces.
+    /// Loads the sibling set that `write` changes. A delete does not read the value that it
+    /// replaces.
     fn hold_for(&self, write: &IntentWrite) -> Result<Held, Error> {
         if write.content == Content::Tombstone
             && let Some(held) = self.hold_without_value(&write.key)?
@@ -443,7 +468,7 @@ impl Step<'_, '_, '_> {
         self.hold(&write.key)
     }
 
-    /// Does all writes: dot and context of each.
+    /// Applies all planned writes, and returns the dot and context of each.
     fn write_all(
         &mut self,
         plan: Plan,
@@ -453,7 +478,8 @@ impl Step<'_, '_, '_> {
         for (mut write, held) in plan {
             let held = held.map_or_else(|| self.hold_for(&write), Ok)?;
             if write.content.added().is_some() {
-                // What has come since it was prepared is added to.
+                // The increment also builds on the increments that have arrived since the part was
+                // prepared.
                 write.replaced.join(&held.set.numbers());
             }
             if held.involves_parts(&write.content) {
@@ -483,7 +509,7 @@ impl Step<'_, '_, '_> {
     }
 }
 
-/// The answers of a list, in its order.
+/// Combines the read and write results of a branch in the order of its actions.
 pub(crate) fn results(
     list: &[Action],
     reads: impl IntoIterator<Item = SiblingSet>,

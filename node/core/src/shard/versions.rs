@@ -1,7 +1,8 @@
-//! The sets of a shard's keys, and what is derived from them: the indexes of conflicts, tombstones and expiries, and counts.
+//! Loads and stores the sibling sets of a shard's keys, and maintains the data derived from them:
+//! the conflict, tombstone and expiry indexes, and the totals in the shard's metadata.
 //!
-//! Invariant: an index entry is there exactly when its key's record says so. Every change of a record goes through
-//! [`Step::hold`] and [`Step::store`].
+//! Invariant: an index entry exists exactly when its key's record requires it. To ensure this,
+//! every change to a record goes through [`Applier::load_key`] and [`Applier::store_key_state`].
 
 use std::ops::ControlFlow;
 
@@ -17,7 +18,10 @@ use crate::store::keys::{
 };
 use crate::store::record::Header;
 
-/// The set of a key without its parts, or of a part; empty when there is no record. Readers: [`super::whole`].
+/// Loads the sibling set of a subkey, or of a key without its subkeys. Returns an empty set if
+/// there is no record.
+///
+/// To read a key as clients see it, use `LogicalKeyReader`.
 pub fn load(read: &dyn Read, place: Place, key: &[u8]) -> Result<SiblingSet, Error> {
     let stored = VersionKey::encode(place, key);
     match read.get(&stored)? {
@@ -26,7 +30,8 @@ pub fn load(read: &dyn Read, place: Place, key: &[u8]) -> Result<SiblingSet, Err
     }
 }
 
-/// Like [`load`], but with stand-ins for damaged values. For callers that do not need the content of a value.
+/// Like [`load`], but with stand-ins for damaged values. For callers that do not need the content
+/// of a value.
 pub fn load_tolerant(read: &dyn Read, place: Place, key: &[u8]) -> Result<SiblingSet, Error> {
     let stored = VersionKey::encode(place, key);
     match read.get_partial(&stored)? {
@@ -35,7 +40,7 @@ pub fn load_tolerant(read: &dyn Read, place: Place, key: &[u8]) -> Result<Siblin
     }
 }
 
-/// The log index of a key's last change; `None` when there is no record.
+/// Returns the log index of a key's last change, or `None` if the key has no record.
 pub fn stamp(read: &dyn Read, place: Place, key: &[u8]) -> Result<Option<u64>, Error> {
     let stored = VersionKey::encode(place, key);
     let record = read.get_without_values(&stored)?;
@@ -44,8 +49,12 @@ pub fn stamp(read: &dyn Read, place: Place, key: &[u8]) -> Result<Option<u64>, E
         .transpose()
 }
 
-/// A record that an entry has written, for a reader of the state in which it was the newest. Where the same entry has written the key
-/// again, both changes have one index: a reader that is to find out whether the key has changed since gets one that none has.
+/// Returns `record`, which the latest entry wrote, for a reader of the state in which it was
+/// current.
+///
+/// If the same entry then wrote the key again, both changes have the same log index, so validating
+/// the read would miss the second change. In that case the returned record has the index
+/// `u64::MAX`, which matches no stored record.
 pub(crate) fn of_its_moment(read: &dyn Read, stored: &[u8], record: &Bytes) -> Bytes {
     let is_version = stored.first() == Some(&Kind::Version.number());
     if !is_version
@@ -66,7 +75,7 @@ pub(crate) fn of_its_moment(read: &dyn Read, stored: &[u8], record: &Bytes) -> B
     )
 }
 
-/// Whether a set shows exactly one version, with this value.
+/// Returns whether `set` has exactly one version, and that version has this value.
 pub fn holds_value(set: &SiblingSet, value: &Bytes, sameness: Sameness) -> bool {
     match set.versions_by(sameness).as_slice() {
         [only] => only.value().as_ref() == Some(value),
@@ -74,10 +83,11 @@ pub fn holds_value(set: &SiblingSet, value: &Bytes, sameness: Sameness) -> bool 
     }
 }
 
-/// Takes a stored key and its record.
+/// A scan callback that receives a store key and its record.
 pub type VisitRecord<'v> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'v;
 
-/// Visits the records of `[from, to)` in key order, tombstones too; without `to`, to the end of the shard.
+/// Visits the version records of `[from, to)` in key order, including tombstones. Without `to`,
+/// scans to the end of the shard.
 pub fn scan(
     read: &dyn Read,
     place: Place,
@@ -100,20 +110,23 @@ pub fn scan(
     outcome
 }
 
-/// What indexes and counts say of a set.
+/// The contribution of one sibling set to the shard's indexes and totals.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Facts {
     live: bool,
-    /// By operations, at every feature level: a reader of the index passes over what says the same.
+    /// Whether the key is in the conflict index. Siblings are deduplicated by op id only, at every
+    /// feature level, so readers of the index must skip keys whose siblings have equal content.
     conflict: bool,
-    /// Dots of all siblings, if all are tombstones.
+    /// The dots of all siblings if all of them are tombstones, and otherwise empty.
     tombstones: Vec<Dot>,
-    /// When live siblings expire, and what counts have outlived; sorted, each time once.
+    /// The expiry times of the live siblings, and the times that counter siblings would outlive.
+    /// Sorted and without duplicates.
     expiries: Vec<u64>,
 }
 
 impl Facts {
-    /// A part is no key, and its versions are no conflict.
+    /// Computes the index state of a sibling set. A subkey does not count as a key, and its
+    /// siblings do not count as a conflict.
     fn of(name: &[u8], set: &SiblingSet, parts: Option<Parts>) -> Self {
         let (live, is_map) = (set.has_live(), Parts::show(parts));
         let is_key = Part::named(name).is_none();
@@ -141,13 +154,13 @@ fn expiries(set: &SiblingSet) -> Vec<u64> {
     times
 }
 
-/// The dots of all siblings.
+/// Returns the dots of all siblings.
 pub(super) fn dots(set: &SiblingSet) -> impl Iterator<Item = Dot> + '_ {
     set.siblings().iter().map(|sibling: &Sibling| sibling.dot)
 }
 
 impl Step<'_, '_, '_> {
-    /// Takes up the set of a key, or of a part, in order to change it.
+    /// Loads the sibling set of a key or subkey for modification.
     pub(super) fn hold(&self, key: &[u8]) -> Result<Held, Error> {
         let stored = VersionKey::encode(self.place, key);
         let record = self.work.get_partial(&stored)?;
@@ -168,9 +181,11 @@ impl Step<'_, '_, '_> {
         })
     }
 
-    /// Like [`Step::hold`], but without reading a large value. Returns `None` if the key has parts or several siblings.
+    /// Like [`Applier::load_key`], but without reading a large value. Returns `None` if the key has
+    /// subkeys or several siblings.
     ///
-    /// The sibling may hold an unmarked stand-in, so the result may be stored only after a write has replaced that sibling.
+    /// The sibling may hold an unmarked stand-in, so the result may be stored only after a write
+    /// has replaced that sibling.
     pub(super) fn hold_without_value(&self, key: &[u8]) -> Result<Option<Held>, Error> {
         let stored = VersionKey::encode(self.place, key);
         let record = self.work.get_without_values(&stored)?;
@@ -192,13 +207,14 @@ impl Step<'_, '_, '_> {
         }))
     }
 
-    /// Writes a set back, with the indexes and counts that follow from it. A set without siblings is dropped, unless
-    /// its context covers writes that are still to come.
+    /// Stores a modified sibling set and updates the indexes and totals. A set without siblings is
+    /// dropped, unless its context covers writes that have not arrived yet.
     pub(super) fn store(&mut self, key: &[u8], held: Held) -> Result<(), Error> {
         self.store_as(key, held, self.header)
     }
 
-    /// The same as a change of another entry.
+    /// Like `store_key_state`, but writes the record with `header`, which may be that of an earlier
+    /// entry.
     pub(super) fn store_as(
         &mut self,
         key: &[u8],
@@ -231,7 +247,8 @@ impl Step<'_, '_, '_> {
         self.part_changed(part, [before.as_ref(), Some(&held.set).filter(|_| stands)])
     }
 
-    /// Drops a set for good. A key with parts keeps its record, and is no other for that.
+    /// Drops a sibling set permanently. A key with subkeys keeps its record and the log index of
+    /// its last change, so it does not appear modified.
     pub(super) fn drop_set(&mut self, key: &[u8], mut held: Held) -> Result<(), Error> {
         self.meta.forget(std::mem::take(&mut held.set).context());
         let header = held
@@ -242,7 +259,7 @@ impl Step<'_, '_, '_> {
         self.store_as(key, held, header)
     }
 
-    /// Brings indexes and counts from `before` to `after`.
+    /// Updates the indexes and totals for a key whose index state changes from `before` to `after`.
     fn index(&mut self, key: &[u8], before: &Facts, after: &Facts) {
         count(&mut self.meta.keys, before.live.into(), after.live.into());
         count(
@@ -292,7 +309,7 @@ impl Step<'_, '_, '_> {
     }
 }
 
-/// Counts what was there before and is there after.
+/// Adjusts `total` for a contribution that changes from `before` to `after`.
 pub(super) fn count(counter: &mut u64, before: usize, after: usize) {
     let [before, after] = [before, after].map(|counted| u64::try_from(counted).unwrap_or(u64::MAX));
     let counted = counter.saturating_add(after).checked_sub(before);
@@ -303,7 +320,7 @@ pub(super) fn count(counter: &mut u64, before: usize, after: usize) {
     *counter = counted.unwrap_or(0);
 }
 
-/// A key's canonical bytes without its record's frame, copied.
+/// Returns a copy of the canonical encoding of a record's sibling set, without the record's frame.
 pub(super) fn set_bytes(stored: &[u8], record: &[u8]) -> Result<Bytes, Error> {
     VersionKey::set_bytes(stored, record).map(Bytes::copy_from_slice)
 }

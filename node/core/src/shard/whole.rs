@@ -1,7 +1,9 @@
-//! A key as readers find it: its own set, and the map that its parts make.
+//! Reads a key as clients see it: its own sibling set, plus the map that is assembled from its
+//! subkeys.
 //!
-//! A key has a record for as long as a part of it has one, which says so and changes with them. So a key without parts costs one look, and
-//! stamps, scans and backups go by the records of keys alone.
+//! A key has a record as long as any of its subkeys has one. That record contains a summary of the
+//! subkeys and changes with them. Reading a key without subkeys therefore takes one lookup, and
+//! stamps, scans and backups need only the records of the keys themselves.
 
 use std::ops::ControlFlow;
 
@@ -14,22 +16,24 @@ use super::versions::{self, VisitRecord};
 use crate::error::Error;
 use crate::store::keys::{Parts, Place, VersionKey};
 
-/// Reads the keys of one shard.
+/// Reads the keys of one shard, including their maps.
 #[derive(Clone, Copy)]
 pub struct Whole<'r> {
-    /// The state.
+    /// The state of the store to read from.
     pub read: &'r dyn Read,
-    /// The shard.
+    /// The shard to read.
     pub place: Place,
-    /// What has ended by then is shown as if that were logged.
+    /// If set, versions that are due at this time are returned as expired, even if their expiry is
+    /// not logged yet.
     pub ended_by_ms: Option<u64>,
 }
 
-/// Takes the next part of a key.
+/// A callback that receives the kind and the sibling set of each subkey of a key.
 pub(super) type VisitPart<'v> = dyn FnMut(Label<'_>, SiblingSet) + 'v;
 
 impl<'r> Whole<'r> {
-    /// By all that is logged, and no more.
+    /// Creates a reader that returns exactly the logged state, so a version is live until its
+    /// expiry is logged.
     pub const fn logged(read: &'r dyn Read, place: Place) -> Self {
         Self {
             read,
@@ -38,12 +42,13 @@ impl<'r> Whole<'r> {
         }
     }
 
-    /// What a key holds; empty when there is no record.
+    /// Loads a key's siblings, including its map. Returns an empty set if the key has no record.
     pub fn load(self, key: &[u8]) -> Result<SiblingSet, Error> {
         self.examine(key).map(|(_, set)| set)
     }
 
-    /// Like [`Whole::load`], but with stand-ins for damaged values. For callers that do not need the content of a value.
+    /// Like [`LogicalKeyReader::load`], but with stand-ins for damaged values. For callers that do
+    /// not need the content of a value.
     pub(super) fn load_tolerant(self, key: &[u8]) -> Result<SiblingSet, Error> {
         let stored = VersionKey::encode(self.place, key);
         let Some(record) = self.read.get_partial(&stored)? else {
@@ -54,13 +59,14 @@ impl<'r> Whole<'r> {
         self.tolerant(|whole| whole.with_parts(key, own, parts))
     }
 
-    /// Runs `act` with a reader that returns stand-ins for damaged values.
+    /// Runs `action` with a reader that returns stand-ins for damaged values.
     pub(super) fn tolerant<T>(self, act: impl FnOnce(Whole<'_>) -> T) -> T {
         let read = &TolerantRead(self.read);
         act(Whole { read, ..self })
     }
 
-    /// Like [`Whole::load`], and also returns the log index of its last change.
+    /// Like [`LogicalKeyReader::load`], but also returns the key's stamp: the log index of its last
+    /// change.
     pub fn examine(self, key: &[u8]) -> Result<(Option<u64>, SiblingSet), Error> {
         let stored = VersionKey::encode(self.place, key);
         let Some(record) = self.read.get(&stored)? else {
@@ -71,7 +77,8 @@ impl<'r> Whole<'r> {
         Ok((Some(header.index), self.with_parts(key, own, parts)?))
     }
 
-    /// Like [`Whole::examine`], but with stand-ins for large values, which are not read.
+    /// Like [`LogicalKeyReader::load_stamped`], but with stand-ins for large values, which are not
+    /// read.
     pub fn examine_without_values(self, key: &[u8]) -> Result<(Option<u64>, SiblingSet), Error> {
         let stored = VersionKey::encode(self.place, key);
         let Some(record) = self.read.get_without_values(&stored)? else {
@@ -83,7 +90,7 @@ impl<'r> Whole<'r> {
         Ok((Some(header.index), set))
     }
 
-    /// What a key holds whose record a scan shows.
+    /// Returns the siblings, including the map, of a key whose record a scan has produced.
     pub fn visited(self, stored: &[u8], record: &[u8]) -> Result<SiblingSet, Error> {
         let (_, own) = VersionKey::decode_visited(stored, record)?;
         let parts = VersionKey::parts(stored, record)?;
@@ -105,7 +112,7 @@ impl<'r> Whole<'r> {
         Ok(map.beside(own))
     }
 
-    /// Visits all parts of a key, its end first.
+    /// Visits all subkeys of a key, starting with the expiry subkey.
     pub(super) fn parts(self, key: &[u8], visit: &mut VisitPart<'_>) -> Result<(), Error> {
         let from = parts_of(key);
         let to = prefix_end(&from);
@@ -123,7 +130,8 @@ impl<'r> Whole<'r> {
         )
     }
 
-    /// Visits the records of the keys in `[from, to)` in order, and none of a part; without `to`, to the end of the shard.
+    /// Visits the records of the keys in `[from, to)` in order, and skips subkeys. Without `to`,
+    /// scans to the end of the shard.
     pub fn scan(
         self,
         (from, to): (&[u8], Option<&[u8]>),
@@ -149,12 +157,12 @@ impl<'r> Whole<'r> {
     }
 }
 
-/// Whether a key counts by this record, without its parts being read.
+/// Returns whether a key has a live sibling or a visible map field, using only its own record.
 pub fn is_counted(stored: &[u8], record: &[u8], own: &SiblingSet) -> Result<bool, Error> {
     Ok(own.has_live() || Parts::show(VersionKey::parts(stored, record)?))
 }
 
-/// Bytes that a reader is shown of a map.
+/// Returns the size in bytes of the map in `set` as a reader receives it, or 0 if there is no map.
 pub fn map_bytes(set: &SiblingSet) -> usize {
     let maps = set
         .siblings()

@@ -1,4 +1,5 @@
-//! A client's put or delete: the conditions it sets, and the one dot it takes if they hold.
+//! Applies a client's put or delete: checks its conditions and, if they hold, assigns it a dot and
+//! stores it.
 
 use std::borrow::Cow;
 
@@ -16,7 +17,8 @@ use crate::log::command::{WriteOp, WriteOutcome};
 use crate::store::promises::IntentWrite;
 
 impl Step<'_, '_, '_> {
-    /// Applies a write and notes its outcome for whoever waits.
+    /// Applies a client write and records its outcome for the waiting request. A write to a locked
+    /// key is set aside to be proposed again.
     pub(super) fn write(&mut self, op: &WriteOp) -> Result<(), Error> {
         let counted_anew = op.content.adds() && self.planted.recount_retries.is_on();
         let known = self.remembered(op.op_id, &op.key, &op.content)?;
@@ -85,7 +87,8 @@ impl Step<'_, '_, '_> {
         })
     }
 
-    /// What a write replaces, if it may be done now.
+    /// Checks whether a write can be applied now. Returns the context that it replaces, or the
+    /// reason to reject it.
     pub(super) fn plan_write(
         &self,
         key: &Bytes,
@@ -102,7 +105,7 @@ impl Step<'_, '_, '_> {
         Ok(self.planned(&held.set, intent, content))
     }
 
-    /// The same of a key without parts.
+    /// Like `plan_write`, for a key without subkeys.
     pub(super) fn planned(
         &self,
         set: &SiblingSet,
@@ -128,7 +131,10 @@ impl Step<'_, '_, '_> {
         Ok(replaced)
     }
 
-    /// What a write does to a key that holds `set`. One that was planned before others came, and can do nothing now, does nothing.
+    /// Builds the effect of a write to a key whose siblings are `set`.
+    ///
+    /// If the write was planned before other writes arrived and can no longer be applied, the
+    /// effect changes nothing.
     pub(super) fn effect(
         &self,
         key: &Bytes,
@@ -149,7 +155,8 @@ impl Step<'_, '_, '_> {
         };
         let (content, expires_at_ms) =
             self.living(set, asked, &replaced, (content, expires_at_ms), given_ms);
-        // Whoever writes has seen what is shown: that is to lose, however wrong the clock by which it was written.
+        // Under last-writer-wins, the writer has seen the current winner. The new write must get a
+        // later timestamp, however wrong the clock of the earlier write was.
         let after = set
             .written_last()
             .filter(|_| self.meta.shows.shows_newest());
@@ -168,7 +175,8 @@ impl Step<'_, '_, '_> {
         }
     }
 
-    /// The context a write replaces of what it is shown.
+    /// Returns the context that a write with this intent replaces, among the visible siblings
+    /// `set`.
     fn implied(&self, intent: &WriteIntent, set: &SiblingSet) -> CausalContext {
         let replace = match intent {
             WriteIntent::Blind if self.planted.alike_by_length.is_on() && are_as_long(set) => {
@@ -186,8 +194,11 @@ impl Step<'_, '_, '_> {
         set.replaced_by(zone, &replace, self.meta.sameness())
     }
 
-    /// A key without a live sibling has nothing to keep: what was deleted on it goes everywhere, and so does what was dropped with the
-    /// records of its tombstones, which other zones may still hold.
+    /// Extends `replaced` if the key has no live sibling, in which case there is nothing to
+    /// preserve.
+    ///
+    /// The write then replaces the key's tombstones in all zones. This includes tombstones that
+    /// were already dropped here, which other zones may still have.
     pub(super) fn with_dropped(
         &self,
         mut replaced: CausalContext,
@@ -200,7 +211,7 @@ impl Step<'_, '_, '_> {
         replaced
     }
 
-    /// The dot of the next write.
+    /// Returns the dot that the next write will get, without allocating it.
     pub(super) fn upcoming_dot(&self) -> Dot {
         let own = self.meta.incarnation;
         Dot::new(own, self.meta.received.get(own).saturating_add(1))
@@ -218,8 +229,10 @@ impl Step<'_, '_, '_> {
         dot
     }
 
-    /// Applies an effect to its key, and keeps it for other zones. Its dot is the next of its incarnation and counts as
-    /// received. Returns the context its writer may go on with.
+    /// Applies an effect to its key and adds it to the outbox. Returns the context that the writer
+    /// can use for its next write.
+    ///
+    /// `dot` must be the next dot of its incarnation, and must already be in the received vector.
     pub(super) fn take_effect(
         &mut self,
         dot: Dot,
@@ -241,38 +254,40 @@ impl Step<'_, '_, '_> {
 }
 
 impl Held {
-    /// Whether the key has parts, or is to get some.
+    /// Returns whether the key has subkeys, or whether the `requested` write changes map fields.
     pub(super) fn involves_parts(&self, asked: &Content) -> bool {
         self.parts.is_some() || asked.fields().is_some()
     }
 }
 
-/// What a write has done.
+/// The result of a write that was applied.
 pub(super) struct Done {
-    /// Of its last effect.
+    /// The dot of the write's last effect.
     pub(super) dot: Dot,
-    /// What its writer may go on with.
+    /// The context that the writer can use for its next write.
     pub(super) context: CausalContext,
-    /// The sum after an add; else how many fields came or went, where fields were asked for.
+    /// For an increment, the new value. For any other write of map fields, the number of fields
+    /// added or removed.
     pub(super) number: Option<i64>,
 }
 
-/// The sum after an add.
+/// Returns the counter's new value if `requested` is an increment. `resolved` is the content that
+/// the write stores.
 pub(super) fn number_added(asked: &Content, left: &Content) -> Option<i64> {
     let text = asked.added().and_then(|_| left.shown());
     text.as_deref().and_then(number_of)
 }
 
-/// Why a write is not done.
+/// The reason why a write is rejected.
 pub(super) enum Refusal {
-    /// Its condition does not hold.
+    /// The write's condition does not hold.
     Mismatch {
-        /// Context of what was found.
+        /// The context of the versions that the key currently has.
         found: CausalContext,
     },
-    /// The key holds too much.
+    /// The write would exceed a limit on the key's siblings or map fields.
     Crowded(Crowding),
-    /// There is nothing to add to.
+    /// The key has no value that the update can be applied to.
     NotCounted(NotCounted),
 }
 
@@ -297,7 +312,8 @@ impl From<Refusal> for Error {
 }
 
 impl WriteIntent {
-    /// Whether what the zone holds of the key decides if the write takes effect.
+    /// Returns whether the write takes effect only if the key's state in this zone meets a
+    /// condition.
     pub(crate) const fn is_conditional(&self) -> bool {
         match self {
             Self::Blind | Self::Context(_) | Self::Overwrite => false,
@@ -314,7 +330,8 @@ pub(super) fn condition_holds(
     match intent {
         WriteIntent::Blind | WriteIntent::Context(_) | WriteIntent::Overwrite => true,
         WriteIntent::IfAbsent => !set.has_live(),
-        // Whoever has read something where nothing is left may have read what was deleted and dropped since.
+        // The key is empty, so the client may have read a version that has since been deleted and
+        // dropped. A non-empty context passes only if it covers all dropped writes.
         WriteIntent::IfContext(context) if set.is_empty() => {
             context.is_empty() || context.vector().includes(&meta.dropped)
         }
@@ -323,7 +340,7 @@ pub(super) fn condition_holds(
     }
 }
 
-/// The sibling an effect leaves.
+/// Returns the sibling that an effect creates.
 fn sibling(dot: Dot, effect: &Effect) -> Sibling {
     Sibling {
         dot,
@@ -335,7 +352,7 @@ fn sibling(dot: Dot, effect: &Effect) -> Sibling {
     }
 }
 
-/// The planted bug: whether all siblings are values of one length.
+/// Returns whether all siblings are values of the same length. Used only by an injected bug.
 fn are_as_long(set: &SiblingSet) -> bool {
     let lengths = set.siblings().iter();
     let mut lengths = lengths.map(|sibling| sibling.content.value().map(bytes::Bytes::len));
@@ -343,7 +360,7 @@ fn are_as_long(set: &SiblingSet) -> bool {
     first.is_some() && lengths.all(|length| length == first)
 }
 
-/// The planted bug: of several siblings only the newest is left.
+/// Discards all siblings except the newest. Used only by injected bugs.
 fn keep_newest(set: &mut SiblingSet) {
     let newest = set
         .siblings()

@@ -1,4 +1,4 @@
-//! What a group knows of its shard as a whole: one record, written once per turn.
+//! The metadata of a shard. It is stored in one record, which is written once per turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,149 +9,163 @@ use crate::api::returned::ReturnedCounts;
 use crate::catalog::conflicts::Conflicts;
 use crate::catalog::level::Level;
 
-/// The state of a shard beside its records.
+/// The state of a shard, apart from its per-key records.
 ///
 /// Invariants:
-/// * `outbox_floor` ≤ `received`: the outbox holds exactly the effects between the two, per incarnation;
-/// * `outbox_bytes` is the sum of [`OutboxBytes::kept`] over all incarnations;
-/// * `dropped` ≤ `received`;
-/// * `received` and the floors never go back, except those of an incarnation left in a quarantine; an incarnation's
-///   counters are gapless up to `received`.
+/// * `outbox_floor` ≤ `received`. For each incarnation, the outbox holds exactly the effects
+///   between the two.
+/// * `outbox_bytes` is the sum of [`OutboxBytes::retained`] over all incarnations.
+/// * `dropped` ≤ `received`.
+/// * `received` and the floors never decrease, except for an incarnation that the group abandons
+///   after a quarantine. The counters of an incarnation have no gaps up to `received`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardMeta {
-    /// Index of the last entry applied.
+    /// The index of the last applied entry.
     pub applied: u64,
-    /// Hybrid time of the last command applied.
+    /// The hybrid time of the last applied command.
     pub hlc: Hlc,
-    /// The actor of this group's dots.
+    /// The incarnation under which this group numbers its writes.
     pub incarnation: Incarnation,
-    /// V: what was received per incarnation, gapless (protocol rule 9). The group's own counter is among it.
+    /// The vector V of protocol rule 9: for each incarnation, the counter up to which all effects
+    /// were received. It includes the group's own incarnation.
     pub received: VersionVector,
-    /// Covers the context of every record that was dropped here, or elsewhere before anti-entropy: what a key without a record may
-    /// have seen.
+    /// Covers the context of every record that was dropped here, or in another zone before
+    /// anti-entropy. It is an upper bound on the context of a key that has no record.
     pub dropped: VersionVector,
-    /// Last counter no longer in the outbox, per incarnation.
+    /// For each incarnation, the last counter that was trimmed from the outbox.
     pub outbox_floor: VersionVector,
-    /// Bytes of effects in the outbox.
+    /// The size of the effects in the outbox.
     pub outbox_bytes: u64,
-    /// Bytes put into the outbox and dropped from it, per incarnation.
+    /// For each incarnation, the total bytes appended to and trimmed from the outbox.
     pub outbox_totals: BTreeMap<Incarnation, OutboxBytes>,
-    /// Op ids with a stamp below this are no longer remembered.
+    /// Op ids with a stamp below this floor are no longer retained.
     pub op_floor_ms: u64,
-    /// Op ids remembered.
+    /// The number of retained op ids.
     pub op_count: u64,
-    /// No op id was entered by an earlier log entry than this and is still remembered.
+    /// A lower bound on the log index of the entries whose op ids are still retained.
     pub op_first_index: u64,
-    /// Keys with a live version.
+    /// The number of keys with a live version.
     pub keys: u64,
-    /// Keys in conflict.
+    /// The number of keys in conflict.
     pub conflicts: u64,
-    /// Tombstones of keys that hold nothing else.
+    /// The number of tombstones in keys that have only tombstones.
     pub tombstones: u64,
-    /// The anti-entropy under way.
+    /// The anti-entropy round in progress, if any.
     pub compare: Option<CompareState>,
-    /// Final counters of retired incarnations (protocol rules 14 and 15). Nothing retires one yet.
+    /// The final counter of each retired incarnation (protocol rules 14 and 15). It is `u64::MAX`
+    /// while other zones may have more of its writes.
     pub finals: BTreeMap<Incarnation, u64>,
-    /// The zone is past its lease (protocol rule 14). Nothing fences yet.
+    /// Reserved for fencing this zone (protocol rule 14). Never set.
     pub fenced: bool,
-    /// The store is an old copy, and this was the own counter when it came back (protocol rule 5). The group takes no
-    /// client's writes and has no part in replication until it has another incarnation.
+    /// Set if the store is an outdated copy, to the group's own counter at the time that the copy
+    /// was opened (protocol rule 5). The group then rejects client writes and takes no part in
+    /// replication until it has a new incarnation.
     pub quarantined: Option<u64>,
-    /// Incarnations this group had before; it never takes one of them again.
+    /// The previous incarnations of this group, which it never uses again.
     pub former: BTreeSet<Incarnation>,
-    /// Changes that this group has applied, of whatever origin: the last change's number. What a watcher has seen is
-    /// said by it.
+    /// The sequence number of the last change that this group has applied, from any origin. A watch
+    /// uses these numbers as its position.
     pub changes: u64,
-    /// A watcher that has not seen this change cannot be shown all that came after.
+    /// A watch that has not seen this change cannot resume, because some later changes are no
+    /// longer available.
     pub changes_floor: u64,
-    /// The last fencing token handed out here.
+    /// The last fencing token that this shard has issued.
     pub fencing: u64,
-    /// The keyspace is altered, and this shard takes no more writes of clients (`shard::seal`): the round of sealing, else 0.
+    /// The sealing round of an alter, or 0 if the shard is not sealed. A sealed shard rejects
+    /// client writes (`shard::seal`).
     pub sealed: u64,
-    /// Zones without which `ack = all` does for now, by the group's log (protocol rule 20).
+    /// The zones that `ack = all` currently does not wait for, as recorded in the group's log
+    /// (protocol rule 20).
     pub short: BTreeSet<ZoneId>,
-    /// The shard was made of a promoted mirror.
+    /// Set if the shard was created from a promoted mirror.
     pub base: Option<Base>,
-    /// The feature level, by the group's log. Not part of the first form (`store::keys::shard_meta`).
+    /// The feature level according to the group's log. It is encoded separately, and is absent from
+    /// the oldest record format (`store::keys::shard_meta`).
     #[serde(skip)]
     pub level: Level,
-    /// The members were last changed by this revision of the catalog: whoever leads changes them by no earlier one. Not part of the
-    /// first forms, either.
+    /// The catalog revision that last changed the group's members. A leader never changes them
+    /// based on an older revision. Stored from feature level 3 on.
     #[serde(skip)]
     pub members_at: u64,
-    /// Keys whose records have gone. Not part of the forms before [`Level::BACKUPS`].
+    /// The state of the log of deleted keys. Stored from feature level 7 on.
     #[serde(skip)]
     pub gone: GoneKeys,
-    /// What writers are shown of conflicts, by the group's log. Not part of the forms before [`Level::COUNTS`].
+    /// The conflict policy that writes observe, according to the group's log. Stored from feature
+    /// level 9 on.
     #[serde(skip)]
     pub shows: Conflicts,
-    /// Adds stamped before this that are not remembered may have taken effect elsewhere: in a home zone that was deposed. Not part of
-    /// those forms, either.
+    /// A counter increment that is stamped before this time and whose op id is unknown may have
+    /// taken effect in a deposed home zone. Stored from feature level 9 on.
     #[serde(skip)]
     pub add_floor_ms: u64,
-    /// Since when the newest version counts, in milliseconds since 1970: nothing has lost before. Not part of the forms before
-    /// [`Level::AGREED_TIME`].
+    /// The time at which last-writer-wins was enabled, in milliseconds since 1970. No version
+    /// became an LWW loser before then. Stored from feature level 10 on.
     #[serde(skip)]
     pub newest_since_ms: u64,
-    /// Operations stamped before this that are not remembered may have taken effect all the same: on a disk that is lost, or after the copy
-    /// that this store was once. Not part of those forms, either.
+    /// An operation that is stamped before this time and whose op id is unknown may still have
+    /// taken effect: on a disk that was lost, or after the copy from which this store was restored
+    /// had been made. Stored from feature level 10 on.
     #[serde(skip)]
     pub forgot_before_ms: u64,
 }
 
-/// How far it is on record which keys have gone (`shard::gone`).
+/// The state of a shard's deletion log, which lists removed keys for incremental backups
+/// (`shard::cleanup::deletion_log`).
 ///
-/// Invariant: each key that went after `floor` has a record that tells so, or stands in the shard again.
+/// Invariant: each key that was removed after `floor` either has an entry in the deletion log or
+/// exists in the shard again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GoneKeys {
-    /// Keys that go are noted.
+    /// Whether removed keys are being logged.
     pub noted: bool,
-    /// Of those that went by this log index, some are not on record.
+    /// The log is incomplete for keys that were removed at or before this Raft log index.
     pub floor: u64,
-    /// Bytes of keys ever noted.
+    /// The total bytes of keys ever logged.
     pub entered_bytes: u64,
-    /// Bytes of those forgotten since.
+    /// The total bytes of logged keys that have since been truncated.
     pub forgotten_bytes: u64,
-    /// When the cut of the last whole backup was taken, in milliseconds since 1970; 0: there is none.
+    /// The time of the cut of the last completed backup, in milliseconds since 1970, or 0 if there
+    /// is none.
     pub backup_ms: u64,
 }
 
-/// What a promoted mirror had, and how much that it lacked has come since (`shard::returned`).
+/// The state of a mirror when it was promoted, and how many of its missing writes have been
+/// recovered since (`shard::replication::recovered_writes`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Base {
-    /// What it had received.
+    /// The writes that the mirror had received when it was promoted.
     pub received: VersionVector,
-    /// What has come back.
+    /// The totals of the writes that have been recovered from the deposed home zone.
     pub counts: ReturnedCounts,
 }
 
-/// Bytes of effects of one incarnation, since the group was founded.
+/// The outbox byte totals of one incarnation, since the group was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutboxBytes {
-    /// Ever put into the outbox.
+    /// The total bytes of effects appended to the outbox.
     pub entered: u64,
-    /// Dropped from it.
+    /// The total bytes of effects trimmed from the outbox.
     pub dropped: u64,
 }
 
 impl OutboxBytes {
-    /// In the outbox now.
+    /// Returns the bytes of effects that are currently in the outbox.
     pub const fn kept(self) -> u64 {
         self.entered.saturating_sub(self.dropped)
     }
 }
 
-/// Anti-entropy under way (protocol rule 11).
+/// The state of an anti-entropy round in progress (protocol rule 11).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompareState {
-    /// The zone compared with.
+    /// The zone that this shard is being compared with.
     pub source: ZoneId,
-    /// S: what that zone's view had received.
+    /// The vector S of rule 11: the writes that the source zone's view contains.
     pub snapshot: VersionVector,
 }
 
 impl ShardMeta {
-    /// A shard that has seen nothing.
+    /// Returns the metadata of an empty shard.
     pub fn new(incarnation: Incarnation) -> Self {
         Self {
             applied: 0,
@@ -189,12 +203,13 @@ impl ShardMeta {
         }
     }
 
-    /// Of operations stamped before this only those that are remembered have surely taken effect, or none.
+    /// Returns the stamp from which the shard's op ids are complete. For an older operation with an
+    /// unknown op id, the shard cannot determine whether it took effect.
     pub(crate) fn known_since_ms(&self) -> u64 {
         self.op_floor_ms.max(self.forgot_before_ms)
     }
 
-    /// Which siblings count as one version for what an entry does.
+    /// Returns the rule by which applying an entry treats several siblings as one version.
     pub(crate) fn sameness(&self) -> Sameness {
         if self.level >= Level::EQUAL_SIBLINGS {
             Sameness::Content
@@ -203,7 +218,8 @@ impl ShardMeta {
         }
     }
 
-    /// Whether merges of `incarnation` have to wait for the anti-entropy under way.
+    /// Returns whether merges from `incarnation` must wait until the current anti-entropy round
+    /// ends.
     pub fn waits_for_anti_entropy(&self, incarnation: Incarnation) -> bool {
         let ahead = |compare: &CompareState| {
             compare.snapshot.get(incarnation) > self.received.get(incarnation)
@@ -211,7 +227,7 @@ impl ShardMeta {
         self.compare.as_ref().is_some_and(ahead)
     }
 
-    /// A record with this context is gone.
+    /// Records that a record with this context was dropped.
     pub(crate) fn forget(&mut self, context: &CausalContext) {
         self.dropped.join(context.vector());
         for dot in context.dots() {

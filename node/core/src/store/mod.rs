@@ -1,4 +1,5 @@
-//! What stands in the engine: keys, records, and the writes of a turn.
+//! The core's data in the storage engine: key layouts, record encodings, and the write buffer of a
+//! turn.
 
 pub mod keys;
 pub mod meta;

@@ -1,4 +1,5 @@
-//! What is stored of transactions over several shards: parts that are promised, and decisions until all have followed them.
+//! The stored records of multi-shard transactions: prepared parts, and decisions, which are kept
+//! until all participants have applied them.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content};
@@ -6,57 +7,58 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::ShardId;
 
-/// A prepared part as it is stored.
+/// The stored form of one shard's prepared part of a transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Intent {
-    /// Stamp of the transaction's op id.
+    /// The stamp of the transaction's op id.
     pub stamp_ms: u64,
-    /// Names the transaction on its versions.
+    /// Identifies the transaction in the versions that it writes.
     pub tag: u128,
-    /// The shard that decides.
+    /// The shard that stores the decision.
     pub anchor: ShardId,
-    /// Shards that take part.
+    /// The number of participating shards.
     pub parts: u16,
-    /// All its comparisons hold.
+    /// Whether all comparisons of this part hold.
     pub holds: bool,
-    /// Keys that were compared or read: nobody may change them.
+    /// The keys that were compared or read. They are locked against writes.
     pub reads: Vec<Bytes>,
-    /// Ranges that were compared (an empty end: to the end of the shard): nobody may change a key in them.
+    /// The key ranges that were compared. All keys in them are locked against writes. An empty end
+    /// means the end of the shard.
     pub ranges: Vec<(Bytes, Bytes)>,
-    /// Writes of the first list.
+    /// The writes of the branch that runs if all comparisons hold.
     pub then: Vec<IntentWrite>,
-    /// Writes of the second list.
+    /// The writes of the branch that runs if a comparison fails.
     pub otherwise: Vec<IntentWrite>,
-    /// Keys read by the first list, for a vote that is asked for again.
+    /// The keys that the `then` branch reads, to rebuild the vote if it is requested again.
     pub then_reads: Vec<Bytes>,
-    /// Keys read by the second list.
+    /// The keys that the `otherwise` branch reads.
     pub otherwise_reads: Vec<Bytes>,
 }
 
-/// A write that waits for the decision.
+/// A prepared write that waits for the transaction's decision.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct IntentWrite {
-    /// The key.
+    /// The key to write.
     pub key: Bytes,
     /// The value, or a tombstone.
     pub content: Content,
-    /// What it replaces: what was there when it was prepared.
+    /// The versions that the write replaces, which are those that existed when it was prepared.
     pub replaced: CausalContext,
-    /// Absolute wall-clock milliseconds at which the version expires.
+    /// The wall clock time at which the version expires, in milliseconds since 1970.
     pub expires_at_ms: Option<u64>,
 }
 
-/// A decision that took effect, as it is stored at the anchor.
+/// The decision to commit a transaction, as stored at its anchor shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decided {
-    /// All comparisons held.
+    /// Whether all comparisons held.
     pub succeeded: bool,
-    /// The shards to be told.
+    /// The other participating shards, which must be notified of the decision.
     pub others: Vec<ShardId>,
 }
 
 impl Intent {
-    /// The writes of the list that is done.
+    /// Returns the writes of the branch that `succeeded` selects.
     pub fn writes(&self, succeeded: bool) -> &[IntentWrite] {
         if succeeded {
             &self.then

@@ -1,51 +1,53 @@
-//! The frame of every stored record: `[format u8][log index varint][hybrid time u64 BE]`, then a body.
+//! The frame of every stored record: `[format u8][log index varint][hybrid time u64 BE]`, followed
+//! by a body.
 //!
-//! What it is not: it knows no kind of record. Each kind, in `keys`, has its own format numbers and its own body.
+//! This module is independent of the record kind. Each kind in `keys` defines its own format
+//! numbers and body.
 //!
-//! Invariant: a record of a format that this program does not know is an error, never a guess. So a format may change,
-//! and an older program refuses what a newer one wrote.
+//! Invariant: a record in an unknown format is an error, and is never interpreted. A format can
+//! therefore change safely, because an older release rejects the records of a newer one.
 
 use bytes::Bytes;
 use meridian_causal::Hlc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// What every record says of its last change.
+/// Identifies the log entry that last wrote a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Header {
-    /// Log index of the entry that wrote the record; 0 for what no log wrote.
+    /// The log index of the entry that wrote the record, or 0 if no log entry wrote it.
     pub index: u64,
-    /// Hybrid time of that entry.
+    /// The hybrid time of that entry.
     pub hlc: Hlc,
 }
 
-/// Why bytes are not a record.
+/// The reason why a record cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The record ends inside its frame or body.
     #[error("record of {len} bytes is truncated")]
     Truncated {
-        /// Its length.
+        /// The length of the record.
         len: usize,
     },
-    /// A format this program does not know.
+    /// The record has a format that this release does not support.
     #[error("unsupported format {found} (expected {known})")]
     Format {
-        /// The format found.
+        /// The format number of the record.
         found: u8,
-        /// The format known.
+        /// The expected format number.
         known: u8,
     },
-    /// The body does not read as what it should be.
+    /// The body cannot be decoded as the expected type.
     #[error("cannot decode the record body: {reason}")]
     Body {
-        /// In the decoder's words.
+        /// The error message of the decoder.
         reason: String,
     },
 }
 
 impl RecordError {
-    /// A body that a decoder refused.
+    /// Returns the error for a body that a decoder rejected.
     pub fn body(reason: impl ToString) -> Self {
         Self::Body {
             reason: reason.to_string(),
@@ -53,10 +55,10 @@ impl RecordError {
     }
 }
 
-/// Bytes of a frame at most: format, index, time.
+/// The maximum size of a frame: format, log index and hybrid time.
 const FRAME_BYTES_MAX: usize = 1 + 10 + 8;
 
-/// A buffer that holds the frame, with room for a body of `body_bytes`.
+/// Returns a buffer that contains the frame and has capacity for a body of `body_bytes`.
 pub fn begin(format: u8, header: Header, body_bytes: usize) -> Vec<u8> {
     let mut record = Vec::with_capacity(FRAME_BYTES_MAX + body_bytes);
     record.push(format);
@@ -75,7 +77,8 @@ fn low_bits(value: u64) -> u8 {
     low & 0x7f
 }
 
-/// The frame of a record, and where its body begins.
+/// Parses the frame of a record, and returns its header and its undecoded body. Fails if the record
+/// does not have the expected format.
 pub fn open(record: &[u8], known: u8) -> Result<(Header, &[u8]), RecordError> {
     let truncated = || RecordError::Truncated { len: record.len() };
     let (&found, rest) = record.split_first().ok_or_else(truncated)?;
@@ -111,12 +114,12 @@ fn read_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
     None
 }
 
-/// A record whose body is `body` in postcard.
+/// Encodes a record whose body is `body` in postcard. `body_bytes` is a capacity hint.
 pub fn encode<T: Serialize>(format: u8, header: Header, body: &T, body_bytes: usize) -> Bytes {
     Bytes::from(append(begin(format, header, body_bytes), body))
 }
 
-/// `record` with `body` in postcard behind it.
+/// Appends `body` in postcard to `record`.
 pub fn append<T: Serialize>(record: Vec<u8>, body: &T) -> Vec<u8> {
     let encoded = postcard::to_extend(body, record);
     #[expect(
@@ -126,13 +129,13 @@ pub fn append<T: Serialize>(record: Vec<u8>, body: &T) -> Vec<u8> {
     encoded.unwrap_or_else(|error| panic!("cannot encode a record body: {error}"))
 }
 
-/// Reads what [`encode`] wrote.
+/// Decodes a record that [`encode`] produced.
 pub fn decode<T: DeserializeOwned>(record: &[u8], known: u8) -> Result<(Header, T), RecordError> {
     let (header, body) = open(record, known)?;
     Ok((header, decode_body(body)?))
 }
 
-/// Reads a body in postcard, to its last byte.
+/// Decodes a postcard body. Trailing bytes are an error.
 pub fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, RecordError> {
     let (value, rest) = postcard::take_from_bytes(body).map_err(RecordError::body)?;
     if rest.is_empty() {

@@ -1,15 +1,16 @@
-//! The records of keys that were written lately, in memory: whoever changes a key again need not look for it in the engine.
+//! A set-associative, write-through cache of recently written version records.
 //!
-//! Every write of a key reads its record first, and one that was written to disk meanwhile is looked for in several tables. What a
-//! turn writes stays here, as long as there is room for it; what is not here is read from the engine, so results do not depend on
-//! what is.
+//! Every write of a key first reads its record, and a record that has been flushed to disk must be
+//! looked up in several SST files. The cache keeps the records that each turn writes, up to its
+//! capacity. A miss falls back to the engine, so results do not depend on the cache's contents.
 //!
-//! What it is not: a cache of what clients read, or of large records; those go to the engine.
+//! Client reads do not populate the cache, and large records are not cached.
 //!
 //! Invariants:
-//! * a record here is the one that the engine holds after the last turn: every batch of the core goes through
-//!   [`RecordCache::follow`], and nobody else writes records of its shards;
-//! * it takes at most the bytes that it is given.
+//! * A cached record equals the record in the engine after the last turn. Every batch of the core
+//!   passes through [`RecordCache::apply_batch`], and nothing else writes the records of its
+//!   shards.
+//! * The cache never exceeds its configured size.
 
 use bytes::Bytes;
 use meridian_storage::{Batch, Op, PartialRecord, PartialVisitor, Read, StorageError, Visitor};
@@ -17,36 +18,37 @@ use meridian_storage::{Batch, Op, PartialRecord, PartialVisitor, Read, StorageEr
 use crate::limits::{CACHED_RECORD_BYTES_MAX, RECORD_CACHE_SLOT_BYTES};
 use crate::store::keys::Kind;
 
-/// Places of a key.
+/// The number of slots in a set, which are the slots that can hold a given key.
 const WAYS: usize = 4;
-/// What a slot takes itself.
+/// The size of a slot, excluding its key and record.
 const SLOT_BYTES: usize = size_of::<Slot>();
 
-/// A key with its record, and what their hash says before anybody looks at them: almost every look at a key meets one line of the
-/// processor's cache that is not its own.
+/// A cached key and its record. The tag is a part of the key's hash and is compared first, because
+/// reading the key itself almost always causes a CPU cache miss.
 #[derive(Debug)]
 struct Entry {
     tag: u32,
     key_bytes: u32,
-    /// The key, then the record.
+    /// The key, followed by the record.
     bytes: Box<[u8]>,
 }
 
 type Slot = Option<Entry>;
 
-/// See the module.
+/// A bounded cache of the version records that a core has recently written.
 #[derive(Debug, Default)]
 pub(crate) struct RecordCache {
-    /// A power of two of them, or none.
+    /// The sets of slots. Their number is a power of two, or zero.
     sets: Vec<[Slot; WAYS]>,
     bytes: usize,
     bytes_max: usize,
-    /// Where the next one to go is looked for.
+    /// The position at which the next eviction starts.
     hand: usize,
 }
 
 impl RecordCache {
-    /// An empty one that takes at most so many bytes; none when that is too little for anything.
+    /// Creates an empty cache that uses at most `bytes_max` bytes. If that is too small for one
+    /// set, nothing is cached.
     pub(crate) fn of_bytes(bytes_max: u64) -> Self {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         let wanted = bytes_max / (WAYS * RECORD_CACHE_SLOT_BYTES);
@@ -60,7 +62,7 @@ impl RecordCache {
         }
     }
 
-    /// What the engine holds of a key, if that is known here.
+    /// Returns the cached record of `key`, if any.
     fn get(&self, key: &[u8]) -> Option<&[u8]> {
         let (set, tag) = self.place_of(key)?;
         let here = self.sets.get(set)?.iter().flatten();
@@ -68,7 +70,7 @@ impl RecordCache {
             .find_map(|entry| entry.record_of(key))
     }
 
-    /// A batch is written.
+    /// Updates the cache with a batch that is being written to the engine.
     pub(crate) fn follow(&mut self, batch: &Batch) {
         if self.sets.is_empty() {
             return;
@@ -136,7 +138,7 @@ impl RecordCache {
         *self = Self::of_bytes(u64::try_from(self.bytes_max).unwrap_or(u64::MAX));
     }
 
-    /// Sends others away, wherever the hand points, until so many bytes fit.
+    /// Evicts entire sets, starting at the eviction cursor, until `entry_bytes` more bytes fit.
     fn make_room(&mut self, own: usize) {
         let mut visited = 0;
         while self.bytes.saturating_add(own) > self.bytes_max && visited < self.sets.len() {
@@ -162,7 +164,7 @@ impl RecordCache {
         self.sets.get(set)?.iter().position(is_here)
     }
 
-    /// The set of a key, and its tag: of its hash, the lower bits and the upper ones.
+    /// Returns the set index and the tag of a key, which are the low and the high bits of its hash.
     fn place_of(&self, key: &[u8]) -> Option<(usize, u32)> {
         let last = u64::try_from(self.sets.len()).ok()?.checked_sub(1)?;
         let hash = spread(key);
@@ -177,7 +179,7 @@ impl Entry {
         (own == key).then_some(record)
     }
 
-    /// Takes a record of the same length as the one before, in its place.
+    /// Overwrites the record in place if the new one has the same length. Returns whether it did.
     fn takes(&mut self, key: &[u8], record: &[u8]) -> bool {
         let place = self.bytes.get_mut(key.len()..);
         let place = place.filter(|place| place.len() == record.len());
@@ -189,7 +191,7 @@ impl Entry {
     }
 }
 
-/// The length of the key of a record that is not too large.
+/// Returns the length of the key, or `None` if the key and its record are too large to cache.
 fn fitting(key: &[u8], record: &[u8]) -> Option<u32> {
     let all = key.len().saturating_add(record.len());
     let key_bytes = u32::try_from(key.len()).ok();
@@ -209,7 +211,8 @@ fn is_of_records(from: &[u8], to: &[u8]) -> bool {
     from < &[first + 1][..] && to > &[first][..]
 }
 
-/// Fixed for ever, so that a simulation is repeated; without any strength against intent, which here makes things slower only.
+/// Hashes a key. The function is fixed, so that simulations are reproducible. It does not resist
+/// deliberate collisions, which can only reduce performance here.
 fn spread(key: &[u8]) -> u64 {
     let (words, rest) = key.as_chunks::<8>();
     let words = words.iter().map(|word| u64::from_le_bytes(*word));
@@ -221,14 +224,15 @@ fn spread(key: &[u8]) -> u64 {
     mixed ^ (mixed >> 32)
 }
 
-/// An engine, read through what is known of it.
+/// Reads from the record cache, and from the engine on a miss.
 pub(crate) struct Recent<'a> {
     engine: &'a dyn Read,
     records: &'a RecordCache,
 }
 
 impl<'a> Recent<'a> {
-    /// `records` have followed every batch of this core that `engine` has taken.
+    /// Creates a reader. `cache` must have been updated with every batch that this core has written
+    /// to `engine`.
     pub(crate) fn of(engine: &'a dyn Read, records: &'a RecordCache) -> Self {
         Self { engine, records }
     }
@@ -300,7 +304,7 @@ mod tests {
 
     #[derive(Clone, Debug)]
     enum Change {
-        /// Key, length, and what it is full of.
+        /// Puts a record with the given key number, length and fill byte.
         Put(u8, usize, u8),
         Delete(u8),
         DeleteRange(u8, u8),
@@ -310,7 +314,7 @@ mod tests {
     fn any_batches() -> impl Strategy<Value = Vec<Vec<Change>>> {
         let change = prop_oneof![
             4 => (any::<u8>(), 0..400_usize, any::<u8>()).prop_map(|(key, len, fill)| Change::Put(key, len, fill)),
-            // Records that are written again are mostly as long as before.
+            // An overwritten record usually keeps its length.
             4 => (any::<u8>(), any::<u8>()).prop_map(|(key, fill)| Change::Put(key, 100, fill)),
             1 => any::<u8>().prop_map(|key| Change::Put(key, CACHED_RECORD_BYTES_MAX, 0)),
             3 => any::<u8>().prop_map(Change::Delete),

@@ -1,17 +1,19 @@
-//! The writes of one turn of the core, over all of its groups, on top of what the engine holds.
+//! The write buffer of one turn, shared by all groups of a core and layered over the engine.
 //!
-//! What it is: a write buffer that reads through. Whoever applies an entry sees the writes of the entries before it,
-//! whether they are in the engine already or in this turn; so the result does not depend on where a turn ends
-//! (invariant 10). Many writes of one record in a turn leave as one.
+//! Reads go through the buffer. An entry that is being applied sees the writes of all earlier
+//! entries, whether they are already in the engine or belong to this turn. Its result therefore
+//! does not depend on where a turn ends (invariant 10). Several writes to one record in a turn are
+//! coalesced into one.
 //!
-//! What it is not: it does not write. The driver writes the batch of [`Workspace::into_batch`].
+//! A workspace never writes to the engine. The driver writes the batch that
+//! [`Workspace::into_batch`] returns.
 //!
 //! Invariants:
-//! * in the batch, range deletions stand before puts and deletes; a pending put in a range that is deleted afterwards
-//!   is gone from the batch;
-//! * a scan sees exactly what an engine would show that had taken the batch.
+//! * In the batch, range deletions precede puts and deletes. A range deletion removes the earlier
+//!   pending puts in its range from the batch.
+//! * A scan returns exactly the records that the engine would return after writing the batch.
 //!
-//! Read [`meridian_storage::Read`] first: a workspace is one.
+//! A workspace implements [`meridian_storage::Read`].
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,26 +24,27 @@ use meridian_storage::{
     Batch, DamagedValue, Op, PartialRecord, PartialVisitor, Read, StorageError,
 };
 
-/// The visitor of a scan.
+/// The callback that a scan calls with each key and record.
 type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
-/// The writes of one turn, read-your-writes.
+/// The pending writes of one turn. Reads see these writes on top of the engine's contents.
 pub struct Workspace<'a> {
     engine: &'a dyn Read,
-    /// What each key becomes; `None`: nothing.
+    /// The new record of each written key, or `None` if the key is deleted.
     pending: BTreeMap<Bytes, Option<Bytes>>,
-    /// The damaged values of those pending records that keep any.
+    /// The damaged values of each pending record that references any.
     damaged: BTreeMap<Bytes, Vec<DamagedValue>>,
-    /// A read has failed because stored bytes are damaged.
+    /// Whether a read has failed because stored bytes are damaged.
     has_read_damage: Cell<bool>,
-    /// Ranges deleted from the engine, from first to end; disjoint.
+    /// The disjoint ranges to delete from the engine, as a map from start to exclusive end.
     deleted: BTreeMap<Bytes, Bytes>,
     hash: Option<EntryHash>,
     size_bytes: usize,
 }
 
 impl<'a> Workspace<'a> {
-    /// No writes yet. With `observe`, hashes of what each entry writes are kept for checkers.
+    /// Creates an empty workspace. If `observe` is set, it hashes the writes of each entry for
+    /// checkers.
     pub fn new(engine: &'a dyn Read, observe: bool) -> Self {
         Self {
             engine,
@@ -54,12 +57,13 @@ impl<'a> Workspace<'a> {
         }
     }
 
-    /// True when nothing was written.
+    /// Returns whether there are no pending writes.
     pub fn is_empty(&self) -> bool {
         self.pending.is_empty() && self.deleted.is_empty()
     }
 
-    /// Bytes put and deleted so far, repeated writes of a key included: what bounds a turn.
+    /// Returns the bytes put and deleted so far, including repeated writes of a key. This is used
+    /// to limit the size of a turn.
     pub const fn size_bytes(&self) -> usize {
         self.size_bytes
     }
@@ -69,10 +73,10 @@ impl<'a> Workspace<'a> {
         self.put_partial(key.into(), PartialRecord::intact(value.into()));
     }
 
-    /// Sets the record of `key`, which may keep damaged values.
+    /// Sets the record of `key`, which may reference damaged values.
     pub fn put_partial(&mut self, key: Bytes, record: PartialRecord) {
         if let Some(hash) = &mut self.hash {
-            // A replica with a damaged value knows its checksum, so it still arrives at the same hash.
+            // A replica knows the checksum of a damaged value, so it still computes the same hash.
             let sum = record.checksum();
             hash.add(b"put", &key, &sum.to_be_bytes());
             hash.touched.insert(key.clone());
@@ -98,8 +102,9 @@ impl<'a> Workspace<'a> {
         self.pending.insert(key, None);
     }
 
-    /// Removes every key in `[from, to)`, pending ones too. A range costs the engine more than a key does: for the
-    /// outbox, logs and whole shards.
+    /// Removes every key in `[from, to)`, including pending writes. A range deletion is more
+    /// expensive for the engine than a single delete, so it is meant for the outbox, logs and
+    /// entire shards.
     pub fn delete_range(&mut self, from: impl Into<Bytes>, to: impl Into<Bytes>) {
         let (mut from, mut to) = (from.into(), to.into());
         if from >= to {
@@ -118,7 +123,7 @@ impl<'a> Workspace<'a> {
         self.deleted.insert(from, to);
     }
 
-    /// Takes back this turn's writes to `[from, to)`.
+    /// Discards this turn's writes to `[from, to)`.
     pub fn discard(&mut self, from: &[u8], to: &[u8]) {
         self.discard_pending(from, to);
         self.deleted
@@ -136,7 +141,8 @@ impl<'a> Workspace<'a> {
         }
     }
 
-    /// Whether a read has failed because stored bytes are damaged, as opposed to being in an unknown format.
+    /// Returns whether a read has failed because stored bytes are damaged, as opposed to being in
+    /// an unknown format.
     pub fn has_read_damage(&self) -> bool {
         self.has_read_damage.get()
     }
@@ -148,7 +154,7 @@ impl<'a> Workspace<'a> {
         read
     }
 
-    /// Fails if a pending record keeps a damaged value.
+    /// Fails if the pending record of `key` references a damaged value.
     fn check_intact(&self, key: &[u8]) -> Result<(), StorageError> {
         if !self.damaged.contains_key(key) {
             return Ok(());
@@ -157,7 +163,7 @@ impl<'a> Workspace<'a> {
         self.noting_damage(Err(StorageError::Corruption { detail }))
     }
 
-    /// Runs a scan that must not visit a pending record with a damaged value.
+    /// Runs a scan, and fails it if it reaches a pending record with a damaged value.
     fn scan_intact(
         &self,
         visit: &mut Visit<'_>,
@@ -175,25 +181,26 @@ impl<'a> Workspace<'a> {
         self.noting_damage(scanned).and(outcome)
     }
 
-    /// Everything written until [`Workspace::entry_hash`] belongs to one entry.
+    /// Starts a new entry. [`Workspace::entry_hash`] covers the writes from this point on.
     pub fn begin_entry(&mut self) {
         if let Some(hash) = &mut self.hash {
             *hash = EntryHash::new();
         }
     }
 
-    /// Hash over everything written since [`Workspace::begin_entry`]; 0 unless observing.
+    /// Returns the hash of all writes since [`Workspace::begin_entry`], or 0 unless observing.
     pub fn entry_hash(&self) -> u64 {
         self.hash.as_ref().map_or(0, |hash| hash.state)
     }
 
-    /// The single keys put and deleted since [`Workspace::begin_entry`]; none unless observing.
+    /// Returns the individual keys put or deleted since [`Workspace::begin_entry`]. Empty unless
+    /// observing.
     pub fn entry_keys(&self) -> Vec<Bytes> {
         let touched = self.hash.as_ref().map(|hash| &hash.touched);
         touched.into_iter().flatten().cloned().collect()
     }
 
-    /// The writes, ready for the engine.
+    /// Converts the pending writes into a batch for the engine.
     pub fn into_batch(mut self) -> Batch {
         let mut batch = Batch::with_capacity(self.deleted.len() + self.pending.len());
         for (from, to) in self.deleted {
@@ -221,7 +228,7 @@ impl<'a> Workspace<'a> {
             .range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)))
     }
 
-    /// A deleted range that overlaps `[from, to)` or begins or ends where it does.
+    /// Returns a deleted range that overlaps `[from, to)` or is adjacent to it.
     fn deleted_touching(&self, from: &[u8], to: &[u8]) -> Option<(Bytes, Bytes)> {
         let (start, end) = self
             .deleted
@@ -238,7 +245,8 @@ impl<'a> Workspace<'a> {
         before.is_some_and(|(_, end)| key < end.as_ref())
     }
 
-    /// Merges pending writes into what a scan of the engine shows. `earlier` is the order of the scan.
+    /// Merges the pending writes into a scan of the engine. `precedes` defines the order of the
+    /// scan.
     fn merged<'p>(
         &'p self,
         pending: impl Iterator<Item = (&'p Bytes, &'p Option<Bytes>)>,
@@ -362,7 +370,8 @@ impl Read for Workspace<'_> {
     }
 }
 
-/// A running hash: fixed for ever by its constants, fast, and without any strength against intent.
+/// A running hash of the writes of one entry. It is fast and stable, because its constants are
+/// fixed, but does not resist deliberate collisions.
 struct EntryHash {
     state: u64,
     touched: BTreeSet<Bytes>,
@@ -453,7 +462,7 @@ mod tests {
         engine
     }
 
-    /// The first `count` keys and values of a scan.
+    /// Returns the first `count` keys and values of a scan.
     fn scanned(read: &dyn Read, (from, to): (u8, u8), count: usize, back: bool) -> Vec<(u8, u8)> {
         let mut seen = Vec::new();
         let mut visit = |key: &[u8], value: &[u8]| {

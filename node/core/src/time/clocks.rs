@@ -1,17 +1,22 @@
-//! The wall clock that nodes go by: what most of their clocks say, so that one which is wrong does no harm.
+//! The agreed clock: a wall clock that a majority of the nodes determines, so that one wrong clock
+//! does no harm.
 //!
-//! Each node tells the others what its wall clock reads. Where more than half of all clocks, read at about the same time, are near one
-//! another, the middle one of them is the agreed clock. It is kept, and counted on by the monotonic one, until most clocks say so
-//! again: no wrong clock, no silence and no cut changes it. A node whose own clock is near the agreed one goes by its own, as what a
-//! message takes is no difference.
+//! Each node reports its wall clock to the others. If more than half of all clocks, sampled at
+//! about the same time, are close together, their median becomes the agreed clock. The node stores
+//! it as an offset from its monotonic clock until a majority agrees again, so a wrong clock, an
+//! unresponsive node or a partition does not change it. A node whose own clock is close to the
+//! agreed clock uses its own, because so small a difference may be just message delay.
 //!
-//! "At about the same time": what was heard a moment ago of a clock that has not been set for a while before. So of two clocks that are
-//! wrong one after the other, the second begins to count when the first has long ceased to. Nodes that have just started ask the others
-//! for the clock that these have agreed on.
+//! "At about the same time" means that a clock counts only if its sample is recent and the clock
+//! has not been set for a longer time before that. If two clocks are wrong one after the other, the
+//! second therefore starts to count long after the first has stopped counting. A node that has just
+//! started adopts the agreed clock of the other nodes.
 //!
-//! What it is not: safe from most clocks being wrong the same way. Nothing but times to live and times shown depends on it.
+//! This does not protect against a majority of clocks that are wrong in the same way. Only TTLs and
+//! displayed times depend on the agreed clock.
 //!
-//! Bound: one reading for each node of the cluster. Read `reading`, `docs/internals/leases.md`.
+//! The state is bounded to one sample per node of the cluster. See `time::clock_sample` and
+//! `docs/internals/leases.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,55 +24,61 @@ use super::reading::{NEAR_MS, Offset, Reading, Telling, offset};
 use crate::ids::NodeId;
 use crate::time::{MS, Now};
 
-/// Clocks further apart than this are told to operators, and do not agree.
+/// Clocks that differ by more than this do not agree, and are reported to operators.
 pub const APART_MS: u64 = 5_000;
 
-/// A clock counts for so long after it was heard. Nodes tell theirs once a second.
+/// A clock counts for this long after its last report was received. Nodes report their clocks once
+/// per second.
 const HEARD_MS: u64 = 3_000;
 
-/// A clock counts when it has not been set for so long: longer than [`HEARD_MS`] by what a message may take.
+/// A clock counts only after it has run for this long without being set. This exceeds
+/// [`SAMPLE_MAX_AGE_MS`] by an allowance for message delay.
 const EVEN_MS: u64 = 10_000;
 
 const _: () = assert!(HEARD_MS < EVEN_MS);
 
-/// See the module.
+/// One node's samples of all wall clocks in the cluster, from which it computes the agreed clock.
 #[derive(Clone, Debug)]
 pub struct Clocks {
     node: NodeId,
-    /// Of the cluster, this one included.
+    /// The number of nodes in the cluster, including this one.
     nodes: usize,
     own: Option<Reading>,
-    /// `None`: of a release that says nothing.
+    /// The sample for each peer that has sent a report. `None` for a peer whose release does not
+    /// report its clock.
     others: BTreeMap<NodeId, Option<Reading>>,
-    /// What most clocks said when they last agreed.
+    /// The offset on which a majority of clocks last agreed.
     kept: Option<Offset>,
-    /// Others have said so, and this node has not found out itself since: messages take time, so the highest is nearest to the truth.
+    /// Whether `agreed_offset` was adopted from peers, and this node has not computed it since.
+    /// Because of message delay, the highest reported value is the most accurate.
     is_told: bool,
 }
 
-/// A clock that was agreed on, counted on by the monotonic one.
+/// The agreed wall clock, expressed as an offset from the monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Agreed {
-    /// What to add to monotonic milliseconds.
+    /// The offset to add to the monotonic time in milliseconds.
     pub offset_ms: i64,
-    /// Most nodes' clocks have said so. Until then versions do not expire: what has expired is gone in every zone.
+    /// Whether a majority of the nodes' clocks has agreed on this time. Until then no version
+    /// expires, because an expiry takes effect in every zone.
     pub is_certain: bool,
 }
 
 impl Agreed {
-    /// What it reads, in milliseconds since 1970.
+    /// Returns the agreed time at the monotonic time `mono_ns`, in milliseconds since 1970.
     pub const fn wall_ms(self, mono_ns: u64) -> u64 {
         Self::reads_ms(self.offset_ms, mono_ns)
     }
 
-    /// What one of such an offset reads.
+    /// Returns the time, in milliseconds since 1970, of a clock with the offset `offset_ms` at the
+    /// monotonic time `mono_ns`.
     pub const fn reads_ms(offset_ms: i64, mono_ns: u64) -> u64 {
         (mono_ns / MS).saturating_add_signed(offset_ms)
     }
 }
 
 impl Clocks {
-    /// Those of a cluster of so many nodes, as `node` sees them.
+    /// Creates the state of `node` for a cluster of `nodes` nodes.
     pub const fn new(node: NodeId, nodes: usize) -> Self {
         Self {
             node,
@@ -79,14 +90,16 @@ impl Clocks {
         }
     }
 
-    /// The cluster has these nodes, this one among them.
+    /// Sets the nodes of the cluster, including this one, and discards the samples of all other
+    /// nodes.
     pub fn follow(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         let nodes: BTreeSet<NodeId> = nodes.into_iter().collect();
         self.nodes = nodes.len().max(1);
         self.others.retain(|node, _| nodes.contains(node));
     }
 
-    /// Another node tells of its clocks. True when it was never heard before, or is the first to know the agreed one.
+    /// Records a clock report from another node. Returns `true` if this is that node's first
+    /// report, or the first report that provides the agreed clock.
     pub fn hear(&mut self, mono_ns: u64, from: NodeId, said: Telling) -> bool {
         let known = self.others.get(&from).copied();
         if from == self.node || (known.is_none() && self.others.len() >= self.nodes) {
@@ -102,7 +115,9 @@ impl Clocks {
         known.is_none() || knew != self.kept.is_some()
     }
 
-    /// Looks at the own clock, and agrees anew. To be called some times a second, so that it is seen when the clock was set.
+    /// Samples the local clock and recomputes the agreed clock.
+    ///
+    /// Call this several times per second, so that a jump of the local clock is detected.
     pub fn agree(&mut self, own: Now) -> Agreed {
         self.look(own);
         if let Some(said) = self.said_by_most(own.mono_ns) {
@@ -122,7 +137,7 @@ impl Clocks {
         self.own = Some(Reading::next(self.own, own.mono_ns, said));
     }
 
-    /// What this node tells others.
+    /// Samples the local clock and returns the report to send to other nodes.
     pub fn tell(&mut self, own: Now) -> Telling {
         self.look(own);
         let agreed = |kept| Agreed::reads_ms(kept, own.mono_ns);
@@ -132,10 +147,12 @@ impl Clocks {
         }
     }
 
-    /// The middle one of the clocks that count now, if more than half of all are near it.
+    /// Returns the median offset of the clocks that currently count, if more than half of all
+    /// clocks are close to it.
     fn said_by_most(&self, now_ns: u64) -> Option<Offset> {
         let counts = |clock: &Reading| {
-            // Where nothing was agreed on yet, all may have just started.
+            // Before the first agreement all nodes may have just started, so a clock that was never
+            // set counts immediately.
             let is_first = self.kept.is_none() && !clock.said().was_set;
             clock.age_ms(now_ns) <= HEARD_MS && (is_first || clock.even_ms() >= EVEN_MS)
         };
@@ -154,14 +171,16 @@ impl Clocks {
         self.own.map_or(0, |own| own.reads())
     }
 
-    /// What was agreed on, or is the best guess.
+    /// Returns the agreed offset. Before the first agreement, returns the median of all samples as
+    /// an estimate.
     fn agreed(&self) -> Offset {
         let all = self.readings().map(|(_, clock)| clock.reads());
         let guess = || middle(all.collect(), self.own()).unwrap_or_default();
         self.kept.unwrap_or_else(guess)
     }
 
-    /// The own clock where it is near the agreed one, else that.
+    /// Returns the offset that this node uses: that of its own clock if it is close to the agreed
+    /// one, and otherwise the agreed one.
     fn goes_by(&self) -> Offset {
         let (own, agreed) = (self.own(), self.agreed());
         if own.abs_diff(agreed) <= NEAR_MS {
@@ -171,7 +190,7 @@ impl Clocks {
         }
     }
 
-    /// Every node that has said what its clock reads, this one too.
+    /// Returns the sample of every node that has reported its clock, including this node.
     fn readings(&self) -> impl Iterator<Item = (NodeId, Reading)> + '_ {
         let others = self.others.iter();
         let others = others.filter_map(|(node, clock)| Some((*node, (*clock)?)));
@@ -181,7 +200,7 @@ impl Clocks {
             .chain(others)
     }
 
-    /// By how many milliseconds each node's clock is ahead of the agreed one.
+    /// Returns how many milliseconds each node's clock is ahead of the agreed clock.
     pub fn ahead_ms(&self) -> impl Iterator<Item = (NodeId, i64)> + '_ {
         let agreed = self.goes_by();
         self.readings()
@@ -189,7 +208,8 @@ impl Clocks {
     }
 }
 
-/// The middle one; of an even number the one nearer to `to`.
+/// Returns the median. For an even number of offsets, returns the middle one that is closer to
+/// `reference`.
 fn middle(mut all: Vec<Offset>, to: Offset) -> Option<Offset> {
     all.sort_unstable();
     let places = [all.len().saturating_sub(1) / 2, all.len() / 2];
@@ -199,14 +219,14 @@ fn middle(mut all: Vec<Offset>, to: Offset) -> Option<Offset> {
     middle.min_by_key(|reads| reads.abs_diff(to))
 }
 
-/// What a core and its driver tell one another, beside the time.
+/// The clock state that a core and its driver exchange in addition to the current time.
 #[derive(Debug)]
 pub(crate) struct TimeTold {
-    /// By the driver: most nodes have agreed on the wall clock.
+    /// Set by the driver: whether a majority of nodes has agreed on the wall clock.
     pub(crate) is_certain: bool,
-    /// To the driver: the largest stamp of an op id in this core's shards (`stamps`).
+    /// Read by the driver: the largest op id stamp in this core's shards (see `time::op_id_clock`).
     pub(crate) stamp_ms: u64,
-    /// By the driver: what op ids are stamped with.
+    /// Set by the driver: the stamp that new op ids currently get.
     pub(crate) issued_ms: u64,
 }
 
@@ -246,7 +266,8 @@ mod tests {
         }
     }
 
-    /// How far off a node's agreed clock is, and whether it is certain, where clocks are so far off: the own one, then others.
+    /// Returns the error of the agreed clock and whether it is certain, given the errors `off_ms`
+    /// of the local clock (first) and of the other clocks.
     fn agreed(nodes: usize, off_ms: &[i64]) -> (i64, bool) {
         let mut clocks = Clocks::new(NodeId(1), nodes);
         for (node, off_ms) in (1..).zip(off_ms).skip(1) {
@@ -298,7 +319,7 @@ mod tests {
             agreed_ms: reads(ms),
             ..says(DAY_MS + ms)
         };
-        // The first message came late.
+        // The first message was delayed.
         assert!(clocks.hear(500 * MS, NodeId(2), says_at(0)));
         assert!(!clocks.hear(600 * MS, NodeId(2), says_at(600)));
         let agreed = clocks.agree(at(1, -DAY_MS));

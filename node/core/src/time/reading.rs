@@ -1,53 +1,60 @@
-//! What one wall clock says, from one time that it was set to the next.
+//! Estimates one node's wall clock from its reports, for the period since that clock was last set.
 //!
-//! A reading is kept as its distance from this node's monotonic clock, so it runs on by itself. A message takes time, so whatever was
-//! heard is too low, and the highest is nearest to the truth; but only as long as the clock was not set: what it read before counts no
-//! longer. Its node says since when it has run evenly, which names that stretch of time.
+//! The estimate is stored as an offset from this node's monotonic clock, so it advances without new
+//! reports. Message delay makes every received value too low, so the highest one is the most
+//! accurate. This holds only while the clock is not set, because that invalidates its earlier
+//! values. Each report therefore includes the time since which the clock has run without a jump,
+//! which identifies the period.
 //!
-//! What it is not: right. Read `clocks`.
+//! The sampled clock may be wrong. `time::cluster_clock` decides which clocks to trust.
 
 use crate::time::MS;
 
-/// What to add to monotonic milliseconds to get a wall clock's.
+/// The milliseconds to add to the monotonic clock to get the time of a wall clock.
 pub(super) type Offset = i64;
 
-/// Furthest reading that is believed, the year 3084: log time has room for three times as much.
+/// The largest accepted wall-clock time, in the year 3084. Log timestamps can represent three times
+/// this value.
 pub(super) const WALL_MS_MAX: u64 = 1 << 45;
 
-/// A clock that differs by less from what it should read was not set.
+/// A clock that is within this many milliseconds of its expected value is considered not to have
+/// been set.
 pub(crate) const NEAR_MS: u64 = 1_000;
 
-/// The highest of so long a time counts, and of the one before: also a machine that stood still is found out.
+/// The length of a sampling window. The estimate is the highest offset in the current and the
+/// previous window. Older values are discarded, so that a machine that was paused is detected too.
 const SHIFT_MS: u64 = 10_000;
 
-/// What a node says of its clocks.
+/// A node's report of its own wall clock and of the agreed clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Telling {
-    /// What its machine's wall clock reads; 0: it is of a release that does not say.
+    /// The time of the machine's wall clock. 0 if the node's release does not report it.
     pub wall_ms: u64,
-    /// What that clock read when it was last set, or first looked at; 0: it does not say.
+    /// The time of that clock when it was last set or first sampled. 0 if not reported.
     pub since_ms: u64,
-    /// It was set then.
+    /// Whether the clock was set at `since_ms`, rather than first sampled.
     pub was_set: bool,
-    /// What the agreed clock reads there; 0: it knows none.
+    /// The time of the agreed clock on that node. 0 if the node has no agreed clock.
     pub agreed_ms: u64,
 }
 
-/// See the module.
+/// The estimate of one wall clock, based on the reports since the clock was last set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reading {
-    /// What was said last.
+    /// The latest report.
     said: Telling,
     heard_ns: u64,
-    /// The highest of this shift, and of the shift before.
+    /// The highest offset in the current window. `previous_highest` is that of the previous window.
     highest: Offset,
     before: Offset,
     shift_ns: u64,
 }
 
 impl Reading {
-    /// What is known of a clock that says this at monotonic `now_ns`. Where its node does not say since when it has run evenly, that is
-    /// found out.
+    /// Returns the estimate that results from updating `previous` with a report received at the
+    /// monotonic time `now_ns`.
+    ///
+    /// If the report has no `since_ms`, this function detects by itself whether the clock was set.
     pub(super) fn next(known: Option<Self>, now_ns: u64, mut said: Telling) -> Self {
         let heard = offset(now_ns, said.wall_ms);
         if said.since_ms == 0 {
@@ -84,17 +91,17 @@ impl Reading {
         self.highest.max(self.before)
     }
 
-    /// What was said last, with what was found out.
+    /// Returns the latest report, including the fields that `next` inferred.
     pub(super) const fn said(&self) -> Telling {
         self.said
     }
 
-    /// For how long the clock had run evenly when it was last heard.
+    /// Returns how long the clock had run without being set at the time of its latest report.
     pub(super) const fn even_ms(&self) -> u64 {
         self.said.wall_ms.saturating_sub(self.said.since_ms)
     }
 
-    /// How long ago that was.
+    /// Returns the time since the latest report was received.
     pub(super) const fn age_ms(&self, now_ns: u64) -> u64 {
         now_ns.saturating_sub(self.heard_ns) / MS
     }
@@ -113,7 +120,8 @@ mod tests {
     const TRUE_MS: u64 = 1_767_225_600_000;
     const DAY_MS: u64 = 86_400_000;
 
-    /// What is known of a clock after it said all that: at which millisecond, what, and since when it has run evenly.
+    /// Returns the estimate after a sequence of reports. Each is given as the monotonic time in
+    /// milliseconds, `wall_ms` and `since_ms`.
     fn after(said: &[(u64, u64, u64)]) -> Reading {
         let next = |known, (at_ms, wall_ms, since_ms): &(u64, u64, u64)| {
             let said = Telling {

@@ -1,53 +1,59 @@
-//! The stamps of new op ids. A shard that has forgotten op ids refuses all that are stamped below a floor; so a new one has to be
-//! stamped above every floor, whatever wall clocks say.
+//! The clock that stamps new op ids.
 //!
-//! Nodes issue the agreed wall clock's reading, or, where op ids were stamped beyond that, the largest stamp that was ever seen and
-//! the time since. What a node's own shards have applied counts as seen, and so does what other nodes have seen: it is told
-//! with their clocks (`clocks`). A floor rises to what was applied [`SETTLED_MS`] ago at the earliest, and by then everybody knows.
+//! A shard that has discarded old op ids rejects every op id with a stamp below its floor. A new op
+//! id must therefore be stamped above the floors of all shards, regardless of the wall clocks.
 //!
-//! What it is not: a time. Read `docs/internals/leases.md`.
+//! A node issues the time of the agreed clock or, if that is later, the largest stamp that it has
+//! seen plus the time since. It has seen the stamps that its own shards have applied, and those
+//! that other nodes have seen, which they send with their clock reports (`time::cluster_clock`). A
+//! floor is raised only to stamps that were applied at least [`OP_ID_RETENTION_MS_MIN`] ago, and by
+//! then every node has seen them.
+//!
+//! A stamp is not a reliable time. See `docs/internals/leases.md`.
 
 use crate::time::{MS, Now};
 
-/// How long an op id is remembered at least, however many there are: nodes tell one another what they have seen once a second, and
-/// their clients at once.
+/// The minimum time for which a shard keeps an op id, regardless of how many it has. Nodes exchange
+/// their largest stamps once per second, and notify their clients immediately.
 pub const SETTLED_MS: u64 = 10_000;
 
-/// Clients are told at once of stamps that have jumped by more.
+/// If stamps jump forward by more than this, clients are notified immediately.
 const JUMP_MS: u64 = 1_000;
 
-/// Largest stamp that counts: beyond it nothing could be stamped any more.
+/// The largest stamp that is adopted. A larger one would leave no range for later stamps.
 const STAMP_MS_MAX: u64 = 1 << 62;
 
-/// The largest stamp seen, running on by the monotonic clock.
+/// The largest stamp that a node has seen, advanced by the monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamps {
-    /// What to add to monotonic milliseconds.
+    /// The offset to add to the monotonic time in milliseconds.
     pub offset_ms: u64,
 }
 
-/// The time as op ids are stamped.
+/// The current time, together with the stamp that new op ids get at that time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stamped {
     pub(crate) now: Now,
-    /// What they are stamped with now.
+    /// The stamp that new op ids currently get.
     pub(crate) stamp_ms: u64,
-    /// Most nodes have agreed on the wall clock.
+    /// Whether a majority of nodes has agreed on the wall clock.
     pub(crate) is_certain: bool,
 }
 
 impl Stamps {
-    /// What is issued now. `now` has the agreed wall clock.
+    /// Returns the stamp for a new op id. The wall time in `now` must be that of the agreed clock.
     pub fn issue_ms(self, now: Now) -> u64 {
         now.wall_ms.max(self.seen_ms(now))
     }
 
-    /// What is told to other nodes.
+    /// Returns the largest seen stamp plus the time since, which is the value that is reported to
+    /// other nodes.
     pub const fn seen_ms(self, now: Now) -> u64 {
         self.offset_ms.saturating_add(now.mono_ns / MS)
     }
 
-    /// After a stamp was seen, if that changes anything.
+    /// Returns the clock advanced to a newly seen stamp, or `None` if the stamp does not change the
+    /// clock.
     pub fn after(self, now: Now, stamp_ms: u64) -> Option<Self> {
         let news = stamp_ms > self.seen_ms(now) && stamp_ms <= STAMP_MS_MAX;
         news.then(|| Self {
@@ -55,7 +61,8 @@ impl Stamps {
         })
     }
 
-    /// Whether what is issued has jumped from `before`.
+    /// Returns whether the issued stamps are more than `JUMP_MS` ahead of those of the clock
+    /// `before`.
     pub fn jumps(self, now: Now, before: Self) -> bool {
         self.issue_ms(now) > before.issue_ms(now).saturating_add(JUMP_MS)
     }

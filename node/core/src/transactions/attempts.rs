@@ -6,12 +6,13 @@ use crate::api::origin::Origin;
 use crate::api::transaction::{Part, Transaction, TransactionId, Vote};
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
-/// One attempt under way.
+/// The coordinator's state for one attempt of a transaction over several shards.
 #[derive(Debug)]
 pub(crate) struct Coordination {
-    /// Who waits: the client, and its retries that came meanwhile.
+    /// The origins that wait for the result: the client's request, and any retries that arrived
+    /// during the attempt.
     pub(super) origins: Vec<Origin>,
-    /// When the client no longer waits.
+    /// The time at which the client stops waiting.
     pub(super) deadline_ns: u64,
     pub(super) anchor: GroupId,
     pub(super) term: u64,
@@ -21,7 +22,8 @@ pub(crate) struct Coordination {
     pub(super) deciding: bool,
 }
 
-/// Transactions that this core brings together: not by group, as they are told of and bounded all together.
+/// The transaction attempts that this core coordinates. There is one table per core rather than per
+/// group, because the attempts are reported and limited together.
 #[derive(Default)]
 pub(crate) struct Coordinations {
     pub(super) open: BTreeMap<TransactionId, Coordination>,
@@ -33,7 +35,7 @@ impl Coordinations {
         self.open.contains_key(&id)
     }
 
-    /// The attempt is no longer coordinated.
+    /// Removes an attempt from the table, and returns its state.
     pub(super) fn close(&mut self, id: TransactionId) -> Option<Coordination> {
         let open = self.open.remove(&id)?;
         let transaction = &open.transaction;
@@ -42,7 +44,7 @@ impl Coordinations {
         Some(open)
     }
 
-    /// The store failed: who waits.
+    /// Removes all attempts after a store failure, and returns the origins that wait for them.
     pub(crate) fn take_origins(&mut self) -> Vec<Origin> {
         let ended = std::mem::take(self).open.into_values();
         ended.flat_map(|open| open.origins).collect()

@@ -1,22 +1,25 @@
-//! Transactions over several shards, as the leader of the shard that decides brings them together.
+//! The two-phase commit coordinator for transactions over several shards. It runs on the leader of
+//! the anchor shard, which stores the decision.
 //!
 //! ```text
 //! client -> anchor's leader: Transact
-//!           other shards   : Prepare   (checked, locked, logged; in parallel)       -> votes
-//!           anchor         : Decide    (own part checked and done; logged: this is the point where it takes effect)
+//!           participants   : Prepare  (check, lock and log, in parallel)     -> votes
+//!           anchor         : Decide   (check and apply its own part; this
+//!                                      log entry is the commit point)
 //! client <- anchor's leader: Transacted
-//!           other shards   : Resolve   (done, unlocked; logged)                     -> Resolved
-//!           anchor         : Forget    (logged)
+//!           participants   : Resolve  (apply, unlock and log)                -> Resolved
+//!           anchor         : Forget   (log)
 //! ```
 //!
-//! What it is not: durable. A coordination lives in the memory of the leader it began with, and dies with its leadership.
-//! What was decided stands in the anchor's log, and `recovery` follows it up; what was not decided never will be, and the
-//! parts find that out by asking (presumed abort).
+//! The coordinator's state is not durable. It exists only in the memory of the leader that started
+//! the attempt, and is lost with the leadership. A decision is stored in the anchor's log, and
+//! `recovery` delivers it to the participants. An attempt without a decision will never get one,
+//! which the participants learn by querying the anchor (presumed abort).
 //!
 //! Invariants:
-//! * a client is answered once;
+//! * a client receives exactly one response;
 //! * `Decide` is proposed at most once per attempt, in the term in which the attempt began;
-//! * nobody is told that a transaction took effect before its decision is written.
+//! * no client or participant is notified of a commit before the decision is written.
 
 use std::collections::BTreeMap;
 
@@ -47,11 +50,12 @@ use crate::node::Node;
 use crate::shard::results;
 use crate::transactions::attempts::Coordination;
 
-/// How often a prepare follows a shard that has another leader than was thought.
+/// The maximum number of times that a `Prepare` is redirected to a participant's new leader.
 const VOTE_ATTEMPTS_MAX: u32 = 3;
 
 impl Core {
-    /// A transaction at the leader of its anchor.
+    /// Handles a transaction at the leader of its anchor shard. A single-shard transaction is
+    /// proposed as one entry; any other starts a two-phase commit.
     pub(crate) fn transact(&mut self, routed: Routed, transaction: Transaction) {
         let takes_room = take_room(transaction.then.iter().chain(&transaction.otherwise));
         let may_begin = self.in_group(routed.group, |replica, node, desk| {
@@ -88,8 +92,9 @@ impl Core {
         });
     }
 
-    /// An earlier attempt has taken effect: nobody else need be asked. It is said through the log, and its results are not
-    /// known any more.
+    /// Returns whether an earlier attempt with this op id has taken effect. If so, no participant
+    /// needs to be contacted. The response comes from an entry in the anchor's log, without the
+    /// original results, which are no longer known.
     fn remembers(&self, group: GroupId, op_id: OpId) -> bool {
         let shard = self.groups.group(group).and_then(Group::shard);
         let known = shard.map(|shard| shard.remembers(&*self.node.engine, op_id));
@@ -173,7 +178,8 @@ impl Core {
         }
     }
 
-    /// A shard has voted, or will not.
+    /// Handles a participant's response to `Prepare`. Proposes the decision after the last vote,
+    /// follows a leader redirect, or aborts the attempt.
     pub(crate) fn voted(
         &mut self,
         id: TransactionId,
@@ -209,7 +215,8 @@ impl Core {
             Error::OutcomeUnknown { .. } | Error::DeadlineExceeded { .. } | Error::Poisoned
         );
         let error = if unseen {
-            // The vote may be in a log, but nothing was decided and nothing will be.
+            // The vote may be in the participant's log, but no decision has been made and none will
+            // be.
             unanswered()
         } else {
             error
@@ -217,7 +224,8 @@ impl Core {
         self.give_up(id, error);
     }
 
-    /// All votes are in: the anchor's own part decides.
+    /// Proposes the decision once all votes have arrived. The outcome then depends on the anchor's
+    /// own part.
     fn decide(&mut self, id: TransactionId) {
         self.desk.stage(&self.node, id, Stage::Deciding);
         let Some(open) = self.coordinations.open.get(&id) else {
@@ -264,7 +272,8 @@ impl Core {
         }
     }
 
-    /// The decision is applied and written, or not to be seen any more.
+    /// Handles the result of a proposed decision. Either the entry has been applied and written, or
+    /// this node can no longer observe its outcome.
     pub(crate) fn decided(
         &mut self,
         id: TransactionId,
@@ -308,7 +317,7 @@ impl Core {
                 self.end_without_effect(id, open, error);
             }
             Err(Error::Poisoned) => answer_once(&mut open, Err(Error::Poisoned), &mut self.desk),
-            // It may yet commit: the parts ask.
+            // The decision may still commit. The participants find out by querying the anchor.
             Err(_) => {
                 let op_id = open.transaction.op_id;
                 answer_once(
@@ -320,7 +329,8 @@ impl Core {
         }
     }
 
-    /// The attempt ends without effect: nothing was decided, and nobody can decide it any more.
+    /// Aborts an attempt without effect. No decision has been made, and none can be made
+    /// afterwards.
     fn give_up(&mut self, id: TransactionId, error: Error) {
         if let Some(open) = self.coordinations.close(id) {
             self.end_without_effect(id, open, error);
@@ -348,7 +358,8 @@ impl Core {
         }
     }
 
-    /// Clients that no longer wait are answered.
+    /// Responds to the clients of attempts whose deadline has passed, and aborts those attempts
+    /// that have not proposed a decision.
     pub(crate) fn tick_coordinations(&mut self) {
         let late = self.coordinations.open.iter().filter(|(_, open)| {
             open.deadline_ns <= self.node.now.mono_ns && !open.origins.is_empty()
@@ -365,8 +376,8 @@ impl Core {
         }
     }
 
-    /// A group is no longer led: what began with it and was not proposed ends. Decisions that are in the log are answered
-    /// by their tickets.
+    /// Aborts the attempts of a group that this replica no longer leads, unless their decision has
+    /// been proposed. A proposed decision gets its response through its ticket.
     pub(crate) fn drop_coordinations(&mut self, group: GroupId, leader: Option<NodeId>) {
         let lost = self
             .coordinations
@@ -392,7 +403,7 @@ fn unanswered() -> Error {
     }
 }
 
-/// The results of all shards in the order of the list that was done.
+/// Merges the results of all shards, in the order of the actions of the branch that was executed.
 fn merged_results(
     open: &Coordination,
     anchor: &Transacted,

@@ -1,4 +1,9 @@
-//! Transactions over several shards, and views of whole keyspaces.
+//! Transactions over several shards, which use two-phase commit, and read-only views of entire
+//! keyspaces.
+//!
+//! `split` validates a transaction and divides it by shard. `coordinator` runs the commit protocol
+//! for the attempts in `attempts`, and `recovery` completes transactions whose coordinator has
+//! failed. `views` implements the views.
 
 pub(crate) mod attempts;
 mod coordinator;

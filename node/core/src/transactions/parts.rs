@@ -1,4 +1,4 @@
-//! A transaction as its client sends it: whether it makes sense, and what it asks of each shard.
+//! Validates a client's transaction, and splits it into one part per shard.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +49,7 @@ impl Node {
         check_repeated_writes(&transaction.otherwise)
     }
 
-    /// What the transaction asks of each shard.
+    /// Splits a transaction into the comparisons and actions for each shard.
     pub(super) fn split(
         &self,
         transaction: &Transaction,

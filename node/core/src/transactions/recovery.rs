@@ -1,15 +1,23 @@
-//! What outlives a coordinator: decisions are carried to every part, and parts whose coordinator is silent ask.
+//! Completes transactions independently of their coordinator: the anchor delivers its decisions to
+//! every participant, and a participant that receives no verdict queries the anchor.
 //!
-//! * The leader of a group follows up each decision that stands in its records until all parts have logged it, whoever
-//!   took it; then it is forgotten.
-//! * The leader of a group with a prepared part older than [`INQUIRE_AFTER_MS`] asks the shard that decides. That shard's
-//!   leader answers once it is sure to lead (a read index): a decision that is in its records; nothing yet while it
-//!   coordinates the attempt itself; otherwise *aborted*: only the coordinator could have decided, its proposals would
-//!   stand in the log before this leader's first entry, and there is none. A group that was founded anew has no such log: of
-//!   attempts from before it says *committed*.
+//! * The leader of an anchor shard resends each stored decision, whichever leader made it, until
+//!   all participants have logged it. The decision is then removed.
+//! * The leader of a participant queries the anchor about each transaction that has been prepared
+//!   for longer than [`INQUIRE_AFTER_MS`].
 //!
-//! So a key stays locked for at most the timeout of a coordinator (a second for each time it follows a leader that moved),
-//! or, when that died, an election and an inquiry; and for as long as the shard that decides has no majority to ask.
+//! The anchor's leader confirms its leadership with a read index, and then responds with:
+//!
+//! * the stored decision, if there is one;
+//! * no verdict yet, while it is coordinating the attempt itself;
+//! * *committed*, if the group was recreated after the attempt began, and so no longer has the log
+//!   of that time;
+//! * otherwise *aborted*. Only the coordinator could have proposed a decision. That proposal would
+//!   precede this leader's first entry in the log, and there is none.
+//!
+//! A key therefore stays locked for at most the coordinator's timeout (one second for each leader
+//! that it tries) or, if the coordinator has failed, for an election and an inquiry. It also stays
+//! locked for as long as the anchor shard has no quorum.
 
 use crate::core::Core;
 use crate::ids::GroupId;

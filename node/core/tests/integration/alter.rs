@@ -1,4 +1,6 @@
-//! A keyspace is altered while clients write: three zones of one node, messages without delay.
+//! Tests for altering a keyspace while clients write to it.
+//!
+//! The cluster has three zones of one node, and messages are delivered without delay.
 
 use meridian_causal::ZoneId;
 use meridian_core::Error;
@@ -10,12 +12,13 @@ use meridian_storage::Read as _;
 
 use crate::three_zones::{TICK_MS, World, ZONES};
 
-/// Writes that must be there in the end.
+/// The keys of the acknowledged writes, all of which must exist at the end of a test.
 #[derive(Default)]
 struct Acknowledged(Vec<String>);
 
 impl Acknowledged {
-    /// One write in each zone, of new keys; what the keyspace refuses while it moves is not expected to be there.
+    /// Writes one new key in each zone and records the acknowledged keys. A write that is rejected
+    /// because the keyspace is moving is not recorded.
     fn write(&mut self, world: &mut World) {
         for zone in 0..ZONES {
             let key = format!("z{zone}-{}", self.0.len());
@@ -57,7 +60,8 @@ fn mode(world: &World, node: usize) -> Mode {
     keyspace.policy.mode
 }
 
-/// Runs until every node knows the keyspace in its new mode, with clients writing.
+/// Runs the cluster, with clients writing, until the keyspace has the mode `target` in every node's
+/// catalog.
 fn until(world: &mut World, wanted: Mode, written: &mut Acknowledged) {
     for _ in 0..400 {
         world.run(50);
@@ -103,7 +107,7 @@ fn no_acknowledged_write_is_lost_on_the_way_to_sync_and_back() {
     assert_eq!(world.damage, [""; 0]);
 }
 
-/// Ten keys are written again and again, for more than a minute.
+/// Overwrites ten keys repeatedly for more than a minute.
 fn overwritten(world: &mut World) {
     let value = "v".repeat(8 << 10);
     for n in 0..1_500 {
@@ -114,7 +118,8 @@ fn overwritten(world: &mut World) {
     }
 }
 
-/// Clients write all the while: for them there is next to no time in which the keyspace is neither the old one nor the new one.
+/// Clients write throughout the alter. The period in which neither the old keyspace nor its
+/// successor accepts their writes must be very short.
 #[test]
 fn what_was_overwritten_is_not_waited_for() {
     let mut world = World::new(1);
@@ -153,8 +158,8 @@ fn siblings_and_deletes_survive_the_way() {
     assert_eq!(world.siblings(2, "deleted"), []);
 }
 
-/// Runs until the old groups of a keyspace that is altered are being sealed; then the last zone is cut off, so that the name
-/// cannot move.
+/// Runs until sealing of the altered keyspace's old groups begins, then isolates the last zone so
+/// that the successor cannot take over the name. Returns the id of the old keyspace.
 fn cut_off_while_sealing(world: &mut World) -> KeyspaceId {
     for _ in 0..400 {
         world.run(TICK_MS);
@@ -189,7 +194,8 @@ fn a_sealed_group_writes_nothing_and_gives_no_view_until_the_round_is_given_up()
     world.write(0, "k", "v").unwrap();
 }
 
-/// The zone that is away keeps the successor from being filled, and what the home zone has of it by then is no cut.
+/// The isolated zone keeps the successor from being filled. The home zone's partial copy is not a
+/// consistent cut, so no mirror may serve it.
 #[test]
 fn no_mirror_shows_a_keyspace_that_has_not_taken_over() {
     let mut world = World::new(2);

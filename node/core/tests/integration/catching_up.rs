@@ -1,17 +1,22 @@
-//! A zone that was cut off catches up: all of it arrives, and no turn takes in much of it, so that clients who ask meanwhile
-//! wait for little.
+//! Tests for a zone that catches up after a network partition.
+//!
+//! The zone must receive the complete backlog. Each turn may merge only a small part of it, so that
+//! concurrent client requests are not delayed for long.
 
 use meridian_core::limits::MERGE_TURN_BYTES;
 
 use crate::three_zones::World;
 
-/// Writes that the zone cut off lacks: several chunks, and more than is kept in memory to be sent.
+/// The number of writes that the isolated zone misses. They fill several chunks and exceed the
+/// sender's in-memory effect cache.
 const WRITES: usize = 4_000;
 
-/// What a turn writes for a byte of an effect, at most: the log, the key, the outbox, the op id, indexes.
+/// An upper bound on the bytes that a turn writes per byte of an effect. It covers the log, the
+/// key's record, the outbox, the op id and the indexes.
 const WRITTEN_PER_BYTE: usize = 8;
 
-/// Zone 3 is cut off while the others write, and healed.
+/// Returns a cluster in which zone 3 was isolated while the other zones wrote, and has just been
+/// reconnected.
 fn healed() -> World {
     let mut world = World::new(1);
     world.cut[2] = true;
@@ -52,7 +57,8 @@ fn writes_of_the_zone_that_catches_up_are_done_and_reach_the_others() {
     }
 }
 
-/// Zones of one node: what is proposed is applied in the same turn (see `unlogged`), so there is nothing to be put off.
+/// A zone of one node applies a proposal in the turn that proposes it (see the `single_replica`
+/// tests), so there is no work to defer to a later turn.
 #[test]
 fn a_write_and_what_came_with_it_from_another_zone_are_one_turn() {
     let mut world = World::new(1);

@@ -1,5 +1,8 @@
-//! Wall clocks that are wrong one after the other, never two at a time, in clusters whose nodes fall silent, start again and hear
-//! little: whoever is certain of the time has it right.
+//! A randomized test of `ClusterClock`: a node that is certain of the time must have the correct
+//! time.
+//!
+//! Wall clocks fail one after another, but never two at the same time. Meanwhile nodes go down and
+//! restart, and their messages are delayed or lost.
 
 use meridian_core::Now;
 use meridian_core::ids::NodeId;
@@ -11,22 +14,22 @@ use rand::{Rng, SeedableRng};
 const EPOCH_MS: u64 = 1_767_225_600_000;
 const DAY_MS: i64 = 86_400_000;
 
-/// How far off a node may be that has just started: by what a message takes.
+/// The maximum clock error of a node that has just started. The error comes from message latency.
 const OFF_MS_MAX: u64 = 6_000;
 
-/// Nodes look at their clocks so often, as the shell does.
+/// The interval at which nodes check their clocks, as in the server.
 const STEP_MS: u64 = 100;
 
 struct Machine {
     clocks: Clocks,
     agreed: Agreed,
     wrong_ms: i64,
-    /// Its monotonic clock began then.
+    /// The simulated time at which this machine's monotonic clock read zero.
     on_since_ms: u64,
     off_until_ms: u64,
 }
 
-/// A message on its way: when it arrives, from whom, to whom.
+/// A clock report in flight: arrival time, sender, receiver and report.
 type Sent = (u64, usize, usize, Telling);
 
 struct World {
@@ -34,7 +37,7 @@ struct World {
     now_ms: u64,
     machines: Vec<Machine>,
     sent: Vec<Sent>,
-    /// Which clock is wrong, and until when.
+    /// The node whose clock is faulty, and the time at which the fault ends.
     wrong: (usize, u64),
 }
 
@@ -45,7 +48,8 @@ impl World {
             now_ms: 100_000,
             machines: Vec::new(),
             sent: Vec::new(),
-            // At first all are right: of two nodes neither could tell.
+            // All clocks start correct, because in a cluster of two neither node could determine
+            // which clock is wrong.
             wrong: (0, 105_000),
         };
         world.machines = (0..nodes).map(|node| world.started(node, nodes)).collect();
@@ -70,12 +74,13 @@ impl World {
         }
     }
 
-    /// Mends the clock that is wrong when its time is over; the next one is, at once or later.
+    /// Advances the clock fault. When the current fault ends, its clock is corrected, and the next
+    /// fault starts either immediately or later.
     fn mislead(&mut self) {
         let (wrong, until_ms) = self.wrong;
         if self.now_ms < until_ms {
             if self.machines[wrong].wrong_ms != 0 && self.rng.random_bool(0.02) {
-                // It jumps.
+                // The faulty clock jumps to another offset.
                 self.machines[wrong].wrong_ms = self.draw_wrong();
             }
             return;
@@ -88,7 +93,8 @@ impl World {
         self.wrong = (next, self.now_ms + self.rng.random_range(100..25_000));
     }
 
-    /// Mostly a day ahead: then what is remembered of one clock agrees with the next.
+    /// Returns a random offset for a faulty clock. It is most often one day ahead, so that old
+    /// samples of the previous faulty clock agree with the next one.
     fn draw_wrong(&mut self) -> i64 {
         let all = [
             DAY_MS,
@@ -102,7 +108,8 @@ impl World {
         all[self.rng.random_range(0..all.len())]
     }
 
-    /// One node at a time is off, and has forgotten everything when it is on again.
+    /// Occasionally restarts a node, with at most one node down at a time. The restarted node has
+    /// lost all its clock state.
     fn restart(&mut self) {
         let nodes = self.machines.len();
         let all_know = (0..nodes).all(|node| self.off_ms(node).is_some());
@@ -161,7 +168,8 @@ impl World {
         }
     }
 
-    /// By how much a node is wrong that is certain.
+    /// Returns the error of a node's agreed time, or `None` if the node is down or not certain of
+    /// the time.
     fn off_ms(&self, node: usize) -> Option<u64> {
         let machine = &self.machines[node];
         let is_certain = self.is_on(node) && machine.agreed.is_certain;

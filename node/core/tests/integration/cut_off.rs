@@ -1,5 +1,8 @@
-//! Single nodes of zones of three lose links to other zones, and the nodes beside them do not: cores over engines in memory, messages
-//! without delay, time that only this test moves.
+//! Tests for partial partitions, in which a node loses its links to other zones while the other
+//! nodes of its zone keep theirs.
+//!
+//! Each zone has three nodes. The cores use in-memory engines and simulated time, and messages are
+//! delivered without delay.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +16,10 @@ use crate::three_zones::{TICK_MS, World, ZONES};
 
 const PER_ZONE: usize = 3;
 
-/// Until it is found out who is not heard, and what waits is sent.
+/// Enough time for the nodes to detect unreachable peers and to send the pending writes.
 const SOON_MS: u64 = 8_000;
 
-/// Links from and to.
+/// A set of directed links, each as `(from, to)`.
 type Links = BTreeSet<(usize, usize)>;
 
 fn world(policy: Policy) -> World {
@@ -44,7 +47,7 @@ fn nodes_of(zone: usize) -> std::ops::Range<usize> {
     zone * PER_ZONE..(zone + 1) * PER_ZONE
 }
 
-/// From some nodes to those of a zone.
+/// Returns the links from each of `nodes` to every node of `zone`.
 fn out(nodes: impl IntoIterator<Item = usize>, zone: usize) -> Links {
     let links = |node| nodes_of(zone).map(move |other| (node, other));
     nodes.into_iter().flat_map(links).collect()
@@ -54,7 +57,7 @@ fn back(links: &Links) -> Links {
     links.iter().map(|(from, to)| (*to, *from)).collect()
 }
 
-/// Who leads each data group, as the leaders say.
+/// Returns each data group with its leader, as reported by the leaders themselves.
 fn leaders(world: &mut World) -> BTreeSet<(GroupId, usize)> {
     let mut found = BTreeSet::new();
     for node in 0..ZONES * PER_ZONE {
@@ -68,7 +71,7 @@ fn leaders(world: &mut World) -> BTreeSet<(GroupId, usize)> {
     found
 }
 
-/// Writes at a node of the first zone, of each shard some.
+/// Writes several keys per shard through a node of the first zone, and returns the keys.
 fn write(world: &mut World, round: usize) -> Vec<String> {
     let keys: Vec<String> = (0..12).map(|n| format!("{round}-{n}")).collect();
     for key in &keys {
@@ -86,7 +89,8 @@ fn lacking(world: &mut World, zone: usize, keys: &[String]) -> Vec<String> {
     keys.iter().filter(lacks).cloned().collect()
 }
 
-/// What is written while these links are cut comes to every zone soon, and nobody hands over.
+/// Blocks the given links, then asserts that new writes reach every zone within `RECOVERY_MS` and
+/// that no leader changes.
 fn expect_reached(world: &mut World, cut: &Links) {
     let before = leaders(world);
     world.cut_links.clone_from(cut);
@@ -112,7 +116,8 @@ fn what_a_node_writes_that_is_cut_off_reaches_every_zone_by_way_of_its_neighbour
     }
 }
 
-/// Neither end of such a pair hears the other's neighbours.
+/// Neither of the two nodes can reach any node in the other's zone, so a message between them needs
+/// two relays.
 #[test]
 fn nodes_of_two_zones_that_are_cut_off_at_once_reach_one_another() {
     let cut = |node, zones: [usize; 2]| -> Links {
@@ -136,7 +141,8 @@ fn mirrors_follow_a_home_and_are_followed_where_single_nodes_are_cut_off() {
     }
 }
 
-/// Its leaders may move then: others elect one that they hear, or it is led where it was.
+/// Leaders may change in this test: a group either elects a leader that its other members can
+/// reach, or keeps its current one.
 #[test]
 fn a_sync_keyspace_has_its_writes_in_all_zones_whichever_node_is_cut_off() {
     for node in 0..ZONES * PER_ZONE {
@@ -168,7 +174,8 @@ fn a_zone_that_is_cut_off_as_a_whole_stays_so_and_nobody_hands_over() {
     assert_eq!(lacking(&mut world, 1, &keys), [""; 0]);
 }
 
-/// It has no catalog then, and hears the control group's leader by way of others alone.
+/// A node with an empty disk has no catalog, and this one reaches the control group's leader only
+/// through relays.
 #[test]
 fn a_node_that_comes_back_empty_while_it_is_cut_off_gets_everything_back() {
     for (node, joins) in nodes_of(0).flat_map(|node| [(node, false), (node, true)]) {
@@ -186,7 +193,8 @@ fn a_node_that_comes_back_empty_while_it_is_cut_off_gets_everything_back() {
     }
 }
 
-/// A third zone that hears both passes no messages on: a cut between two zones is one.
+/// A third zone that reaches both zones does not relay their messages, so a partition between two
+/// zones remains a partition.
 #[test]
 fn zones_that_are_cut_from_one_another_are_not_joined_by_a_third() {
     let mut world = world(of(Mode::Snapshot));

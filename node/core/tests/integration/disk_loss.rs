@@ -1,5 +1,6 @@
-//! A zone of one node loses its disk, among three: cores over engines in memory, messages without delay, time that only this
-//! test moves.
+//! Tests for a zone of one or two nodes that loses a disk, in a cluster of three zones.
+//!
+//! The cores use in-memory engines and simulated time, and messages are delivered without delay.
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, ZoneId};
@@ -16,7 +17,7 @@ use crate::three_zones::{TICK_MS, World};
 
 const KEYS: usize = 300;
 
-/// The zone that loses its disk, and the others.
+/// The zone that loses its disk. `OTHER` and `THIRD` are the remaining zones.
 const LOST: usize = 0;
 const OTHER: usize = 1;
 const THIRD: usize = 2;
@@ -56,7 +57,8 @@ fn put_if_absent(world: &mut World, node: usize, key: &str) -> Result<Response, 
         .unwrap_or(Err(Error::NoQuorum))
 }
 
-/// Ticks until reads of the zone say that it has lost its disk.
+/// Runs until the wiped node is admitted again, at which point reads in its zone fail with
+/// `DiskLost`.
 fn until_admitted(world: &mut World) {
     for _ in 0..1_000 {
         world.run(TICK_MS);
@@ -130,7 +132,8 @@ fn nothing_is_said_to_be_absent_that_other_zones_have() {
     }
 }
 
-/// Of two, each has all that was acknowledged: also what no other zone has.
+/// In a group of two replicas each has every acknowledged write, including the writes that no other
+/// zone has received.
 #[test]
 fn a_zone_of_two_nodes_that_loses_one_disk_loses_nothing() {
     for lost in [0, 1] {
@@ -152,7 +155,7 @@ fn a_zone_of_two_nodes_that_loses_one_disk_loses_nothing() {
     }
 }
 
-/// What `kv node settle` goes by.
+/// Returns whether a disk can be replaced safely, using the same check as `kv node settle`.
 fn may_replace_a_disk(world: &World) -> bool {
     let cores = world.nodes.iter().filter_map(|node| node.core.as_ref());
     let said = (1..).map(NodeId).zip(cores.map(Core::copies)).collect();
@@ -160,7 +163,8 @@ fn may_replace_a_disk(world: &World) -> bool {
     are_all_there(&core.catalog(), &said)
 }
 
-/// The hour after an upgrade, or as long as nobody finishes it.
+/// The cluster starts at the old feature level, as it does for the hour after an upgrade or for as
+/// long as no operator finishes the upgrade.
 #[test]
 fn disks_of_two_nodes_are_replaced_in_turn_once_the_cluster_says_so_whatever_its_level() {
     for lost in [0, 1] {
@@ -188,7 +192,8 @@ fn disks_of_two_nodes_are_replaced_in_turn_once_the_cluster_says_so_whatever_its
     }
 }
 
-/// Whoever leads has begun to do without the other, and cannot end that step.
+/// The leader has started a membership change that removes the other node, and cannot complete that
+/// change.
 #[test]
 fn one_of_two_nodes_that_is_lost_for_good_can_be_drained() {
     for lost in [0, 1] {
@@ -211,7 +216,8 @@ fn one_of_two_nodes_that_is_lost_for_good_can_be_drained() {
     }
 }
 
-/// Both nodes of the zone are gone at once, so that nobody is left who could take the other in.
+/// Both nodes of the zone lose their disks at the same time, so no member is left to add the other
+/// one back to the group.
 #[test]
 fn a_zone_of_two_nodes_that_loses_both_disks_gets_everything_back() {
     let mut world = World::of_nodes(2, 1, Policy::default());
@@ -246,7 +252,7 @@ fn a_disk_that_is_lost_again_and_again_is_filled_again_as_soon() {
     let mut world = written(sync());
     for n in 0..3 {
         world.restore(LOST, MemoryEngine::new());
-        // It may have led.
+        // The wiped node may have been the leader, so allow time for an election.
         world.run(2_000);
         world.write(OTHER, "k0", &format!("since {n}")).unwrap();
         world.run(2_000);
@@ -254,7 +260,7 @@ fn a_disk_that_is_lost_again_and_again_is_filled_again_as_soon() {
     }
 }
 
-/// Each of them takes a view that another node holds open.
+/// The recovery of each group needs a view that another node keeps open.
 #[test]
 fn a_node_of_many_groups_gets_all_of_them_back_soon() {
     let mut world = World::with_policy(120, sync());
@@ -268,7 +274,8 @@ fn a_node_of_many_groups_gets_all_of_them_back_soon() {
     }
 }
 
-/// The last write reaches the third zone alone, whose replication stands still when the disk is replaced.
+/// Returns a cluster in which the last write before the disk loss reached only the third zone. That
+/// zone's replication is stalled when the disk is replaced.
 fn lost_with_a_write_in_the_third_zone() -> World {
     let mut world = written(Policy::default());
     world.rise();
@@ -330,7 +337,7 @@ fn mirrors_keep_what_a_home_zone_has_lost_and_one_is_promoted() {
     let mut world = mirrored();
     world.restore(LOST, MemoryEngine::new());
     until_admitted(&mut world);
-    // Many intervals: an empty home must not be mirrored.
+    // Run for many mirror intervals, to check that the empty home zone is never mirrored.
     world.run(30_000);
     assert_eq!(world.write(LOST, "k0", "since"), Err(Error::DiskLost));
     for n in 0..KEYS {
@@ -368,7 +375,7 @@ fn mirrors_keep_what_a_home_zone_has_lost_and_one_is_promoted() {
 fn a_home_that_loses_its_disk_during_a_failover_hands_over_no_emptiness() {
     let mut world = mirrored();
     world.cut[LOST] = true;
-    // The control group may have to elect another leader.
+    // The control group may have to elect a new leader.
     world.run(10_000);
     operator_asks(&mut world, failover()).unwrap();
     world.run(1_000);

@@ -1,4 +1,5 @@
-//! A keyspace is deleted: whoever waits for something in it hears so at once. And who need not wait does not.
+//! Tests that requests waiting on a keyspace fail immediately when the keyspace is deleted, and
+//! that a read with no reason to wait does not wait.
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector, ZoneId};
@@ -10,7 +11,7 @@ use meridian_core::catalog::policy::OnBreach;
 
 use crate::three_zones::World;
 
-/// Long before any deadline.
+/// A period that is much shorter than any request deadline.
 const SOON_MS: u64 = 500;
 
 fn throttled() -> Policy {
@@ -32,7 +33,7 @@ fn read(world: &World, level: ReadLevel, session: Option<Session>) -> Request {
     })
 }
 
-/// A session that has seen what nobody has here.
+/// Returns a session that has seen writes that no node of this cluster has.
 fn ahead() -> Session {
     let mut after = VersionVector::new();
     after.advance(Incarnation::new(ZoneId(3), 77), 5);
@@ -42,7 +43,8 @@ fn ahead() -> Session {
     }
 }
 
-/// The answer to a request that waits while zone 3 is cut off, once its keyspace is deleted.
+/// Submits a request that has to wait because zone 3 is isolated, deletes the keyspace, and returns
+/// the request's result.
 fn after_the_end(request: impl FnOnce(&mut World) -> Request) -> Result<(), Error> {
     let mut world = World::with_policy(1, throttled());
     world.cut[2] = true;

@@ -1,4 +1,7 @@
-//! Zones that disagree on an expired key become equal again: most clocks were ahead, and two zones went by them.
+//! Tests for key expiry across zones.
+//!
+//! If most clocks are ahead and two zones follow them, the zones disagree on whether a key has
+//! expired. They must converge again afterwards.
 
 use meridian_causal::Sibling;
 use meridian_core::config::{BugSwitch, PlantedBugs};
@@ -7,7 +10,8 @@ use crate::three_zones::{World, ZONES};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// A key that has an hour to live is gone in two zones after three seconds, and still there in the third.
+/// Returns a cluster in which a key with a TTL of one hour expired in two zones after three
+/// seconds, and is still live in the third.
 fn disagreeing(risen: bool) -> World {
     let mut world = World::new(1);
     if risen {
@@ -64,13 +68,14 @@ fn whose_time_has_come_meanwhile_does_not_come_back() {
 
 const SESSIONS: usize = 1_500;
 
-/// How many sessions a node has records of, live or not.
+/// Returns the number of session keys for which a node has a record, whether live or not.
 fn records(world: &World, node: usize) -> usize {
     let all = (0..SESSIONS).map(|number| world.siblings(node, &format!("session-{number}")));
     all.filter(|siblings| !siblings.is_empty()).count()
 }
 
-/// All have expired, and a zone that has them live is away.
+/// Returns a cluster in which all session keys have expired while a zone that may still have them
+/// live is isolated.
 fn expired(planted: PlantedBugs) -> World {
     let mut world = World::new(1);
     world.planted = planted;
@@ -115,7 +120,8 @@ fn nodes_of_two_releases_go_on_as_before() {
     assert_eq!(world.everywhere("k"), ["1"]);
 }
 
-/// Two zones count requests; one gives the count an end while the other does not hear it.
+/// Returns a cluster in which two zones incremented a rate-limit counter. One zone set a TTL on the
+/// counter while the other was isolated.
 fn limited(planted: PlantedBugs) -> World {
     let mut world = World::new(1);
     world.rise();

@@ -1,5 +1,8 @@
-//! What a zone of one node has done before it lost its disk, or after its store was copied, and does not know of: operations that are
-//! sent again, and leases that somebody holds. Cores over engines in memory, time that only this test moves.
+//! Tests for a zone of one node that has lost its record of op ids and leases, because it lost its
+//! disk or restarted from an old copy of its store.
+//!
+//! Clients may still retry those operations or hold those leases. The cores use in-memory engines
+//! and simulated time.
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, Tally, ZoneId};
@@ -16,7 +19,7 @@ use meridian_storage::MemoryEngine;
 
 use crate::three_zones::{TICK_MS, World};
 
-/// The zone that loses its disk, and another one.
+/// The zone that loses its disk. `OTHER` is a zone that keeps its disk.
 const LOST: usize = 0;
 const OTHER: usize = 1;
 
@@ -51,7 +54,7 @@ fn sent(world: &mut World, write: &Write) -> Outcome {
     answer.unwrap_or(Err(Error::NoQuorum))
 }
 
-/// Sends it until the zone has an opinion: what is unavailable is tried again.
+/// Sends `write` until the zone returns a final result, retrying while the zone is unavailable.
 fn sent_until_judged(world: &mut World, write: &Write) -> Outcome {
     for _ in 0..1_000 {
         match sent(world, write) {
@@ -94,7 +97,8 @@ fn lock(world: &mut World, owner: u128) -> Result<LeaseRef, Error> {
     Ok(holding.lease)
 }
 
-/// Until when the refusal says that somebody may hold the lease.
+/// Asserts that an acquisition was rejected because leases were lost, and returns the time until
+/// which a client may still hold the lease.
 fn held_until(refused: Result<LeaseRef, Error>) -> u64 {
     match refused {
         Err(error @ Error::LeasesForgotten { until_ms, .. }) => {
@@ -114,7 +118,7 @@ fn unlock(world: &mut World, zone: Option<ZoneId>) -> Outcome {
     world.ask_for(OTHER, request, 2_000)
 }
 
-/// The zone has what others have again.
+/// Runs until the zone has rebuilt its data from the other zones.
 fn refilled(world: &mut World) {
     for _ in 0..1_000 {
         world.run(TICK_MS);
@@ -174,7 +178,8 @@ fn a_put_from_before_does_not_come_back_beside_what_replaced_it() {
     world.run(1_000);
     world.write(LOST, "k", "second").unwrap();
     world.run(2_000);
-    // The others are heard late, so that nothing is back yet.
+    // Replication from the other zones resumes later, so no data has been recovered when the retry
+    // arrives.
     world.restore(LOST, MemoryEngine::new());
     drop(sent_until_judged(&mut world, &first));
     world.run(20_000);
@@ -215,7 +220,7 @@ fn a_lock_that_somebody_may_hold_is_given_to_nobody_until_it_is_over() {
         (LEASE_TTL_MS_MAX - 30_000..=LEASE_TTL_MS_MAX).contains(&left_ms),
         "{left_ms}"
     );
-    // Who waits goes on waiting.
+    // A request that is willing to wait is not granted the lease either.
     let request = acquire(&world, world.keyspace(LOST), 3, true);
     let waited = world.ask_for(LOST, request, 5_000);
     assert_eq!(waited.unwrap_err().reason(), "LEASE_HELD");
@@ -299,7 +304,8 @@ fn a_lock_of_a_keyspace_that_the_copy_does_not_know_is_given_to_nobody_else() {
     );
 }
 
-/// What it had acknowledged since would be gone from the mirrors, too.
+/// If the old copy were mirrored, the writes acknowledged since the copy was taken would be lost
+/// from the mirrors too.
 #[test]
 fn a_home_on_an_old_copy_serves_nobody_and_leaves_its_mirrors_as_they_are() {
     for is_known in [true, false] {
@@ -363,7 +369,7 @@ fn a_keyspace_in_which_nobody_has_taken_a_lock_does_not_wait() {
         let taken = world.ask_for(LOST, request, 2_000);
         assert!(matches!(taken, Ok(Response::LeaseHeld(_))), "{taken:?}");
     }
-    // From now on there is something to forget.
+    // The zone has now granted a lease, so a second disk loss has a lease to lose.
     world.restore(LOST, MemoryEngine::new());
     refilled(&mut world);
     world.run(5_000);
@@ -396,7 +402,7 @@ fn mirrored() -> Policy {
     }
 }
 
-/// The home zone is gone, once its mirrors have everything, and another one takes its place.
+/// Lets the mirrors catch up, isolates the home zone, and promotes another zone in its place.
 fn promote(world: &mut World) {
     world.run(3_000);
     world.cut[LOST] = true;

@@ -1,5 +1,6 @@
-//! A zone of one node whose disk runs full, among three: cores over engines in memory, messages without delay, time that only
-//! this test moves.
+//! Tests for a zone of one node whose disk fills up, in a cluster of three zones.
+//!
+//! The cores use in-memory engines and simulated time, and messages are delivered without delay.
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
@@ -11,7 +12,7 @@ use meridian_core::{Error, Input};
 
 use crate::three_zones::World;
 
-/// The zone whose disk runs full, and another one.
+/// The zone whose disk fills up. `OTHER` is a zone with free space.
 const FULL: usize = 0;
 const OTHER: usize = 1;
 
@@ -20,7 +21,7 @@ fn is(world: &mut World, fitness: Fitness) {
     world.input(FULL, Input::Fitness { node, fitness });
 }
 
-/// Replaces all versions of a key by one value.
+/// Resolves a conflict in the full zone by replacing all siblings of `key` with `value`.
 fn resolve(world: &mut World, key: &str, value: &str) -> Result<Response, Error> {
     let key = Bytes::copy_from_slice(key.as_bytes());
     let query = Query::Get { key: key.clone() };

@@ -1,4 +1,6 @@
-//! Leases and transaction op ids survive an alter: three zones of one node, with messages that have no delay.
+//! Tests that leases and transaction op ids survive an alter.
+//!
+//! The cluster has three zones of one node, and messages are delivered without delay.
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId, ZoneId};
@@ -19,7 +21,7 @@ use crate::three_zones::{TICK_MS, World, ZONES};
 const SHARDS: u16 = 2;
 const TTL_MS: u64 = 20_000;
 
-/// Keys of both shards.
+/// One key in each of the two shards.
 const KEYS: [&str; 2] = ["a", "b"];
 
 fn text(text: &str) -> Bytes {
@@ -60,7 +62,8 @@ fn to_zones(zones: &[u16]) -> PolicyChange {
     }
 }
 
-/// Every change of mode, and a failover.
+/// Returns every change of mode as `(from, to)`. The pair from `Snapshot` to `Snapshot` is a
+/// failover.
 fn all_moves() -> impl Iterator<Item = (Mode, Mode)> {
     let modes = [Mode::Async, Mode::Sync, Mode::Snapshot];
     let pairs = modes
@@ -162,7 +165,8 @@ impl World {
             .unwrap();
     }
 
-    /// Writes `value` to `keys` in one transaction. Returns whether an earlier attempt had already committed.
+    /// Writes `value` to `keys` in one transaction. Returns whether an earlier attempt had already
+    /// committed.
     fn transact(
         &mut self,
         node: usize,
@@ -190,7 +194,8 @@ impl World {
         Ok(done.repeated)
     }
 
-    /// The values of both keys in the second zone, which has a group in every mode that these tests alter to.
+    /// Returns the values of both keys in the second zone, which has a group in every mode that
+    /// these tests alter to.
     fn values(&mut self) -> [Vec<Bytes>; 2] {
         KEYS.map(|key| self.get(1, key, ReadLevel::Linearizable).unwrap())
     }
@@ -244,7 +249,8 @@ fn op_ids_and_leases_of_several_pages_arrive_completely() {
         .map(|name| world.acquire(0, name, 1).unwrap())
         .collect();
     world.start_alter(AlterAsk::Change(to_mode(Mode::Sync)));
-    // The successor's first anti-entropy round copies the op ids that exist by then, so these commit after it.
+    // The successor's first anti-entropy round copies the op ids that exist by then, so these
+    // commit after it.
     world.run_until(|world| world.alter_state().is_some_and(|alter| alter.sealing > 0));
     let op_ids = (0..=COMPARE_OP_IDS_MAX).map(|id| world.op_id(id.try_into().unwrap()));
     let op_ids: Vec<OpId> = op_ids.collect();
@@ -369,7 +375,8 @@ fn a_sealed_group_renews_nothing_and_an_abandoned_round_leaves_no_leases_behind(
     world.attach(0, &released, KEYS[0]);
     world.start_alter(AlterAsk::Change(to_zones(&[1, 2])));
     world.run_until(|world| world.alter_state().is_some_and(|alter| alter.sealing > 0));
-    // The third zone cannot seal, so the round is abandoned after the first zone has adopted its own leases.
+    // The third zone cannot seal, so the round is abandoned after the first zone has adopted its
+    // own leases.
     world.cut[2] = true;
     world.run_until(|world| (0..SHARDS).all(|shard| world.is_sealed(0, world.keyspace(0), shard)));
     assert_eq!(world.renew(0, &released), Err(Error::KeyspaceMoving));
@@ -397,7 +404,8 @@ fn a_round_that_began_before_the_upgrade_finished_starts_again_with_the_handover
     assert_eq!(world.acquire(1, "job", 2), Err(Error::LeaseHeld));
 }
 
-/// Delivers messages one at a time, with a tick whenever none is left, until `find` returns a node.
+/// Delivers messages one at a time until a node satisfies `predicate`, and returns that node. Ticks
+/// whenever no message is left.
 fn step_until(world: &mut World, find: impl Fn(&World, usize) -> bool) -> usize {
     for _ in 0..100_000 {
         if let Some(node) = (0..ZONES).find(|node| find(world, *node)) {
@@ -419,7 +427,8 @@ fn a_new_leader_serves_no_read_past_a_seal_that_it_applies_after_the_read_arrive
     world.rise();
     let keyspace = world.keyspace(0);
     world.start_alter(AlterAsk::Change(to_mode(Mode::Async)));
-    // The leader has committed the `Seal`, and is partitioned before its followers learn that.
+    // The leader has committed the `Seal`, and is partitioned before its followers learn of the
+    // commit.
     let leader = step_until(&mut world, |world, node| world.is_sealed(node, keyspace, 0));
     world.cut[leader] = true;
     world.messages.retain(|(from, _, _)| *from != leader);
@@ -452,7 +461,8 @@ fn a_successor_grants_no_lease_until_its_own_catalog_has_opened_it() {
     let successor = world.alter_state().unwrap().successor;
     let mut rejections = Vec::new();
     while world.keyspace(1) != successor {
-        // A node whose catalog is newer than that of the successor's leader forwards such a request.
+        // A node whose catalog is newer than that of the successor's leader forwards such a
+        // request.
         let acquire = LeaseAcquire {
             keyspace: successor,
             name: text("lock"),

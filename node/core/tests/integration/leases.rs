@@ -1,5 +1,6 @@
-//! Leases in a zone of three nodes and more shards than one: cores over engines in memory, messages without delay, time
-//! that only this test moves.
+//! Tests for leases in a zone of three nodes with several shards.
+//!
+//! The cores use in-memory engines and simulated time, and messages are delivered without delay.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -43,7 +44,7 @@ fn text(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// An acquisition, by its owner and the number of the attempt.
+/// Builds an acquire request whose op id consists of the owner and the attempt number.
 fn attempt(name: &str, owner: u128, number: u64, wait: bool) -> LeaseAcquire {
     LeaseAcquire {
         keyspace: KeyspaceId::DEFAULT,
@@ -136,7 +137,8 @@ impl World {
         }
     }
 
-    /// The node that leads the shard of a name, as the nodes that hear one another see it.
+    /// Returns the leader of the shard that holds `name`, according to the nodes that are not
+    /// isolated.
     fn leader(&self, name: &str) -> usize {
         let shard = ShardId(shard_of(name.as_bytes(), SHARDS).0);
         let free = (0..NODES).filter(|node| !self.cut[*node]);
@@ -174,7 +176,8 @@ impl World {
         assert_eq!(self.answer(ended), Some(Ok(Response::LeaseEnded)));
     }
 
-    /// Nobody waits for this attempt any more, says the node that took it.
+    /// Withdraws an acquire attempt, as the node that received it does when its client stops
+    /// waiting.
     fn withdraw(&mut self, node: usize, attempt: LeaseAcquire) -> Outcome {
         let request = Request::LeaseAcquire(attempt.withdrawn());
         let id = self.ask(node, request, 1_000);
@@ -326,7 +329,7 @@ fn a_request_whose_client_is_gone_waits_no_longer_and_the_next_one_gets_the_leas
 fn a_lease_that_nobody_has_heard_of_ends_at_once() {
     let mut world = World::new();
     for node in 0..NODES {
-        // Its client left while the answer was on its way.
+        // The lease is granted, but its client disconnects before the response arrives.
         let unheard = world.acquire(node, "a", 2, 0);
         let lease = world.granted(unheard);
         let next = world.acquire(node, "a", 3, 20_000);
@@ -385,7 +388,7 @@ fn a_leader_without_a_majority_renews_nothing_and_a_new_one_gives_every_lease_it
         assert!(elected_ms < 10_000, "a new leader is elected");
     }
     assert!(!matches!(world.answer(unheard), Some(Ok(_))));
-    // The old leader's time is long over; the new one counts anew.
+    // The TTL has long passed on the old leader, but the new leader starts it again.
     world.run(800);
     let node = world.leader("a");
     let refused = world.acquire(node, "a", 2, 0);

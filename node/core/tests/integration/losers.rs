@@ -1,4 +1,7 @@
-//! Where the newest version is shown, what has lost is kept for as long as the operator said, from when it lost.
+//! Tests for the retention of LWW losers, the siblings that a last-writer-wins keyspace hides from
+//! reads.
+//!
+//! A loser is kept for the configured period, counted from the time at which it lost the conflict.
 
 use meridian_core::api::request::{KeyspaceConflicts, Request};
 use meridian_core::catalog::conflicts::Conflicts;
@@ -8,7 +11,7 @@ use crate::three_zones::{World, ZONES};
 
 const KEEP_MS: u64 = 20_000;
 
-/// Until every zone has what won, and has looked at its conflicts.
+/// Enough time for every zone to receive the winning version and to scan its conflicts.
 const SOON_MS: u64 = 8_000;
 
 fn shows_newest(world: &mut World) {
@@ -21,7 +24,8 @@ fn shows_newest(world: &mut World) {
     assert!(matches!(asked, Some(Ok(_))), "{asked:?}");
 }
 
-/// Two zones write a key that they do not hear of from one another for some time.
+/// Creates a conflict: two zones write the same key during a partition, which heals `partition_ms`
+/// after the second write.
 fn conflict(world: &mut World, apart_ms: u64) {
     world.cut[0] = true;
     world.write(0, "k", "older").unwrap();

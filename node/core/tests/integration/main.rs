@@ -1,6 +1,6 @@
-//! Integration tests that drive whole cores in simulated time.
+//! Integration tests that drive complete cores in simulated time.
 //!
-//! They share one binary, because each additional binary is compiled and linked separately.
+//! The tests share one binary, because each additional binary is compiled and linked separately.
 #![expect(
     clippy::expect_used,
     clippy::indexing_slicing,

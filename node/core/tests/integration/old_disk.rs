@@ -1,5 +1,7 @@
-//! A disk that was replaced is put back, in a zone of one node and of three: cores over engines in memory, messages without delay,
-//! time that only this test moves.
+//! Tests for a node that starts from a disk that had already been replaced, in zones of one and of
+//! three nodes.
+//!
+//! The cores use in-memory engines and simulated time, and messages are delivered without delay.
 
 use meridian_core::api::clearance::{Clearance, Denial};
 use meridian_core::api::message::{Admission, PeerMessage};
@@ -19,7 +21,8 @@ fn clearance(world: &World) -> Clearance {
     world.nodes[0].core.as_ref().unwrap().clearance()
 }
 
-/// The first node has gone on with an empty disk: its first one, as it was taken out.
+/// Returns a cluster whose first node has continued on an empty disk, and that node's original disk
+/// as it was when it was removed.
 fn replaced(per_zone: usize) -> (World, MemoryEngine) {
     let mut world = World::of_nodes(per_zone, 1, Policy::default());
     world.write(0, "k", "before").unwrap();
@@ -32,7 +35,8 @@ fn replaced(per_zone: usize) -> (World, MemoryEngine) {
     (world, old)
 }
 
-/// The node has this disk, and is asked at every tick.
+/// Asserts at every tick for `ms` that the first node, which has the stale disk, rejects reads and
+/// writes.
 fn expect_refused(world: &mut World, ms: u64) {
     for _ in 0..ms / TICK_MS {
         for level in LEVELS {
@@ -99,7 +103,8 @@ fn an_old_disk_is_known_for_one_by_itself_once_it_was_told() {
     expect_refused(&mut world, 5_000);
 }
 
-/// Its process was cut off, and never stopped, while another one went on with another disk.
+/// The original process was isolated and kept running, while a second process took over the node
+/// with a new disk.
 #[test]
 fn a_node_that_was_replaced_while_it_ran_stops_serving_when_it_hears_so() {
     let mut world = World::new(1);
@@ -150,7 +155,8 @@ fn nodes_that_all_start_at_once_vouch_for_one_another() {
     assert_eq!(clearance(&world), Clearance::Given);
 }
 
-/// It does not say which disk is on record, but that none of the first day's is.
+/// A node of the previous release does not report which store is registered, only that it is not
+/// the node's original store.
 #[test]
 fn a_node_of_the_release_before_is_understood() {
     let (mut world, old) = replaced(1);

@@ -1,4 +1,6 @@
-//! A mirror is promoted, with its home zone gone, back, or never gone: three zones of one node, messages without delay.
+//! Tests for promoting a mirror when the old home zone is lost, returns later, or never failed.
+//!
+//! The cluster has three zones of one node, and messages are delivered without delay.
 
 use bytes::Bytes;
 use meridian_causal::ZoneId;
@@ -16,7 +18,7 @@ use crate::three_zones::{World, ZONES};
 
 const SHARDS: u16 = 2;
 
-/// The zone that is home first, the one that is promoted, and the third.
+/// The original home zone. `NEW` is the zone that is promoted, and `THIRD` is the remaining zone.
 const OLD: usize = 0;
 const NEW: usize = 1;
 const THIRD: usize = 2;
@@ -95,7 +97,8 @@ fn values(world: &World, node: usize, key: &str) -> Vec<String> {
     values
 }
 
-/// What a mirror's clients read, once it shows anything.
+/// Returns the values of `key` that a client reads from a mirror. The mirror must already serve a
+/// generation.
 fn mirrored_values(world: &mut World, node: usize, key: &str) -> Vec<String> {
     let read = Request::Read(Read {
         keyspace: world.keyspace(node),
@@ -118,7 +121,8 @@ fn mirrored_values(world: &mut World, node: usize, key: &str) -> Vec<String> {
         .collect()
 }
 
-/// Keys that writes came back to, with what those became.
+/// Returns the keys that have writes recovered from the old home zone, each with the outcomes of
+/// those writes.
 fn returned(world: &World, node: usize) -> Vec<(String, Vec<Became>)> {
     let mut keys = Vec::new();
     for shard in (0..SHARDS).map(ShardId) {
@@ -145,7 +149,7 @@ fn returned(world: &World, node: usize) -> Vec<(String, Vec<Became>)> {
     keys
 }
 
-/// Home has written after its last cut and is gone.
+/// Returns a cluster whose home zone is isolated and has accepted writes since its last cut.
 fn lost_home() -> World {
     let mut world = mirrored();
     for key in [
@@ -240,8 +244,11 @@ fn a_returning_home_is_not_home_again_even_after_a_restart() {
     assert_eq!(values(&world, NEW, "kept"), ["new"]);
 }
 
-/// Writes that the old home acknowledges after its return and after it has handed its last ones over, cut off again; and how
-/// many of them the home zone lacks once another one is home.
+/// Isolates the old home zone again after it has returned and its last writes were recovered, and
+/// sends it more writes.
+///
+/// Returns the number of those writes that it acknowledges, and how many of them are missing after
+/// a failover to the third zone.
 fn acknowledged_and_lost(planted: PlantedBugs) -> (usize, usize) {
     let mut world = mirrored();
     world.planted = planted;
@@ -351,7 +358,10 @@ fn a_lost_home_that_is_given_up_leaves_the_cut_and_can_be_altered() {
     assert_eq!(mirrored_values(&mut world, OLD, "kept"), ["cut"]);
 }
 
-/// Keys that do not change after a cut that every mirror shows, and one that does; what shipping all of them to one zone takes.
+/// Writes many keys and waits until every mirror serves them. The tests later change very few of
+/// these keys.
+///
+/// Returns the number of bytes that it takes to send all the keys to one zone.
 fn with_many_keys(world: &mut World) -> usize {
     for number in 0..6_000 {
         world.write(OLD, &format!("key {number}"), "cut").unwrap();

@@ -1,12 +1,15 @@
-//! A zone of one node that comes back on an old copy of its store, among three: cores over engines in memory, messages
-//! without delay, time that only this test moves.
+//! Tests for a zone of one node that restarts from an old copy of its store, in a cluster of three
+//! zones.
+//!
+//! The cores use in-memory engines and simulated time, and messages are delivered without delay.
 
 use meridian_core::ids::NodeId;
 use meridian_core::{Error, Input};
 
 use crate::three_zones::{TICK_MS, World};
 
-/// Zone 1 writes, is copied, writes what the others get, and comes back as the copy, cut off from them.
+/// Returns a cluster in which zone 1 is isolated and has restarted from an old copy of its store.
+/// The copy is missing writes that zone 1 had already replicated to the other zones.
 fn restored() -> World {
     let mut world = World::new(1);
     for n in 0..5 {
@@ -56,7 +59,7 @@ fn nothing_is_lost_that_was_acknowledged_since_or_that_other_zones_have() {
     }
 }
 
-/// Nothing of its own is missing, so nobody has to be told apart from whom it was.
+/// The copy has all of the zone's own writes, so the group does not need a new incarnation.
 #[test]
 fn a_copy_that_lacks_only_what_others_have_sent_gets_it_again() {
     for kept in [0, 200] {
@@ -64,7 +67,8 @@ fn a_copy_that_lacks_only_what_others_have_sent_gets_it_again() {
         world.write(1, "old", "before").unwrap();
         world.run(1_000);
         let image = world.nodes[0].engine.durable_copy();
-        // Past a certain number, others do not keep what all have received.
+        // Beyond a certain number of effects, the other zones discard those that every zone has
+        // received.
         for n in 0..5 + kept {
             world.write(1, &format!("sent{n}"), "since").unwrap();
         }
@@ -84,7 +88,8 @@ fn writes_are_refused_and_reads_go_on_until_the_control_group_has_answered() {
     let mut world = restored();
     world.write(0, "new", "since").unwrap();
     world.cut[0] = false;
-    // The first tick lets the others send; nothing lets the control group agree within it.
+    // The first tick makes the other zones send their messages. The control group cannot commit
+    // anything within that tick.
     world.ms += TICK_MS;
     world.input(1, Input::Tick);
     let heard: Vec<_> = world.messages.drain(..).collect();

@@ -1,4 +1,7 @@
-//! A keyspace is filled with versions as they were, and gets its name when all is there: three zones of one node.
+//! Tests for restoring a keyspace from a backup, in a cluster of three zones of one node.
+//!
+//! The keyspace is loaded with the original versions, and gets its name only when the restore is
+//! complete.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Content, Hlc, Incarnation, OpId, ZoneId};
@@ -81,7 +84,8 @@ fn write(
     Ok(received)
 }
 
-/// Sends versions to all zones, twice, and asks how far they have come.
+/// Sends `effects` twice to every zone, and returns the counter up to which each zone has received
+/// them.
 fn fill(world: &mut World, keyspace: KeyspaceId, zone: u16, effects: &[Effect]) -> Vec<u64> {
     for node in (0..ZONES).chain(0..ZONES) {
         write(world, node, keyspace, zone, 1, effects.to_vec(), 0).unwrap();
@@ -90,7 +94,8 @@ fn fill(world: &mut World, keyspace: KeyspaceId, zone: u16, effects: &[Effect]) 
     (0..ZONES).map(|node| received(node).through).collect()
 }
 
-/// Versions of `k`: the zone, when they were written, and whether they live.
+/// Returns the stored versions of the key `k`, each as its zone, its write time and whether it is
+/// live.
 fn held(world: &World, node: usize, keyspace: KeyspaceId) -> Vec<(u16, u64, bool)> {
     let engine = &*world.nodes[node].engine;
     let shard = ShardId(0);
@@ -126,7 +131,8 @@ fn siblings_come_back_with_zone_and_time_and_the_name_when_all_is_there() {
     }
 }
 
-/// What a zone's catalog and its shard say of conflicts in a keyspace.
+/// Returns a keyspace's conflict policy as recorded in a node's catalog and in that node's shard
+/// metadata.
 fn shows(world: &World, node: usize, id: KeyspaceId) -> (Conflicts, Conflicts) {
     let core = world.nodes[node].core.as_ref().unwrap();
     let catalog = core.catalog();

@@ -1,4 +1,5 @@
-//! Retirement of one of three zones: when it is rejected, and how sessions behave afterwards.
+//! Tests for retiring one of three zones: when the retirement is rejected, and how sessions behave
+//! afterwards.
 
 use bytes::Bytes;
 use meridian_causal::{Dot, VersionVector};
@@ -22,7 +23,8 @@ fn healthy() -> World {
     world
 }
 
-/// The control leader, then the two other nodes. Each node is a zone.
+/// Returns the control group's leader, followed by the two other nodes. Each node is a zone of its
+/// own.
 fn roles(world: &mut World) -> [usize; ZONES] {
     let Some(Ok(Response::Groups(groups))) = world.ask(0, Request::Groups) else {
         panic!("a node reports its groups")
@@ -92,7 +94,8 @@ fn a_zone_that_fails_can_be_retired_after_five_seconds() {
     retire(&mut world, leader, zone, false).unwrap();
 }
 
-/// The third zone is retired. Returns its last surviving write, and one that was lost with it.
+/// Returns a cluster whose third zone is retired, with the dots of that zone's last surviving write
+/// and of a write that was lost with the zone.
 fn retired() -> (World, Dot, Dot) {
     let mut world = healthy();
     let kept = world.write(2, "kept", "1").unwrap().dot;
@@ -107,7 +110,8 @@ fn retired() -> (World, Dot, Dot) {
     (world, kept, lost)
 }
 
-/// Reads an absent key in a session, and returns the vector that enters its token.
+/// Reads an absent key in a session that has seen `after`, and returns the version vector that the
+/// read adds to the session token.
 fn read_after(
     world: &mut World,
     node: usize,

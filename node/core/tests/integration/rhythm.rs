@@ -1,4 +1,7 @@
-//! When a zone tells the others what was written: at once after a silence, together with other writes while the last word is fresh.
+//! Tests for the timing of replication between zones.
+//!
+//! After an idle period a zone sends a write immediately. Shortly after a previous send, it waits
+//! and batches the write with others.
 
 use bytes::Bytes;
 use meridian_causal::{Content, OpId};
@@ -11,7 +14,8 @@ use crate::three_zones::World;
 
 const SHARDS: u16 = 4;
 
-/// Zones at rest in which zone 1 has written a key and told the others.
+/// Returns an idle cluster in which zone 1 has just written a key and replicated it to the other
+/// zones.
 fn told(shards: u16) -> World {
     let mut world = World::new(shards);
     world.write(0, "first", "v").unwrap();
@@ -19,7 +23,8 @@ fn told(shards: u16) -> World {
     world
 }
 
-/// Messages with effects that zone 1 gives out in one turn that nothing has called for, and the effects in them.
+/// Runs zone 1's pending turns without an input. Returns the number of queued messages that carry
+/// effects, and the number of effects in them.
 fn said(world: &mut World) -> (usize, usize) {
     world.turn(0, None);
     let mut counts = (0, 0);
@@ -68,7 +73,7 @@ fn a_write_that_other_zones_are_to_have_first_leaves_at_once() {
         expires_at_ms: None,
     };
     world.ask(0, Request::WriteAt { write, zones: 2 });
-    // It is there, and waits for the next round of merges.
+    // The write has arrived in the other zones, where it waits for the next round of merges.
     world.ms += REPLICATION_EVERY_MS;
     (1..3).for_each(|node| world.turn(node, None));
     assert_eq!(world.everywhere("second"), ["v"]);
@@ -78,7 +83,8 @@ fn a_write_that_other_zones_are_to_have_first_leaves_at_once() {
 fn effects_that_go_both_ways_need_no_other_acknowledgement() {
     let mut world = told(1);
     for round in 0..20 {
-        // Acknowledgements of what came before the first round go out in it.
+        // The first round still sends acknowledgements for earlier effects, so counting starts
+        // later.
         if round == 2 {
             world.subscriptions = 0;
         }

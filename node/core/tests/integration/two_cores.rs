@@ -1,4 +1,5 @@
-//! A node of two cores over one engine: what one core asks of a shard of the other is answered.
+//! Tests a node that runs two cores over one engine: a request from one core to a shard on the
+//! other core must get a response.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -92,7 +93,7 @@ impl Node {
         }
     }
 
-    /// Asks the core that has the shard of a name.
+    /// Sends `request` to the core that owns the shard of `name`, and returns the response.
     fn ask(&mut self, name: &str, request: Request) -> Response {
         let index = usize::from(shard_of(name.as_bytes(), SHARDS).0) % CORES;
         let input = Input::Request {

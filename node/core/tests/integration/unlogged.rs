@@ -1,4 +1,7 @@
-//! A group of one replica: a write is applied in the turn that writes it down, and a crash leaves all of that turn or nothing.
+//! Tests for groups with a single replica.
+//!
+//! Such a group applies a write in the same turn that persists it. After a crash, either all of
+//! that turn's changes are on disk or none are.
 
 use std::ops::ControlFlow;
 
@@ -9,7 +12,7 @@ use meridian_storage::{Durability, Engine, Op, Read};
 
 use crate::three_zones::World;
 
-/// How many entries the group of a node's zone has in its store.
+/// Returns the number of Raft log entries that a node stores for its zone's group.
 fn logged(world: &World, node: usize) -> usize {
     let (from, to) = RaftEntryKey::all(world.group(node));
     let mut found = 0;

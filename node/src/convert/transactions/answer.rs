@@ -1,4 +1,4 @@
-//! What became of a transaction, in the words of the contract.
+//! Converts the outcome of a transaction to a response of the client API.
 
 use bytes::Bytes;
 use meridian_causal::Dot;
@@ -12,7 +12,10 @@ use super::super::failure::{Failure, op_id_to_wire};
 use crate::convert::scope::{ActionKeys, Scope};
 
 impl Scope<'_> {
-    /// The answer to a transaction whose actions had `keys`. A node that could not hand on what was read has left it out.
+    /// Builds the response to a transaction. `keys` are the keys of its actions.
+    ///
+    /// Fails if read results are missing, which means that another node omitted them because they
+    /// were too large to send.
     pub(crate) fn transact_response(
         &self,
         transacted: &Transacted,

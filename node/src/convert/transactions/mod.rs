@@ -1,10 +1,14 @@
-//! Transactions and validations as clients ask them: every limit of the edge is checked here, before anything is begun.
+//! Converts clients' transactions and validations to core requests. All API limits are checked
+//! here, before any work starts.
 //!
-//! What it is not: it looks at one request alone. Whether comparisons hold, and what is locked, is the core's to know.
+//! Each request is checked in isolation. The core evaluates the comparisons and tracks which keys
+//! are locked.
 //!
-//! Invariants: no list writes a key twice; comparisons, actions and bytes of a transaction are bounded.
+//! Invariants: no action list writes a key twice, and the number of comparisons and actions and the
+//! size of a transaction are bounded.
 //!
-//! Read `parts` for comparisons and actions, `stamps` for what identifies a read, `answer` for the way back.
+//! `clauses` converts comparisons and actions, `stamps` encodes the stamps that identify the
+//! versions that were read, and `response` builds the response.
 
 mod answer;
 mod parts;
@@ -26,7 +30,7 @@ use super::failure::Failure;
 use super::scope::{ActionKeys, Prepared, Scope};
 use crate::access::What;
 
-/// Comparisons of one shard.
+/// The comparisons of a validation that belong to one shard.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ShardCompare {
     pub(crate) shard: ShardId,
@@ -34,7 +38,8 @@ pub(crate) struct ShardCompare {
 }
 
 impl Scope<'_> {
-    /// A transaction. `fresh` makes an op id for a client that gave none.
+    /// Validates and authorizes a transaction. `new_id` generates the op id if the client sent
+    /// none.
     pub(crate) fn transact(
         &self,
         transact: kv::Transact,
@@ -71,7 +76,7 @@ impl Scope<'_> {
         })
     }
 
-    /// The comparisons of a validation, by shard.
+    /// Converts the comparisons of a validation request and groups them by shard.
     pub(crate) fn validate(&self, validate: kv::Validate) -> Result<Vec<ShardCompare>, Failure> {
         let bytes = parts::bytes_of_compare(&validate.compare);
         check_size(validate.compare.len(), bytes)?;
@@ -97,7 +102,8 @@ impl Scope<'_> {
         }
     }
 
-    /// What comparisons tell of.
+    /// Returns the read permissions that the comparisons need, because their outcomes reveal the
+    /// state of their keys and ranges.
     fn compared<'b>(
         &'b self,
         compare: &'b [Compare],
@@ -116,7 +122,8 @@ impl Scope<'_> {
         compare.iter().map(move |one| (Right::Read, what(one)))
     }
 
-    /// What an action does; one with a condition tells what is there, too.
+    /// Returns the permissions that an action needs. A write that is conditional or depends on the
+    /// current value reveals that value, so it also needs the read permission.
     fn acted<'b>(&'b self, action: &'b Action) -> impl Iterator<Item = (Right, What<'b>)> + 'b {
         let (writes, tells) = match action {
             Action::Get { .. } => (false, true),
@@ -129,7 +136,7 @@ impl Scope<'_> {
         rights.filter_map(move |(right, needed)| needed.then_some((right, what)))
     }
 
-    /// The question whether one shard's comparisons hold.
+    /// Authorizes and builds the read that checks whether one shard's comparisons hold.
     pub(crate) fn validation(&self, part: ShardCompare) -> Result<Prepared, Failure> {
         let ShardCompare { shard, compare } = part;
         let verdict = self.rights.judge_all(self.compared(&compare))?;
@@ -181,13 +188,15 @@ fn keys_of(transaction: &Transaction) -> ActionKeys {
     }
 }
 
-/// Bytes of keys and values of a transaction, near enough for the bounds of queues.
+/// Returns the size of a transaction's keys and values in bytes. The estimate is accurate enough
+/// for bounding queues.
 pub(crate) fn size_bytes(transaction: &Transaction) -> usize {
     let actions = transaction.then.iter().chain(&transaction.otherwise);
     compare_bytes(&transaction.compare) + actions.map(action_bytes).sum::<usize>()
 }
 
-/// Bytes of keys and values that are compared, near enough for the bounds of queues.
+/// Returns the size of the keys and values in comparisons, in bytes. The estimate is accurate
+/// enough for bounding queues.
 pub(crate) fn compare_bytes(compare: &[Compare]) -> usize {
     let bytes_of = |one: &Compare| match one {
         Compare::Unchanged { key, .. }

@@ -1,4 +1,4 @@
-//! Comparisons and actions, from the wire's words to the core's.
+//! Converts the comparisons and actions of a transaction from wire types to the core's types.
 
 use bytes::Bytes;
 use meridian_causal::Content;
@@ -61,7 +61,7 @@ impl Scope<'_> {
         })
     }
 
-    /// A list of actions: each makes sense, and no key is written twice.
+    /// Converts a list of actions. Each action must be valid, and no key may be written twice.
     pub(super) fn actions(&self, wire: Vec<kv::Action>) -> Result<Vec<Action>, Failure> {
         let actions: Vec<Action> = wire
             .into_iter()
@@ -137,7 +137,8 @@ impl Scope<'_> {
     }
 }
 
-/// A bound may be the successor of the longest key, which has one byte more; an empty one bounds nothing.
+/// Checks the length of a range bound. A bound may be the successor of the longest key, which is
+/// one byte longer. An empty bound means that the range is unbounded.
 fn check_bound(bound: &[u8]) -> Result<(), Failure> {
     let limit = KEY_SIZE_BYTES_MAX + 1;
     if bound.len() > limit {
@@ -151,13 +152,13 @@ fn check_bound(bound: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Bytes of keys, values and contexts of a transaction.
+/// Returns the total size of a transaction's keys, values and contexts in bytes.
 pub(super) fn bytes_of_transact(transact: &kv::Transact) -> usize {
     let actions = transact.then.iter().chain(&transact.otherwise);
     bytes_of_compare(&transact.compare) + actions.map(bytes_of_action).sum::<usize>()
 }
 
-/// Bytes of keys, values and contexts that are compared.
+/// Returns the total size of the keys, values and contexts in comparisons, in bytes.
 pub(super) fn bytes_of_compare(compare: &[kv::Compare]) -> usize {
     use kv::compare::Compare as Wire;
     let bytes_of = |one: &kv::Compare| match &one.compare {

@@ -1,8 +1,13 @@
-//! Stamps on the wire: of a key, a byte 0 when it has no record, else a byte 1 and eight; of a range, 16 bytes.
+//! The wire encoding of stamps, which identify the version of a key or range that a transaction
+//! read.
 //!
-//! A stamp is a number of one log, and means nothing in another one: the keyspace may be altered between a read and the commit,
-//! or the zone lose its disk and its group be founded anew. So it is masked with the incarnation of the group that gave it out,
-//! and does not fit, whatever it is, where another group compares it: the transaction is a conflict.
+//! A key's stamp is the byte 0 if the key has no record, or else the byte 1 followed by eight
+//! bytes. A range's stamp is 16 bytes.
+//!
+//! A stamp is meaningful only in the log that issued it. The log can be replaced between a read and
+//! the commit, if the keyspace is altered, or if the zone loses its disk and the group is
+//! bootstrapped again. Each stamp is therefore XORed with the incarnation of the issuing group. It
+//! then fails to match in any other group, and the transaction fails with a conflict.
 
 use bytes::Bytes;
 use meridian_causal::Incarnation;
@@ -16,7 +21,7 @@ use crate::convert::scope::Scope;
 const ABSENT: u8 = 0;
 const PRESENT: u8 = 1;
 
-/// The stamp of a key, of a group's log.
+/// Encodes the stamp of a key, masked with the incarnation `log` of the issuing group.
 pub(crate) fn key_to_wire(stamp: Stamp, log: Incarnation) -> Bytes {
     let Some(index) = stamp else {
         return Bytes::from_static(&[ABSENT]);
@@ -27,8 +32,10 @@ pub(crate) fn key_to_wire(stamp: Stamp, log: Incarnation) -> Bytes {
     bytes.into()
 }
 
-/// When the key was as it is shown, in the numbers of its shard's log; nothing for a key without a record, which may have
-/// been written and forgotten in between.
+/// Returns the range of the shard's log during which the key had the value that was read.
+///
+/// Returns `None` for a key without a record, because such a key may have been written and
+/// garbage-collected in the meantime.
 pub(crate) fn span_to_wire(
     shard: ShardId,
     log: Incarnation,
@@ -45,13 +52,14 @@ pub(crate) fn span_to_wire(
     stamp.filter(|from| *from <= through).map(span)
 }
 
-/// The stamp of a range, of a group's log.
+/// Encodes the stamp of a range, masked with the incarnation `log` of the issuing group.
 pub(crate) fn range_to_wire(stamp: u128, log: Incarnation) -> Bytes {
     let masked = stamp ^ u128::from(log.raw());
     Bytes::copy_from_slice(&masked.to_be_bytes())
 }
 
-/// The stamp that it is if this group gave it out.
+/// Decodes the stamp of a key. The result is the original stamp only if the group with the
+/// incarnation `log` issued it.
 pub(super) fn key_from_wire(bytes: &[u8], log: Incarnation) -> Result<Stamp, Failure> {
     match bytes.split_first() {
         Some((&ABSENT, [])) => Ok(None),
@@ -63,7 +71,8 @@ pub(super) fn key_from_wire(bytes: &[u8], log: Incarnation) -> Result<Stamp, Fai
     }
 }
 
-/// The same of a range.
+/// Decodes the stamp of a range. The result is the original stamp only if the group with the
+/// incarnation `log` issued it.
 pub(super) fn range_from_wire(bytes: &[u8], log: Incarnation) -> Result<u128, Failure> {
     match <[u8; 16]>::try_from(bytes) {
         Ok(masked) => Ok(u128::from_be_bytes(masked) ^ u128::from(log.raw())),
@@ -81,7 +90,8 @@ fn bad_stamp(what: &str) -> Failure {
     )
 }
 impl Scope<'_> {
-    /// An answer with what identifies it: the stamp of the key, and how long it held.
+    /// Adds the key's stamp to a read response, together with the range of the log during which the
+    /// key was unchanged.
     pub(crate) fn stamped(
         &self,
         get: kv::GetResponse,

@@ -188,7 +188,7 @@ fn stamps_survive_the_wire_and_bad_ones_are_refused() {
     }
 }
 
-/// The catalog with groups in the zone, of incarnations so named.
+/// Returns a catalog with one group per shard in the zone, whose incarnations have the given nonce.
 fn catalog_of_incarnations(nonce: u64) -> Catalog {
     let mut catalog = catalog();
     for keyspace in catalog.keyspaces.values_mut() {
@@ -209,7 +209,8 @@ fn catalog_of_incarnations(nonce: u64) -> Catalog {
     catalog
 }
 
-/// What a comparison with a stamp of index 40 of one incarnation, and one of a range, come to in another.
+/// Encodes a key stamp (index 40) and a range stamp (77) under the incarnations in `issuer`, and
+/// returns the values that they decode to under those in `receiver`.
 fn understood(given_by: &Catalog, here: &Catalog) -> (Stamp, u128) {
     let scope = |catalog| {
         Scope::find(catalog, "", ZoneId(1), 0)
@@ -240,7 +241,7 @@ fn understood(given_by: &Catalog, here: &Catalog) -> (Stamp, u128) {
     (*stamp, *range)
 }
 
-/// The same index of another log is another change.
+/// The same index in another log refers to a different change.
 #[test]
 fn a_stamp_is_of_one_incarnation_of_a_shard() {
     let [one, other] = [7, 8].map(catalog_of_incarnations);

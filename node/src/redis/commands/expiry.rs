@@ -1,4 +1,4 @@
-//! Times to live.
+//! Commands that set, remove or return the TTL of a key.
 
 use bytes::Bytes;
 
@@ -34,7 +34,7 @@ pub(super) fn persist(view: &mut View, words: Words<'_>) -> Result<Reply, Reply>
     Ok(Reply::flag(changes))
 }
 
-/// When another time to live is given.
+/// A condition under which `EXPIRE` changes the TTL: the option `NX`, `XX`, `GT` or `LT`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum When {
     Untimed,
@@ -44,7 +44,8 @@ enum When {
 }
 
 impl When {
-    /// All of them must hold.
+    /// Parses the options of an `EXPIRE` command. The TTL is changed only if all returned
+    /// conditions hold.
     fn read(options: &[Bytes]) -> Result<Vec<Self>, Reply> {
         let all = [
             ("NX", Self::Untimed),
@@ -71,7 +72,8 @@ impl When {
         Ok(whens)
     }
 
-    /// Whether a value that expires then, or never, gets this time.
+    /// Returns whether the condition allows changing the expiry time from `expires_at_ms` (`None`
+    /// if the key has no TTL) to `at_ms`.
     fn holds(self, expires_at_ms: Option<u64>, at_ms: u64) -> bool {
         let now = expires_at_ms.unwrap_or(u64::MAX);
         match self {
@@ -87,7 +89,7 @@ fn limit(view: &mut View, words: Words<'_>, unit: Unit, command: &str) -> Result
     let whens = When::read(words.from(3))?;
     let at_ms = unit.at_ms(words.at(2), view.now_ms)?;
     let at_ms = at_ms.ok_or_else(|| refusals::expire_time(command))?;
-    // What is before 1970 is past, like all of it.
+    // A time before the Unix epoch is in the past, so it has the same effect as the epoch itself.
     let at_ms = u64::try_from(at_ms).unwrap_or(0);
     let found = match view.unseen(words.key()).filter(|_| whens.is_empty()) {
         Some(found) => Some(found),
@@ -102,7 +104,7 @@ fn limit(view: &mut View, words: Words<'_>, unit: Unit, command: &str) -> Result
     Ok(Reply::flag(changes))
 }
 
-/// What is said of a key that has nothing, and of one that lasts.
+/// The replies to `TTL` for a key that does not exist, and for a key without a TTL.
 const ABSENT: i64 = -2;
 const LASTING: i64 = -1;
 

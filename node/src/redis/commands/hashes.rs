@@ -1,4 +1,4 @@
-//! Hashes. Their fields come in the order of their names.
+//! Hash commands. Fields are returned sorted by name.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use crate::redis::refusals;
 use crate::redis::reply::Reply;
 use crate::redis::view::View;
 
-/// Names and values behind the key; of a name that comes twice the last.
+/// Returns the field names and values that follow the key, or `None` if a value is missing. If a
+/// name is repeated, its last value wins.
 pub(in crate::redis) fn pairs(words: Words<'_>) -> Option<BTreeMap<&Bytes, &Bytes>> {
     let (pairs, []) = words.from(2).as_chunks() else {
         return None;
@@ -107,7 +108,8 @@ pub(super) fn hstrlen(view: &mut View, words: Words<'_>) -> Result<Reply, Reply>
     Ok(Reply::count(fields.get(words.at(2)).map_or(0, Bytes::len)))
 }
 
-/// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`: all at once, as Redis does for small hashes.
+/// Handles `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`. Returns all fields in one
+/// page, as Redis does for small hashes.
 pub(super) fn hscan(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
     let cursor = std::str::from_utf8(words.at(2)).ok();
     let cursor = cursor.and_then(|cursor| cursor.parse::<u64>().ok());
@@ -122,7 +124,8 @@ pub(super) fn hscan(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
     Ok(Reply::List(vec![Reply::text("0"), list(found)]))
 }
 
-/// The pattern, and how many words are told of a field.
+/// Parses the options of `HSCAN`. Returns the pattern, and the number of reply elements per field:
+/// 1 with `NOVALUES`, and 2 otherwise.
 fn scan_options(options: &[Bytes]) -> Result<(Option<&Bytes>, usize), Reply> {
     let (mut pattern, mut words_each) = (None, 2);
     let mut options = options.iter();

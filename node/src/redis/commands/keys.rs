@@ -1,4 +1,4 @@
-//! Keys, whatever they hold.
+//! Commands that work on keys of any type.
 
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one form")]
 
@@ -22,7 +22,7 @@ pub(super) fn exists(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> 
     Ok(count(words, |key| view.exists(key)))
 }
 
-/// `DELEX key [IFEQ value | IFNE value]`
+/// Handles `DELEX key [IFEQ value | IFNE value]`.
 pub(super) fn delex(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
     let mut options = words.from(2).iter();
     let Some(option) = options.next() else {
@@ -47,7 +47,7 @@ pub(super) fn kind(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
     }))
 }
 
-/// `COPY from to [REPLACE]`
+/// Handles `COPY from to [REPLACE]`.
 pub(super) fn copy(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
     let (from, to) = (words.key(), words.at(2));
     let replaces = match words.from(3) {

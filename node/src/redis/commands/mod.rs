@@ -1,7 +1,9 @@
-//! The commands: what each is called, how many arguments it takes, where its keys stand, and what it does.
+//! The command table (the name, arity, key positions and handler of each command), and the
+//! implementations of the data commands.
 //!
-//! What it is not: nothing is asked here. A command on data is a function of what its keys hold, so that a single one and a transaction of
-//! many are the same, and tests need no store.
+//! This module never calls the store; `transactions` does that. A data command is a function of the
+//! values of its keys. The same code therefore runs a single command and a transaction of many, and
+//! its tests need no store.
 
 mod expiry;
 mod hashes;
@@ -21,13 +23,14 @@ pub(super) use hashes::pairs;
 pub(super) use set::{Condition, Setting};
 pub(super) use words::{Keys, Words};
 
-/// What a command does to its keys.
+/// The implementation of a data command, which reads and changes its keys through the overlay.
 pub(super) type Run = fn(&mut View, Words<'_>) -> Result<Reply, Reply>;
 
-/// Who carries a command out.
+/// Specifies which part of the front end executes a command.
 #[derive(Clone, Copy)]
 pub(super) enum Does {
-    /// Its keys decide.
+    /// A data command, whose outcome depends on the values of its keys: its key positions and its
+    /// implementation.
     Data(Keys, Run),
     Tells(Tells),
     Gathers(Gathers),
@@ -36,17 +39,18 @@ pub(super) enum Does {
     Alone(Alone),
 }
 
-/// What becomes of subscriptions.
+/// Whether a pub/sub command adds or removes subscriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Listens {
     Begin,
     End,
 }
 
-/// Those that run scripts, or keep them.
+/// A command that runs or manages scripts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scripts {
-    /// The text itself, or its name; and whether it may write.
+    /// `EVAL` or one of its variants. `is_named` is true if the client sends the script's name (its
+    /// SHA-1) instead of its source.
     Run {
         is_named: bool,
         may_write: bool,
@@ -73,7 +77,7 @@ impl Scripts {
     };
 }
 
-/// Commands that are answered without asking the store; they may stand in a transaction.
+/// A command that does not access the store. It is allowed inside `MULTI`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tells {
     Client,
@@ -86,7 +90,7 @@ pub(super) enum Tells {
     Time,
 }
 
-/// Those that make a transaction.
+/// A command that controls a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Gathers {
     Discard,
@@ -96,7 +100,7 @@ pub(super) enum Gathers {
     Watch,
 }
 
-/// Those that have no place in one.
+/// A command that cannot be part of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Alone {
     Auth,
@@ -113,17 +117,19 @@ pub(super) enum Alone {
 }
 
 impl Alone {
-    /// A transaction that is being gathered goes with all else.
+    /// Returns whether the command discards all session state, including a queued transaction. Such
+    /// a command runs immediately even inside `MULTI`.
     pub(super) const fn ends_all(self) -> bool {
         matches!(self, Self::Quit | Self::Reset)
     }
 }
 
-/// One command.
+/// An entry in the command table.
 #[derive(Clone, Copy)]
 pub(super) struct Spec {
     pub(super) name: &'static str,
-    /// Words, the name among them; negative: at least so many.
+    /// The number of arguments, including the command name. A negative number `-n` means at least
+    /// `n`.
     pub(super) arity: i64,
     pub(super) does: Does,
 }
@@ -140,7 +146,7 @@ const fn other(name: &'static str, arity: i64, does: Does) -> Spec {
     Spec { name, arity, does }
 }
 
-/// All that are offered, in the order of their names.
+/// All supported commands, sorted by name.
 pub(super) static ALL: &[Spec] = &[
     data("append", 3, Keys::First, strings::append),
     other("auth", -2, Does::Alone(Alone::Auth)),
@@ -248,7 +254,7 @@ pub(super) static ALL: &[Spec] = &[
     other("watch", -2, Does::Gathers(Gathers::Watch)),
 ];
 
-/// Commands on data that never change any, in the order of their names.
+/// The commands that never modify data: the data commands sorted by name, then `ping` and `time`.
 const READ_ONLY: [&str; 23] = [
     "exists",
     "expiretime",
@@ -275,16 +281,16 @@ const READ_ONLY: [&str; 23] = [
     "time",
 ];
 
-/// Whether the command of this name, in whatever case, never changes data.
+/// Returns whether the command `name` never modifies data. The name is case-insensitive.
 pub(super) fn reads_only(name: &[u8]) -> bool {
     let mut names = READ_ONLY.iter();
     names.any(|one| name.eq_ignore_ascii_case(one.as_bytes()))
 }
 
-/// Bytes of the longest name.
+/// The maximum length of a command name.
 const NAME_BYTES_MAX: usize = 16;
 
-/// The command of this name, in whatever case.
+/// Returns the table entry of the command `name`. The name is case-insensitive.
 pub(super) fn named(name: &[u8]) -> Option<&'static Spec> {
     let mut lower = [0; NAME_BYTES_MAX];
     let lower = lower.get_mut(..name.len())?;

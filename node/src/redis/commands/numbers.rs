@@ -1,4 +1,4 @@
-//! Numbers that are added to.
+//! Commands that increment or decrement an integer value.
 
 use super::words::Words;
 use crate::redis::arguments::number;

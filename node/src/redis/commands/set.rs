@@ -1,4 +1,4 @@
-//! `SET` and its kin: a value, under conditions, for a time.
+//! `SET` and its variants, which write a string with an optional condition and TTL.
 
 use bytes::Bytes;
 
@@ -8,26 +8,26 @@ use crate::redis::refusals;
 use crate::redis::reply::Reply;
 use crate::redis::view::{Value, View};
 
-/// When a value is set.
+/// The condition under which `SET` writes its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::redis) enum Condition {
     Always,
     IfAbsent,
     IfPresent,
-    /// The key has this value.
+    /// The key's current value equals this value.
     IfEqual(Bytes),
-    /// The key has another value, or none.
+    /// The key's current value differs from this value, or the key does not exist.
     IfNotEqual(Bytes),
 }
 
-/// What the options of a `SET` say.
+/// The parsed options of a `SET` command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::redis) struct Setting {
     pub(in crate::redis) condition: Condition,
-    /// When it expires, which may be past.
+    /// The expiry time, which may be in the past.
     pub(in crate::redis) expires_at_ms: Option<u64>,
     pub(in crate::redis) keeps_time: bool,
-    /// What was there is asked for.
+    /// Whether the reply is the previous value (the `GET` option).
     pub(in crate::redis) tells: bool,
 }
 
@@ -39,7 +39,8 @@ impl Setting {
         tells: false,
     };
 
-    /// What a `SET`, or one of its shorter forms, says. The value stands last in these, third in that.
+    /// Parses `SET`, `SETNX`, `SETEX` or `PSETEX`, and returns the options and the value. The value
+    /// follows the key in `SET`, and is the last argument of the other commands.
     pub(in crate::redis) fn read(words: Words<'_>, now_ms: u64) -> Result<(Self, &Bytes), Reply> {
         let name = words.at(0);
         let timed = |unit, command| {
@@ -110,7 +111,7 @@ impl Setting {
     }
 }
 
-/// A condition by its option.
+/// Parses a condition option. For `IFEQ` and `IFNE`, takes the value to compare from `rest`.
 pub(super) fn condition<'a>(
     option: &Bytes,
     rest: &mut impl Iterator<Item = &'a Bytes>,
@@ -128,7 +129,8 @@ pub(super) fn condition<'a>(
     }
 }
 
-/// A point in time that a value is given; it is after 1970, and may be past.
+/// Parses the expiry argument of `SET` or `GETEX`, which must be positive. Returns a Unix time in
+/// milliseconds, which may be in the past.
 pub(super) fn time(unit: Unit, argument: &[u8], command: &str, now_ms: u64) -> Result<u64, Reply> {
     let refused = || refusals::expire_time(command);
     if crate::redis::arguments::number(argument)? <= 0 {

@@ -1,4 +1,4 @@
-//! Values as texts: whole, in part, several at once.
+//! String commands, which read or write an entire value, a range of a value, or several keys.
 
 use std::ops::Range;
 
@@ -36,7 +36,7 @@ pub(super) fn getset(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> 
     Ok(told(found))
 }
 
-/// `GETEX key [EX seconds | PX … | EXAT … | PXAT … | PERSIST]`
+/// Handles `GETEX key [EX seconds | PX … | EXAT … | PXAT … | PERSIST]`.
 pub(super) fn getex(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> {
     let timed = match words.from(2) {
         [] => None,
@@ -107,7 +107,8 @@ pub(super) fn strlen(view: &mut View, words: Words<'_>) -> Result<Reply, Reply> 
     }
 }
 
-/// Writes a text into that of a key, from this place on; it keeps its time to live.
+/// Writes `text` into the key's string at `offset`, and returns the new length. The key keeps its
+/// TTL.
 fn write_at(view: &mut View, key: &Bytes, (from, text): (usize, &Bytes)) -> Result<Reply, Reply> {
     let found = view.value(key)?;
     let (before, expires_at_ms) = found.map_or((Bytes::new(), None), |found| {
@@ -158,7 +159,8 @@ pub(super) fn getrange(view: &mut View, words: Words<'_>) -> Result<Reply, Reply
     }))
 }
 
-/// The places from one to the other, both of them in it; negative ones count from the end.
+/// Converts the inclusive offsets `first` and `last` into a byte range, or `None` if the range is
+/// empty. Negative offsets count from the end.
 fn range((first, last): (i64, i64), length: usize) -> Option<Range<usize>> {
     if first < 0 && last < 0 && first > last {
         return None;

@@ -1,4 +1,5 @@
-//! What commands answer and leave, each on a few keys.
+//! Tests of the replies and the effects of data commands, run on an in-memory overlay with a few
+//! keys.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use crate::redis::view::{Held, Value, View};
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
-/// Commands in their order, from keys with these values on.
+/// Runs a sequence of commands on one overlay, starting from given key values.
 struct Played {
     held: BTreeMap<Bytes, Held>,
     view: View,
@@ -47,7 +48,7 @@ impl Played {
         }
     }
 
-    /// Runs lines, each with what it answers.
+    /// Runs each command line and asserts that it returns the expected reply.
     fn expect(&mut self, lines: &[(&str, Reply)]) {
         for (line, expected) in lines {
             assert_eq!(self.run(line), *expected, "{line}");
@@ -386,7 +387,8 @@ fn only_fields_that_changed_are_written_and_an_add_stays_an_add() {
     assert_eq!(played.view.actions(true), [kv::Action { action }]);
 }
 
-/// The actions that commit these commands on an empty database, as text.
+/// Runs `lines` on an empty database, and returns a description of each action that would commit
+/// them.
 fn committed(lines: &[&str], may_put_then_add: bool) -> Vec<String> {
     use meridian_proto::kv::v1::action::Action;
     let mut played = Played::on(&[]);

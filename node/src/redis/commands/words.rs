@@ -1,13 +1,15 @@
-//! The words of a command, and which of them are keys.
+//! The arguments of a command, and the positions of the keys among them.
 
 use bytes::Bytes;
 
-/// The words of a command, the name first: as many as its arity says.
+/// The arguments of a command, with the command name at index 0. Their number has already been
+/// checked against the command's arity.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::redis) struct Words<'a>(pub(in crate::redis) &'a [Bytes]);
 
 impl<'a> Words<'a> {
-    /// One of those that the arity promises; empty past them.
+    /// Returns the argument at `index`, which the arity should guarantee to exist. Returns an empty
+    /// string if the index is out of range.
     pub(in crate::redis) fn at(self, at: usize) -> &'a Bytes {
         static NONE: Bytes = Bytes::new();
         self.0.get(at).unwrap_or(&NONE)
@@ -17,20 +19,20 @@ impl<'a> Words<'a> {
         self.at(1)
     }
 
-    /// Those from there on.
+    /// Returns the arguments from `index` onwards.
     pub(in crate::redis) fn from(self, at: usize) -> &'a [Bytes] {
         self.0.get(at..).unwrap_or_default()
     }
 }
 
-/// Where the keys stand among the words, of which the name is the first.
+/// Specifies which of the arguments after the command name are keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::redis) enum Keys {
     None,
     First,
     FirstTwo,
     All,
-    /// Each with its value.
+    /// Keys and values alternate, as in `MSET`.
     Pairs,
 }
 

@@ -1,4 +1,4 @@
-//! What a connection says of subscriptions.
+//! Commands that add, remove and list subscriptions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -19,7 +19,9 @@ use crate::redis::reply::{Protocol, Reply};
 use crate::redis::session::Session;
 
 impl Session {
-    /// In the older protocol a subscriber could not tell replies from messages.
+    /// Returns whether the connection is restricted to subscription commands. This applies to a
+    /// RESP2 connection with subscriptions, because its client could not distinguish replies from
+    /// messages.
     pub(in crate::redis) fn only_listens(&self) -> bool {
         self.subscribed.is_some() && self.protocol == Protocol::Resp2
     }
@@ -38,7 +40,8 @@ impl Session {
         )))
     }
 
-    /// Confirms name by name, or refuses all.
+    /// Subscribes to or unsubscribes from the names in `args`. Sends one confirmation per name, or
+    /// rejects the entire command.
     pub(in crate::redis) fn listen(
         &mut self,
         listens: Listens,
@@ -124,8 +127,9 @@ impl Session {
         )
     }
 
-    /// Closes the connection with an error if the subscriber has lost its permission, or the node has left the cluster. Otherwise the
-    /// client could not distinguish that from a channel without messages.
+    /// Closes the connection with an error if the subscriber has lost its permission, or the node
+    /// has left the cluster. Otherwise the client could not distinguish that from a channel without
+    /// messages.
     pub(in crate::redis) fn judge_subscriptions(&self) -> ControlFlow<()> {
         if let Some(reason) = self.door.service.calls.shared.withheld() {
             self.say(&Reply::error(format!("UNAVAILABLE {reason}")));
@@ -140,14 +144,15 @@ impl Session {
         ControlFlow::Continue(())
     }
 
-    /// Messages go by who is logged in now, and by their protocol.
+    /// Passes the session's current user and protocol version to its listener, which uses them to
+    /// authorize and encode messages.
     pub(in crate::redis) fn follow_login(&self) {
         if let Some(own) = &self.subscribed {
             *own.listener.login() = (self.bearer.clone(), self.protocol);
         }
     }
 
-    /// `PUBSUB CHANNELS [pattern] | NUMSUB [channel …] | NUMPAT`
+    /// Handles `PUBSUB CHANNELS [pattern] | NUMSUB [channel …] | NUMPAT`.
     pub(in crate::redis) async fn pubsub(&self, words: &[Bytes]) -> Result<Reply, Reply> {
         let (part, all) = (Words(words).at(1), Bytes::from_static(b"*"));
         match Words(words).from(2) {
@@ -200,7 +205,8 @@ impl Session {
         Ok(Reply::List(names.iter().flat_map(told).collect()))
     }
 
-    /// Subscribers by name, on all nodes that a message would reach now.
+    /// Returns the number of subscribers per channel or pattern, summed over all nodes that a
+    /// message would currently reach.
     async fn of_all_nodes(&self, asked: SubscribedRequest) -> BTreeMap<Bytes, u64> {
         let (calls, asked) = (&self.door.service.calls, &asked);
         let others = calls
@@ -220,7 +226,8 @@ impl Session {
     }
 }
 
-/// Without names: of all.
+/// Removes the subscriptions to `names`, or all subscriptions of the kind `topic` if `names` is
+/// empty.
 fn unsubscribe(
     own: &mut Subscribed,
     topic: Topic,

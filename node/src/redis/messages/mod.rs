@@ -1,11 +1,15 @@
-//! `PUBLISH`, `SUBSCRIBE` and their kin, in front of the node's `channels`.
+//! `PUBLISH`, `SUBSCRIBE` and related commands, implemented on top of the node's `crate::pubsub`
+//! module.
 //!
 //! ```text
-//! publisher   messages of a transaction, sent when it is done    subscribed  what one connection listens to
-//! commands    subscribing, its end, PUBSUB                       rights      a channel is judged as a key of its name
+//! publisher      buffers the messages of a transaction, and sends them after the commit
+//! subscriptions  the subscriptions of one connection, and message delivery to it
+//! commands       SUBSCRIBE, UNSUBSCRIBE, their pattern variants, and PUBSUB
+//! permissions    authorizes access to a channel like access to a key of the same name
 //! ```
 //!
-//! Invariant: a subscriber gets messages of a channel only between the confirmations of its subscription and of the end.
+//! Invariant: a subscriber receives the messages of a channel only after the confirmation of its
+//! subscribe command, and before the confirmation of its unsubscribe command.
 
 mod commands;
 mod publisher;

@@ -1,4 +1,7 @@
-//! Messages of one attempt at a transaction. They leave when it is done, so once, and after what it has written can be read in its zone.
+//! Buffers the messages that one attempt of a transaction publishes.
+//!
+//! The messages are sent only after the commit. They are therefore sent once, even if the
+//! transaction is retried, and only when its writes can be read in its zone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +18,11 @@ use crate::redis::asking::Asker;
 use crate::redis::reply::Reply;
 use crate::service::KvService;
 
-/// How often a publisher that is held back looks again.
+/// The interval at which a publisher checks whether the links are still congested.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// See the module.
+/// The messages that a transaction attempt has published, and the permissions under which it may
+/// publish.
 #[derive(Debug)]
 pub(in crate::redis) struct Publisher {
     service: KvService,
@@ -39,7 +43,10 @@ impl Publisher {
         }
     }
 
-    /// Answers with the subscriptions of this node, as one of a cluster of Redis does: nobody waits for other zones.
+    /// Authorizes and buffers a message, and returns the reply to `PUBLISH`.
+    ///
+    /// As on a node of a Redis Cluster, the reply counts only this node's subscriptions, so the
+    /// command does not wait for other zones.
     pub(in crate::redis) fn keep(
         &mut self,
         channel: &Bytes,
@@ -54,7 +61,8 @@ impl Publisher {
             Topic::Channel,
             channel,
         )?;
-        // Copies: a few bytes that wait would keep all that was read with them.
+        // Copy the arguments. Otherwise a small queued message would keep the entire read buffer
+        // alive.
         let message = Published {
             keyspace: self.keyspace.clone(),
             channel: Bytes::copy_from_slice(channel),
@@ -70,7 +78,8 @@ impl Publisher {
         self.bytes
     }
 
-    /// Waits for slow links, at most for so long.
+    /// Sends the buffered messages to the peers and to the local subscribers. Waits at most
+    /// `timeout` in total for congested links.
     pub(in crate::redis) async fn send(self, timeout: Duration) {
         let (calls, until) = (&self.service.calls, Instant::now() + timeout);
         for message in &self.kept {

@@ -1,4 +1,7 @@
-//! Who may publish and listen. Channels are the same in all databases, as in Redis; rights are those on keys of the chosen one.
+//! Authorizes publishing and subscribing.
+//!
+//! As in Redis, all databases share the same channels. Access to a channel requires permission on
+//! the key of the same name in the selected database.
 
 use meridian_core::catalog::level::Level;
 use meridian_core::catalog::users::Right;
@@ -13,7 +16,8 @@ use crate::redis::refusals;
 use crate::redis::reply::Reply;
 use crate::service::KvService;
 
-/// Whether this node passes on messages at all.
+/// Returns an error unless this node is serving requests and the cluster's feature level supports
+/// pub/sub.
 pub(super) fn check_offered(service: &KvService) -> Result<(), Reply> {
     service.admit().map_err(refused)?;
     if service.calls.shared.catalog().level < Level::CHANNELS {
@@ -25,7 +29,8 @@ pub(super) fn check_offered(service: &KvService) -> Result<(), Reply> {
     Ok(())
 }
 
-/// A pattern is judged by all names that begin as it does.
+/// Checks a permission on a channel or a pattern. A pattern requires the permission on all names
+/// that start with its literal prefix.
 pub(super) fn judge(
     service: &KvService,
     keyspace: &str,

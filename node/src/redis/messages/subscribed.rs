@@ -1,4 +1,4 @@
-//! What one connection listens to, until this is dropped.
+//! The subscriptions of one connection, and the delivery of messages to it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,11 +13,13 @@ use crate::redis::outlet::Outlet;
 use crate::redis::reply::{Protocol, Reply};
 use crate::shared::Shared;
 
-/// See the module.
+/// The channels and patterns that one connection is subscribed to. Dropping this value removes the
+/// subscriptions.
 #[derive(Debug)]
 pub(in crate::redis) struct Subscribed {
     pub(super) id: u64,
-    /// Each with the database in which it was allowed.
+    /// The subscribed channels and patterns, each with the number of the database in which it was
+    /// authorized.
     pub(super) names: BTreeMap<(Topic, Bytes), usize>,
     pub(super) listener: Arc<Listener>,
 }
@@ -31,7 +33,7 @@ impl Drop for Subscribed {
     }
 }
 
-/// What publishers see of the connection.
+/// The handle through which publishers deliver messages to a connection.
 pub(super) struct Listener {
     pub(super) shared: Arc<Shared>,
     pub(super) out: Arc<Outlet>,
@@ -49,7 +51,8 @@ impl Listener {
         self.login.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// By the keyspace of the publisher: users of different keyspaces do not hear one another.
+    /// Returns whether `principal` may receive `message`. The check uses the publisher's keyspace,
+    /// so users of different keyspaces do not receive each other's messages.
     fn may_hear(&self, bearer: &Bearer, message: &Published) -> bool {
         let rights = bearer.rights();
         let may = |what| rights.by(Right::Read, what).is_some();

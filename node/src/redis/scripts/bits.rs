@@ -1,4 +1,4 @@
-//! `bit`: operations on 32 bits, whose results have a sign.
+//! The Lua library `bit`: bitwise operations on 32-bit integers, with signed results.
 
 use mlua::{Lua, Table, Variadic};
 
@@ -7,7 +7,7 @@ use super::values::whole;
 type OfOne = fn(u32) -> u32;
 type OfTwo = fn(u32, u32) -> u32;
 
-/// The low 32 bits of a number, as it is rounded.
+/// Rounds `number` to an integer and returns its low 32 bits.
 fn low(number: f64) -> u32 {
     let low = whole(number.round_ties_even()) & i64::from(u32::MAX);
     u32::try_from(low).unwrap_or(0)
@@ -57,7 +57,8 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     Ok(bit)
 }
 
-/// So many of its last digits; in capitals where the number is negative.
+/// Implements `bit.tohex`: returns the last `digits` hexadecimal digits of `number`, in upper case
+/// if `digits` is negative.
 #[expect(clippy::unnecessary_wraps, reason = "functions of Lua have one form")]
 fn hex(_: &Lua, (number, digits): (f64, Option<f64>)) -> mlua::Result<String> {
     let digits = whole(digits.unwrap_or(8.0)).clamp(-8, 8);

@@ -1,4 +1,4 @@
-//! `EVAL` and its kin, and `SCRIPT`.
+//! Handles `EVAL`, its variants, and `SCRIPT`.
 
 use std::sync::Arc;
 
@@ -27,7 +27,8 @@ impl Session {
         words: &[Bytes],
     ) -> Result<Step, Reply> {
         match scripts {
-            // In a `MULTI` it has its place, and fails there.
+            // An error becomes a step too. Inside `MULTI` it is then queued, and returned at its
+            // position in the reply to `EXEC`.
             Scripts::Run {
                 is_named,
                 may_write,
@@ -39,7 +40,8 @@ impl Session {
         }
     }
 
-    /// `EVAL script numkeys [key …] [argument …]`
+    /// Converts `EVAL script numkeys [key …] [argument …]`, or one of its variants, into a
+    /// transaction step.
     async fn call(
         &self,
         words: &[Bytes],
@@ -85,7 +87,8 @@ impl Session {
         }
     }
 
-    /// Returns the script with this text, and shares it with the other nodes if it is new.
+    /// Returns the compiled script for the source `text`, and shares it with the other nodes if it
+    /// is new.
     async fn sent(&self, text: &Bytes, sent_by: SentBy) -> Result<Arc<Script>, Reply> {
         let script = match self.cached(&name_of(text)) {
             Some(script) => script,
@@ -109,7 +112,7 @@ impl Session {
     }
 
     async fn made(&self, text: Bytes) -> Result<Arc<Script>, Reply> {
-        // Not a part of a large buffer.
+        // Copy the source, so that it does not keep the large read buffer alive.
         let text = Bytes::copy_from_slice(&text);
         let (pool, patience) = (&self.door.scripts.pool, self.door.patience);
         let script = pool.run(patience, move |_| Script::new(text)).await??;
@@ -118,7 +121,7 @@ impl Session {
         Ok(script)
     }
 
-    /// `SCRIPT LOAD text | EXISTS name … | FLUSH [ASYNC | SYNC] | KILL`
+    /// Handles `SCRIPT LOAD text | EXISTS name … | FLUSH [ASYNC | SYNC] | KILL`.
     async fn keep(&self, words: &[Bytes]) -> Result<Reply, Reply> {
         match words {
             [_, part, text] if is(part, "LOAD") => {
@@ -145,7 +148,7 @@ impl Session {
                 self.door.flush_scripts().await?;
                 Ok(Reply::OK)
             }
-            // They end by themselves.
+            // Scripts stop at their own limits, so they never need to be killed.
             [_, part] if is(part, "KILL") => {
                 Err(Reply::error("NOTBUSY No scripts in execution right now."))
             }

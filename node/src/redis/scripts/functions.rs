@@ -1,4 +1,4 @@
-//! What a script finds under `redis`, and the libraries that it knows from there.
+//! Builds the Lua table `redis`, and assembles the other libraries that Redis provides to scripts.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -21,10 +21,10 @@ use crate::redis::refusals;
 use crate::redis::reply::Reply;
 use crate::script_files::name_of;
 
-/// Bytes of a line that a script has logged.
+/// The maximum length of a line that a script logs with `redis.log`.
 const LOG_BYTES_MAX: usize = 1024;
 
-/// Bytes of an unknown command's name that its error repeats.
+/// The maximum number of bytes of an unknown command's name that are included in the error.
 const NAME_BYTES_MAX: usize = 128;
 
 fn redis(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
@@ -53,7 +53,8 @@ fn redis(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
     Ok(redis)
 }
 
-/// What needs nothing of the run.
+/// Adds the functions and constants of the `redis` table that do not depend on the state of the
+/// run.
 fn add_plain(lua: &Lua, redis: &Table) -> mlua::Result<()> {
     let status = |lua: &Lua, text: LuaString| lua.create_table_from([("ok", text)]);
     redis.raw_set("status_reply", lua.create_function(status)?)?;
@@ -65,7 +66,7 @@ fn add_plain(lua: &Lua, redis: &Table) -> mlua::Result<()> {
     let sha1hex = |_: &Lua, text: LuaString| Ok(name_of(&text.as_bytes()));
     redis.raw_set("sha1hex", lua.create_function(sha1hex)?)?;
     redis.raw_set("log", lua.create_function(log)?)?;
-    // A transaction is replicated as what it did, in any case.
+    // These two functions do nothing, because a transaction is always replicated as its effects.
     redis.raw_set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
     redis.raw_set("set_repl", lua.create_function(|_, _: i64| Ok(()))?)?;
     let numbers = [
@@ -85,7 +86,8 @@ fn add_plain(lua: &Lua, redis: &Table) -> mlua::Result<()> {
     redis.raw_set("REDIS_VERSION", REDIS_VERSION)
 }
 
-/// For whoever looks for it: clients could fill a log that others read.
+/// Implements `redis.log`. Always logs at debug level, because clients could otherwise flood the
+/// log that operators read.
 #[expect(clippy::unnecessary_wraps, reason = "functions of Lua have one form")]
 fn log(_: &Lua, (level, texts): (i64, Variadic<LuaString>)) -> mlua::Result<()> {
     let mut line = Vec::new();
@@ -98,7 +100,7 @@ fn log(_: &Lua, (level, texts): (i64, Variadic<LuaString>)) -> mlua::Result<()> 
     Ok(())
 }
 
-/// Libraries by their names.
+/// Returns a table of all libraries, by name.
 pub(super) fn libraries(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
     lua.create_table_from([
         ("bit", bits::library(lua)?),
@@ -109,7 +111,7 @@ pub(super) fn libraries(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
     ])
 }
 
-/// The functions and limits that only `prelude.lua` sees.
+/// Returns the functions and limits that are visible only to `prelude.lua`.
 pub(super) fn internals(lua: &Lua, run: &Rc<Run>, seed: i32) -> mlua::Result<Table> {
     let internals = lua.create_table()?;
     internals.raw_set("arguments_max", REDIS_SCRIPT_ARGUMENTS_MAX)?;
@@ -138,7 +140,7 @@ pub(super) fn internals(lua: &Lua, run: &Rc<Run>, seed: i32) -> mlua::Result<Tab
     Ok(internals)
 }
 
-/// Copies the arguments of `redis.call`.
+/// Copies the arguments of `redis.call` from Lua values into command arguments.
 fn words(run: &Run, arguments: &MultiValue) -> Result<Vec<Bytes>, Reply> {
     let word = |value: &Value| match value {
         Value::String(text) => match &*text.as_bytes() {
@@ -151,7 +153,7 @@ fn words(run: &Run, arguments: &MultiValue) -> Result<Vec<Bytes>, Reply> {
     };
     let words: Result<Option<Vec<Bytes>>, usize> = arguments.iter().map(word).collect();
     let words = words.map_err(|bytes| {
-        // As for any write that the store rejects, the whole script has no effect.
+        // Abort the entire script without effect, as for any write that the store rejects.
         run.end(|| {
             format!("an argument of {bytes} bytes exceeds the limit of {VALUE_SIZE_BYTES_MAX}")
         });
@@ -163,7 +165,7 @@ fn words(run: &Run, arguments: &MultiValue) -> Result<Vec<Bytes>, Reply> {
 }
 
 impl Run {
-    /// One command.
+    /// Executes one command of a script on the overlay.
     fn ask(&self, words: &[Bytes]) -> Result<Reply, Reply> {
         let missing = "ERR Please specify at least one argument for this redis.call() call";
         let name = words.first().ok_or_else(|| Reply::error(missing))?;

@@ -1,4 +1,4 @@
-//! Scripts by their names: those that this node has met last, in memory.
+//! An in-memory LRU cache of the compiled scripts that this node has used most recently.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,25 +7,27 @@ use std::time::{Duration, Instant};
 use super::text::Script;
 use crate::limits::{REDIS_SCRIPTS_KNOWN_BYTES_MAX, REDIS_SCRIPTS_TOLD_MAX};
 
-/// After this time a script that is still used is shared again, which marks its files as recently used.
+/// The interval after which a script that is still in use is shared again, which marks its files as
+/// recently used.
 const SHARED_FOR: Duration = Duration::from_hours(12);
 
-/// The period of `REDIS_SCRIPTS_TOLD_MAX`.
+/// The period to which the quota for sharing `EVAL` scripts applies.
 const QUOTA_PERIOD: Duration = Duration::from_hours(1);
 
-/// The command that has sent a script's text.
+/// The command with which a client sent a script's source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SentBy {
-    /// The client may never call it by name, so sharing it counts against the quota.
+    /// `EVAL`. The client may never call the script by name, so sharing it counts against the
+    /// quota.
     Eval,
-    /// The client is about to call it by name, at any node.
+    /// `SCRIPT LOAD`. The client is about to call the script by name, possibly at another node.
     Load,
 }
 
 #[derive(Debug)]
 struct Kept {
     script: Arc<Script>,
-    /// By the count of uses.
+    /// The value of the cache's use counter when this script was last used.
     used: u64,
     shared_at: Option<Instant>,
 }
@@ -41,13 +43,14 @@ struct Table {
     scripts: BTreeMap<String, Kept>,
     bytes: usize,
     uses: u64,
-    /// The start of the quota's period, and the number of `EVAL` scripts that were shared in it.
+    /// The start of the current quota period, and the number of `EVAL` scripts that were shared in
+    /// it.
     quota: Option<(Instant, usize)>,
-    /// The number of flushes of the script files that this table reflects.
+    /// The number of times that the script files had been flushed when the cache was last cleared.
     flushes: u64,
 }
 
-/// See the module.
+/// The cache of compiled scripts, by name.
 #[derive(Debug, Default)]
 pub(super) struct Known(Mutex<Table>);
 
@@ -56,7 +59,8 @@ impl Known {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns a script. All are forgotten first if the script files' count of `flushes` has grown.
+    /// Returns the script `name`, if it is cached. First clears the cache if `flushes`, the flush
+    /// count of the script files, has increased.
     pub(super) fn find(&self, name: &str, flushes: u64) -> Option<Arc<Script>> {
         let mut table = self.table();
         if flushes > table.flushes {
@@ -72,7 +76,8 @@ impl Known {
         Some(Arc::clone(&kept.script))
     }
 
-    /// Those that were used last stay.
+    /// Adds a script, and evicts the least recently used scripts while the cache exceeds its size
+    /// limit.
     pub(super) fn keep(&self, script: &Arc<Script>) {
         let mut table = self.table();
         table.uses += 1;
@@ -94,7 +99,8 @@ impl Known {
         }
     }
 
-    /// Returns whether a script should be stored and sent to peers now, and if so records that it is.
+    /// Returns whether a script should be stored and sent to peers now. If so, records that it has
+    /// been shared.
     pub(super) fn begin_sharing(&self, name: &str, sent_by: SentBy) -> bool {
         let (mut table, now) = (self.table(), Instant::now());
         let shared_at = table.scripts.get(name).and_then(|kept| kept.shared_at);

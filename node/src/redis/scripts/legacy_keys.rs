@@ -1,7 +1,8 @@
-//! Scripts as keys of a database, which is how nodes below feature level 11 share them.
+//! Stores scripts as keys of a database, which is how nodes below feature level 11 share them.
 //!
-//! They are still written until the cluster reaches that level, and read for as long as any exist: a restored backup may contain some.
-//! From that level on, a background task moves them into the script files.
+//! These keys are written until the cluster reaches that level. They are read for as long as any
+//! exist, because a restored backup may contain some. From that level on, a background task moves
+//! them into the script files.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,8 @@ use crate::service::{Single, Worded};
 /// The TTL of a script's key.
 const TTL: Duration = Duration::from_hours(30 * 24);
 
-/// The pause after a migration that is complete, and after one that could not start or finish.
+/// The delay after a complete migration, and the delay after a migration that could not start or
+/// finish.
 const MIGRATION_INTERVAL: Duration = Duration::from_hours(1);
 const MIGRATION_RETRY: Duration = Duration::from_secs(5);
 
@@ -30,7 +32,8 @@ fn key_of(name: &str) -> Bytes {
 }
 
 impl Redis {
-    /// The databases that this zone may write, with the node's own permissions. Scripts are written to the first.
+    /// Returns a backend with the node's own permissions for each database that accepts writes in
+    /// this zone. Scripts are written to the first one.
     fn writable_databases(&self) -> impl Iterator<Item = Asker<'_>> {
         let service = &self.service;
         let names = self.databases.iter();

@@ -1,7 +1,9 @@
-//! One run of a script, in a Lua of its own.
+//! Executes one run of a script in a new Lua VM.
 //!
-//! Bounds hold whatever the script does: Luau asks at each call, each turn of a loop and each step of a pattern whether it may go on, and once
-//! it may not, no `pcall` helps. What takes long without asking is kept from scripts by `prelude.lua`.
+//! The limits are enforced whatever the script does. Luau calls an interrupt handler at each
+//! function call, each loop iteration and each step of a pattern match. Once a limit is exceeded,
+//! every later interrupt fails too, so `pcall` cannot keep the script running. `prelude.lua`
+//! prevents scripts from using operations that could run for long without an interrupt.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -22,10 +24,10 @@ use super::{Call, functions, values};
 use crate::redis::reply::Reply;
 use crate::redis::view::View;
 
-/// What Lua says where there is none left.
+/// Lua's error message for a failed allocation.
 const NO_MEMORY: &str = "not enough memory";
 
-/// Runs a script on what its keys hold.
+/// Runs a script on `overlay`, and returns the updated overlay and the script's reply.
 pub(in crate::redis) fn run(call: &Call, view: View, until: Instant) -> (View, Reply) {
     let run = Rc::new(Run::new(view, call.reads_only(), until));
     let reply = play(call, &run).unwrap_or_else(|error| {
@@ -64,7 +66,7 @@ fn play(call: &Call, run: &Rc<Run>) -> mlua::Result<Reply> {
     }
 }
 
-/// All names that a script knows.
+/// Builds the script's global environment, which contains every name that the script can access.
 fn scope(lua: &Lua, call: &Call, run: &Rc<Run>) -> mlua::Result<Table> {
     static PRELUDE: LazyLock<Vec<u8>> =
         LazyLock::new(|| compiled(include_bytes!("prelude.lua")).unwrap_or_default());

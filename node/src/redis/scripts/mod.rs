@@ -1,17 +1,23 @@
-//! Scripts of clients: Lua that runs in this node, on what its keys hold, as one transaction with what stands beside it.
+//! Runs the Lua scripts of clients. A script runs on this node against the values of its keys, in
+//! one transaction with any other commands of the same `MULTI`.
 //!
-//! | module | job |
+//! | module | responsibility |
 //! |---|---|
 //! | `commands` | `EVAL`, its variants, and `SCRIPT` |
-//! | `known`, `sharing`, `legacy_keys` | scripts by name: in memory, at other nodes, and as keys of earlier releases |
-//! | `pool`, `machine`, `progress` | the threads, one run, and its limits |
-//! | `functions`, `values` | the table `redis`; conversion between Lua values and replies |
-//! | `bits`, `json`, `msgpack`, `packed`, `random`, `patterns` | the libraries of Redis, and the bound on pattern matching |
+//! | `source` | parsing the shebang line, and compilation |
+//! | `cache`, `sharing`, `legacy_keys` | finding scripts by name: in memory, at other nodes, and in the keys that earlier releases used |
+//! | `pool`, `vm`, `run_state` | the threads, one run of a script, and its limits |
+//! | `redis_lib`, `values` | the `redis` table; conversion between Lua values and replies |
+//! | `bits`, `json`, `msgpack`, `struct_lib`, `random`, `patterns` | the Lua libraries of Redis, and the limit on pattern matching |
 //!
-//! What it is not: nothing is asked of the store while a script runs. Where it looks at a key that was not read, it runs again from its
-//! beginning, at the same time by its clock, and nothing is left of the run before.
+//! The store is never called while a script runs. If a script accesses a key that has not been
+//! read, the key is read and the script runs again from the start. The new run sees the same clock
+//! time, and all effects of the previous run are discarded.
 //!
-//! Invariants: a script reaches nothing but its arguments and keys; however it is written, it ends in time and keeps to its memory.
+//! Invariants:
+//! * A script can access only its arguments and keys.
+//! * Every script, however it is written, ends within its time limit and stays within its memory
+//!   limit.
 
 mod bits;
 mod commands;
@@ -41,7 +47,8 @@ use known::Known;
 use pool::Pool;
 use text::Script;
 
-/// What the door keeps of all scripts.
+/// The scripting state that all connections share: the thread pool and the cache of compiled
+/// scripts.
 #[derive(Debug, Default)]
 pub(super) struct Scripts {
     pub(super) pool: Pool,
@@ -49,14 +56,15 @@ pub(super) struct Scripts {
     file_errors: LogLimit,
 }
 
-/// A script with what it is called with.
+/// One invocation of a script, with its keys and arguments.
 #[derive(Debug)]
 pub(super) struct Call {
     script: Arc<Script>,
     pub(super) keys: Vec<Bytes>,
     arguments: Vec<Bytes>,
     may_write: bool,
-    /// Of `math.random`: another for each call, and the same in each of its runs, which else might ask for other keys for ever.
+    /// The seed of `math.random`. It differs between calls, but is the same in all runs of one
+    /// call. Otherwise each run might access different keys, and the call would never finish.
     seed: i32,
 }
 

@@ -1,4 +1,4 @@
-//! `cmsgpack`: MessagePack as scripts know it.
+//! The Lua library `cmsgpack`, which encodes and decodes MessagePack as in Redis.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -13,7 +13,8 @@ use super::progress::{Buffer, Run};
 use super::values::whole;
 use crate::limits::REDIS_SCRIPT_ARGUMENTS_MAX;
 
-/// Deeper tables are written as nothing.
+/// The nesting limits for encoding and decoding. When encoding, a more deeply nested table is
+/// written as nil.
 const WRITTEN_DEPTH_MAX: usize = 16;
 
 const READ_DEPTH_MAX: usize = 100;
@@ -48,7 +49,8 @@ pub(super) fn library(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
     Ok(cmsgpack)
 }
 
-/// A mark by the smallest of three widths that holds the length.
+/// Writes a marker and `length`, in the smallest of the three widths (8, 16 or 32 bits) that has a
+/// marker and fits the length.
 fn head(out: &mut Vec<u8>, length: usize, marks: [Option<u8>; 3]) {
     let bytes = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
     let widths = [(u8::MAX.into(), 1), (u16::MAX.into(), 2), (usize::MAX, 4)];
@@ -61,7 +63,8 @@ fn head(out: &mut Vec<u8>, length: usize, marks: [Option<u8>; 3]) {
     }
 }
 
-/// A mark that holds a small length itself, if it is one.
+/// Writes a single byte that combines the marker and `length`, if `length` is at most `max`.
+/// Returns whether it wrote the byte.
 fn small(out: &mut Vec<u8>, length: usize, mark: u8, most: u8) -> bool {
     let length = u8::try_from(length).ok().filter(|length| *length <= most);
     out.extend(length.map(|length| mark | length));
@@ -112,7 +115,7 @@ fn write_number(number: f64, out: &mut Vec<u8>) {
     }
 }
 
-/// In the fewest bytes that hold it.
+/// Writes an integer in its shortest encoding.
 fn write_whole(number: i64, out: &mut Vec<u8>) {
     if (-32..128).contains(&number) {
         out.extend(number.to_be_bytes().last());
@@ -134,7 +137,8 @@ fn write_whole(number: i64, out: &mut Vec<u8>) {
 }
 
 fn write_table(out: &mut Buffer<'_>, table: &Table, depth: usize) -> mlua::Result<()> {
-    // The keys are 1 to `length` if all are positive integers and the greatest equals their number.
+    // The table is an array if its keys are 1 to `length`: all are positive integers, and the
+    // greatest equals the number of keys.
     let (mut length, mut greatest) = (0, Some(0));
     for pair in table.pairs::<Value, Value>() {
         out.run.step()?;
@@ -172,7 +176,7 @@ fn bytes<'a>(rest: &mut &'a [u8], count: usize) -> mlua::Result<&'a [u8]> {
     Ok(taken)
 }
 
-/// A number of so many bytes without a sign.
+/// Reads a big-endian unsigned integer of `width` bytes.
 fn unsigned(rest: &mut &[u8], width: usize) -> mlua::Result<u64> {
     let taken = bytes(rest, width)?.iter();
     Ok(taken.fold(0, |number, byte| number << 8 | u64::from(*byte)))

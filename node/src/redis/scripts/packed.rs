@@ -1,4 +1,5 @@
-//! `struct`: values in bytes, by a format such as `>I2s`.
+//! The Lua library `struct`, which packs values into bytes and unpacks them according to a format
+//! such as `>I2s`.
 
 use std::rc::Rc;
 
@@ -8,7 +9,8 @@ use super::progress::{Buffer, Run};
 use super::values::whole;
 use crate::limits::REDIS_SCRIPT_ARGUMENTS_MAX;
 
-/// The widest integer, and the alignment that `!` selects without a number.
+/// The maximum width of an integer in bytes, which is also the alignment that `!` selects without a
+/// number.
 const WIDTH_MAX: usize = 8;
 
 /// The type of one item of a format.
@@ -20,7 +22,8 @@ enum Kind {
     Double,
     /// A string that ends with a zero byte.
     Terminated,
-    /// A string of the item's width. With width 0, `unpack` takes the length from the previous value.
+    /// A string of the item's width. With width 0, `unpack` takes the length from the previous
+    /// value.
     Fixed,
     Padding,
 }
@@ -29,20 +32,20 @@ enum Kind {
 #[derive(Clone, Copy, Debug)]
 struct Item {
     kind: Kind,
-    /// In bytes; 0 if it depends on the value.
+    /// The width in bytes, or 0 if it depends on the value.
     width: usize,
     is_little_endian: bool,
     alignment_max: usize,
 }
 
 impl Item {
-    /// The number of padding bytes before this item, if it would start at `offset`.
+    /// Returns the number of padding bytes that are needed before this item at `offset`.
     fn padding(self, offset: usize) -> usize {
         let alignment = self.width.min(self.alignment_max);
         if self.kind == Kind::Fixed || alignment == 0 {
             return 0;
         }
-        // As in Redis, which uses this formula also for widths that are not a power of two.
+        // Redis uses this formula even for widths that are not a power of two.
         (alignment - (offset & (alignment - 1))) & (alignment - 1)
     }
 
@@ -56,7 +59,7 @@ impl Item {
     }
 }
 
-/// The rest of a format, and the options that its earlier part has set.
+/// A parser for a format string: the unparsed input, and the options that have been set so far.
 struct Format<'a> {
     run: &'a Run,
     rest: &'a [u8],
@@ -143,7 +146,7 @@ impl<'a> Format<'a> {
         Ok(width)
     }
 
-    /// Reads the digits after a letter.
+    /// Parses the number after a format letter, or returns `default` if there is none.
     fn number(&mut self, default: usize) -> mlua::Result<usize> {
         let length = self
             .rest
@@ -236,7 +239,8 @@ fn pack(lua: &Lua, mut format: Format<'_>, values: Variadic<Value>) -> mlua::Res
     out.finish()
 }
 
-/// The little-endian bytes of a number, which may be as large as an unsigned 64-bit integer.
+/// Returns the little-endian bytes of a number, which may be as large as an unsigned 64-bit
+/// integer.
 fn integer_bytes(number: f64) -> [u8; 8] {
     let wrap = if number >= 2_f64.powi(63) {
         2_f64.powi(64)
@@ -246,7 +250,8 @@ fn integer_bytes(number: f64) -> [u8; 8] {
     whole(number - wrap).to_le_bytes()
 }
 
-/// Returns the values, and the position after them.
+/// Implements `struct.unpack`: returns the decoded values, followed by the position of the first
+/// unread byte.
 fn unpack(
     lua: &Lua,
     mut format: Format<'_>,

@@ -1,13 +1,14 @@
-//! The bound on one uninterruptible step of `string.find`, `match`, `gmatch` and `gsub`.
+//! Limits the work of one uninterruptible step of `string.find`, `match`, `gmatch` and `gsub`.
 //!
-//! Luau checks for an interrupt between attempts to match. Within one attempt, a repeated character class is compared with each byte
-//! of the text, and a plain search compares the pattern at each position.
+//! Luau checks for an interrupt only between match attempts. Within one attempt, a repeated
+//! character class is compared with each byte of the text, and a plain search compares the pattern
+//! at each position.
 
 use mlua::{Lua, LuaString};
 
 use crate::limits::REDIS_SCRIPT_MATCH_WORK_MAX;
 
-/// How much faster a plain search compares bytes than a character class does.
+/// The factor by which a plain search compares bytes faster than a character class does.
 const PLAIN_SPEEDUP: usize = 16;
 
 /// The bytes that make `string.find` treat its argument as a pattern.
@@ -33,7 +34,8 @@ pub(super) fn check(
     Ok(())
 }
 
-/// The length of the longest `[…]` in a pattern. The two delimiters of `%b` and escaped bytes do not open or close one.
+/// Returns the length of the longest character class `[…]` in a pattern. Escaped bytes and the two
+/// delimiters of `%b` do not open or close a class.
 fn longest_class(pattern: &[u8]) -> usize {
     let (mut longest, mut at) = (0, 0);
     while let Some(byte) = pattern.get(at) {
@@ -52,7 +54,8 @@ fn longest_class(pattern: &[u8]) -> usize {
     longest
 }
 
-/// The length of a class after its `[`, with its `]`. Its first member may itself be a `]`.
+/// Returns the length of a character class, excluding its `[` and including its `]`. The first
+/// member of the class may itself be a `]`.
 fn class_length(class: &[u8]) -> usize {
     let mut at = usize::from(class.first() == Some(&b'^'));
     while let Some(byte) = class.get(at) {

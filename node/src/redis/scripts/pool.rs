@@ -1,4 +1,5 @@
-//! Where scripts run: on threads that serve nothing else meanwhile, a few at once. Whoever finds too many waiting is refused at once.
+//! Runs scripts on dedicated threads, a few at a time. A script is rejected immediately if too many
+//! others are already waiting.
 
 use std::sync::Arc;
 use std::thread::Builder;
@@ -10,13 +11,15 @@ use tokio::time::timeout;
 use crate::limits::{REDIS_SCRIPT_TIME_MAX, REDIS_SCRIPTS_MAX, REDIS_SCRIPTS_WAITING_MAX};
 use crate::redis::reply::Reply;
 
-/// After its time a script ends by itself; one that does not is left to its thread.
+/// The extra time to wait for a script after its time limit. A script normally stops itself at the
+/// limit; if it does not, its thread is abandoned.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// Lua bounds how deeply calls nest, not how much of a stack they take.
+/// The stack size of a script thread. It is large because Lua limits the call depth, but not the
+/// stack space that the calls use.
 pub(super) const STACK_BYTES: usize = 16 << 20;
 
-/// See the module.
+/// Limits the number of scripts that are running, and the number that are waiting to run.
 #[derive(Debug)]
 pub(in crate::redis) struct Pool {
     running: Arc<Semaphore>,
@@ -33,7 +36,8 @@ impl Default for Pool {
 }
 
 impl Pool {
-    /// Does work that ends by the time it is given.
+    /// Waits up to `time_left` for a free slot, then runs `work` on a new thread. `work` must
+    /// finish by the deadline that is passed to it.
     pub(in crate::redis) async fn run<T: Send + 'static>(
         &self,
         left: Duration,
@@ -50,7 +54,7 @@ impl Pool {
         let work = move || {
             let result = work(Instant::now() + REDIS_SCRIPT_TIME_MAX);
             drop(turn);
-            // Nobody listens who has been refused.
+            // The send fails only if the caller has already stopped waiting.
             let _unheard = done.send(result).is_err();
         };
         let thread = Builder::new().name("script".to_owned());

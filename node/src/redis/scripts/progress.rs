@@ -1,4 +1,5 @@
-//! How far a run of a script has come, and what it may still do.
+//! The state of a running script, and the enforcement of its limits on time, steps, memory and
+//! writes.
 
 use std::cell::{Cell, RefCell};
 use std::time::Instant;
@@ -19,13 +20,15 @@ use crate::redis::view::View;
 pub(super) struct Run {
     pub(super) view: RefCell<View>,
     pub(super) reads_only: bool,
-    /// What is nothing to a script that asks for the newer protocol.
+    /// Whether the script has selected RESP3 with `redis.setresp`, which changes how values such as
+    /// null are converted.
     pub(super) is_resp3: Cell<bool>,
-    /// The error of the last command that Redis may have but Meridian does not support in scripts.
+    /// The error of the last command that Redis might have accepted, but that Meridian does not
+    /// support in scripts.
     pub(super) unsupported: RefCell<Option<String>>,
     until: Cell<Instant>,
     steps: Cell<u64>,
-    /// Why it goes no further.
+    /// The reason why the run was aborted, if it was.
     end: RefCell<Option<String>>,
 }
 
@@ -42,7 +45,8 @@ impl Run {
         }
     }
 
-    /// Whether it may go on. What takes long outside of Lua asks, too.
+    /// Counts one execution step, and returns an error if the run has exceeded a limit or was
+    /// aborted. Long-running library functions outside of Lua call this too.
     pub(super) fn step(&self) -> mlua::Result<()> {
         let steps = self.steps.get() + 1;
         self.steps.set(steps);
@@ -66,7 +70,7 @@ impl Run {
         self.end.borrow_mut().get_or_insert_with(why);
     }
 
-    /// Ends the script unless its memory budget has room for a copy of `bytes` bytes outside of Lua.
+    /// Aborts the script unless its memory budget allows a copy of `bytes` bytes outside of Lua.
     pub(super) fn reserve(&self, lua: &Lua, bytes: usize) -> mlua::Result<()> {
         let outside = self.view.borrow().retained_bytes().saturating_add(bytes);
         let fits = || lua.used_memory().saturating_add(outside) <= REDIS_SCRIPT_MEMORY_MAX;
@@ -82,11 +86,14 @@ impl Run {
     /// Limits the Lua heap to the part of the memory budget that the transaction does not use.
     pub(super) fn limit_heap(&self, lua: &Lua) -> mlua::Result<()> {
         let left = REDIS_SCRIPT_MEMORY_MAX.saturating_sub(self.view.borrow().retained_bytes());
-        // A limit of 0 would mean none.
+        // A limit of 0 would disable the limit.
         lua.set_memory_limit(left.max(1)).map(drop)
     }
 
-    /// After a call: whether what it has led to is too much, or a guess.
+    /// Checks the overlay after a command, and aborts the run if the script has written too much.
+    ///
+    /// A run that has accessed an unread key is speculative. It may continue briefly to discover
+    /// more keys, but is aborted if it needs too many keys or the result of a `KEYS` or `SCAN`.
     pub(super) fn heed(&self) {
         let view = self.view.borrow();
         if view.written_bytes() > TRANSACTION_BYTES_MAX {
@@ -105,10 +112,12 @@ impl Run {
         }
     }
 
-    /// What is left when it is over.
+    /// Ends the run, and returns the overlay and the reply. If the run was aborted or failed at an
+    /// unsupported command, the overlay is marked so that the transaction has no effect.
     pub(super) fn left(&self, reply: Reply) -> (View, Reply) {
         let mut view = self.view.take();
-        // Redis would have run the command and the rest of the script, so the earlier writes alone are a state that it never has.
+        // Redis would have run the unsupported command and the rest of the script. Committing only
+        // the earlier writes would produce a state that Redis never has.
         let unsupported = self
             .unsupported
             .take()
@@ -121,7 +130,8 @@ impl Run {
     }
 }
 
-/// Bytes that a library function builds outside of Lua, within the script's memory budget.
+/// A byte buffer that a library function fills outside of Lua. Its size counts against the script's
+/// memory budget.
 pub(super) struct Buffer<'a> {
     pub(super) lua: &'a Lua,
     pub(super) run: &'a Run,

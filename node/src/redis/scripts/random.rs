@@ -1,4 +1,5 @@
-//! `math.random` and `math.randomseed` with the generator of Redis (POSIX `lrand48`), so that a seed gives the same numbers.
+//! Implements `math.random` and `math.randomseed` with the generator of Redis (POSIX `lrand48`), so
+//! that a seed gives the same numbers as in Redis.
 
 use std::cell::Cell;
 
@@ -8,18 +9,19 @@ const MULTIPLIER: u64 = 0x5_DEEC_E66D;
 const INCREMENT: u64 = 0xB;
 const STATE_MASK: u64 = (1 << 48) - 1;
 
-/// The state of the generator.
+/// The state of the random number generator.
 #[derive(Debug, Default)]
 pub(super) struct Random(Cell<u64>);
 
 impl Random {
-    /// Restarts the sequence. As in Redis, the low 32 bits of the seed count.
+    /// Restarts the sequence from `seed`. As in Redis, only the low 32 bits of the seed are used.
     pub(super) fn seed(&self, seed: i64) {
         self.0
             .set(((seed.cast_unsigned() & 0xFFFF_FFFF) << 16) | 0x330E);
     }
 
-    /// Returns a fraction without bounds, an integer from 1 with one bound, or an integer between two bounds.
+    /// Returns the next random number: a fraction if `bounds` is empty, an integer from 1 to the
+    /// bound if it has one element, and an integer between the bounds if it has two.
     pub(super) fn draw(&self, bounds: &[f64]) -> mlua::Result<f64> {
         let state = self
             .0

@@ -1,7 +1,8 @@
-//! Makes a script that one node has received available at all nodes, also after restarts.
+//! Makes a script that one node has received available at all nodes, even after restarts.
 //!
-//! A node stores the script in its own files and sends it to the peers that it reaches. A node that misses a script fetches it from its
-//! peers. None of this needs a quorum or a keyspace, and no failure in it fails a command.
+//! A node stores the script in its own files and sends it to the reachable peers. A node that does
+//! not have a script fetches it from its peers. None of this needs a quorum or a keyspace, and a
+//! failure to share a script never fails a command.
 
 use std::time::Duration;
 
@@ -15,19 +16,21 @@ use crate::redis::Redis;
 use crate::redis::reply::Reply;
 use crate::script_files::name_of;
 
-/// How long a command waits until peers have stored a new script. A peer that is slower fetches it when it needs it.
+/// The maximum time that a command waits for peers to store a new script. A slower peer fetches the
+/// script when it needs it.
 const STORE_WAIT: Duration = Duration::from_millis(300);
 
-/// How long a command waits for peers to return or to delete scripts.
+/// The maximum time that a command waits for peers to return or to delete scripts.
 const FETCH_WAIT: Duration = Duration::from_secs(1);
 
 impl Redis {
-    /// Whether all nodes keep scripts in files.
+    /// Returns whether the feature level guarantees that all nodes store scripts in files.
     pub(super) fn has_script_files(&self) -> bool {
         self.service.calls.shared.catalog().level >= Level::SCRIPT_FILES
     }
 
-    /// Stores a script here and at the reachable peers. Returns whether this node has stored it.
+    /// Stores a script on this node and on the reachable peers. Returns whether this node has
+    /// stored it.
     pub(super) async fn share_script(&self, text: &Bytes) -> bool {
         let action = Action::Store(text.clone());
         let to_peers = async {
@@ -48,7 +51,7 @@ impl Redis {
             .is_ok()
     }
 
-    /// Returns the script with this name, if this node or a reachable peer has it.
+    /// Returns the source of the script `name`, if this node or a reachable peer has it.
     pub(super) async fn find_script(&self, name: &str) -> Option<Bytes> {
         let action = Action::Fetch(name.to_owned());
         let files = &self.service.calls.shared.script_files;
@@ -60,7 +63,8 @@ impl Redis {
         let of_peers = self.send_to_peers(&action, FETCH_WAIT).await.into_iter();
         let mut text = of_peers.rev().find(|text| name_of(text) == name);
         if text.is_none() {
-            // While the keyspace is unavailable, `NOSCRIPT` makes the client send the script again.
+            // If the keyspace is unavailable, the lookup times out. The `NOSCRIPT` error then makes
+            // the client send the source again.
             text = timeout(FETCH_WAIT, self.get_script_key(name)).await.ok()?;
         }
         if let Err(error) = files.execute(Action::Store(text.clone()?)).await {
@@ -69,7 +73,7 @@ impl Redis {
         text
     }
 
-    /// Deletes all scripts, here and at the reachable peers.
+    /// Deletes all scripts, on this node and on the reachable peers.
     pub(super) async fn flush_scripts(&self) -> Result<(), Reply> {
         self.delete_script_keys().await?;
         self.send_to_peers(&Action::Flush(true), FETCH_WAIT).await;
@@ -84,7 +88,7 @@ impl Redis {
         flushed.await.map(drop).map_err(failed)
     }
 
-    /// Returns the scripts that the peers have fetched.
+    /// Sends `action` to all peers, and returns the script sources in their responses.
     async fn send_to_peers(&self, action: &Action, within: Duration) -> Vec<Bytes> {
         if !self.has_script_files() {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! Scripts on a few keys, without a store.
+//! Tests that run scripts on an in-memory overlay with a few keys, without a store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,12 +35,13 @@ fn call(text: &str, words: &[&'static str]) -> Call {
     }
 }
 
-/// On the keys `a`, a number, and `t`, a text; `n` is empty.
+/// Runs a script on three keys: `a` holds an integer, `t` holds a string, and `n` does not exist.
 fn play(call: &Call) -> (View, Reply) {
     play_for(call, Duration::from_millis(300))
 }
 
-/// Runs a script on a thread with the stack size of the pool's threads.
+/// Runs a script with the time limit `time`, on a thread with the same stack size as the pool's
+/// threads.
 fn play_for(call: &Call, time: Duration) -> (View, Reply) {
     let mut held = held(&[("a", "1"), ("t", "text")]);
     held.insert(Bytes::from_static(b"n"), Held::Nothing);
@@ -384,7 +385,7 @@ fn every_copy_outside_of_lua_counts_against_the_memory_budget() {
         "for i = 1, 200 do redis.call('exists', s .. i) end",
     ] {
         let mut held = BTreeMap::new();
-        // With the keys read, the run is not cut short to read them.
+        // Mark the keys as already read, so that the run is not aborted in order to read them.
         held.extend(
             (1..=200)
                 .map(|i| {

@@ -1,4 +1,4 @@
-//! A script as it was sent, and made ready to run.
+//! Parses the shebang line of a script and compiles its source.
 
 use std::sync::LazyLock;
 
@@ -8,7 +8,8 @@ use mlua::chunk::Compiler;
 use crate::redis::reply::Reply;
 use crate::script_files::name_of;
 
-/// What a script may say of itself. A mistyped `no-writes` must not let it write.
+/// The flags that a script may declare in its shebang line. Other flags are rejected, so that a
+/// misspelled `no-writes` does not allow writes.
 const FLAGS: [&str; 5] = [
     "no-writes",
     "allow-oom",
@@ -17,20 +18,21 @@ const FLAGS: [&str; 5] = [
     "allow-cross-slot-keys",
 ];
 
-/// See the module.
+/// A script's source and its compiled bytecode.
 #[derive(Debug)]
 pub(super) struct Script {
-    /// Its SHA-1: how clients call it.
+    /// The SHA-1 of the source, which clients use to call the script.
     pub(super) name: String,
     pub(super) text: Bytes,
-    /// Made here, never taken from a client: nothing checks it when it runs.
+    /// The bytecode. It is always compiled on this node and never accepted from a client, because
+    /// the VM does not verify it.
     pub(super) code: Vec<u8>,
-    /// It says of itself that it changes nothing.
+    /// Whether the script declares the `no-writes` flag.
     pub(super) reads_only: bool,
 }
 
 impl Script {
-    /// Takes a while where the text is long.
+    /// Compiles a script. This can be slow for a long source.
     pub(super) fn new(text: Bytes) -> Result<Self, Reply> {
         let (reads_only, lua) = without_first_line(&text)?;
         let code = compiled(lua).map_err(|error| {
@@ -47,13 +49,14 @@ impl Script {
     }
 }
 
-/// Code that runs only here.
+/// Compiles Lua source into bytecode, which is valid only in this process.
 pub(super) fn compiled(lua: &[u8]) -> mlua::Result<Vec<u8>> {
     static COMPILER: LazyLock<Compiler> = LazyLock::new(Compiler::new);
     COMPILER.compile(lua)
 }
 
-/// `#!lua flags=no-writes` may stand before the first line; the others keep their numbers.
+/// Parses an optional shebang line such as `#!lua flags=no-writes`. Returns whether the script is
+/// read-only, and the remaining source. The line break is kept, so that line numbers do not change.
 fn without_first_line(text: &Bytes) -> Result<(bool, &[u8]), Reply> {
     let Some(rest) = text.strip_prefix(b"#!") else {
         return Ok((false, text));

@@ -1,4 +1,4 @@
-//! Between what scripts hold and what clients are told, as Redis has it.
+//! Converts between Lua values and replies, with the same rules as Redis.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -14,21 +14,22 @@ use crate::limits::REDIS_SCRIPT_REPLY_MAX;
 use crate::redis::refusals;
 use crate::redis::reply::Reply;
 
-/// Tables within tables.
+/// The maximum nesting depth of the tables that a script returns.
 const DEPTH_MAX: usize = 100;
 
-/// The memory of one element of a reply, without its text.
+/// The memory that one element of a reply uses, excluding its string data.
 const ELEMENT_BYTES: usize = size_of::<Reply>();
 
-/// Bytes of an error or status text that reach the client.
+/// The maximum length of an error or status message. A longer message is truncated before it is
+/// sent to the client.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
-/// The length of a string, and 0 for any other value.
+/// Returns the length of `value` if it is a string, and 0 otherwise.
 pub(super) fn string_bytes(value: &Value) -> usize {
     value.as_string().map_or(0, |text| text.as_bytes().len())
 }
 
-/// Copies the start of an error or status text.
+/// Copies an error or status message out of Lua, truncated to `MESSAGE_BYTES_MAX`.
 pub(super) fn message(text: &LuaString) -> String {
     let text = text.as_bytes();
     String::from_utf8_lossy(text.get(..MESSAGE_BYTES_MAX).unwrap_or(&text)).into_owned()
@@ -95,7 +96,7 @@ pub(super) fn reply(lua: &Lua, run: &Run, value: &Value) -> mlua::Result<Reply> 
     ReplyBuilder { lua, run }.build(value, DEPTH_MAX)
 }
 
-/// Copies a Lua value into a reply, and counts the copy in the view.
+/// Copies a Lua value into a reply, and adds the size of the copy to the overlay's `reply_bytes`.
 struct ReplyBuilder<'a> {
     lua: &'a Lua,
     run: &'a Run,
@@ -128,7 +129,8 @@ impl ReplyBuilder<'_> {
         })
     }
 
-    /// The reply for a table such as `{ok = …}` or `{double = …}`.
+    /// Returns the reply for a table that represents a scalar, such as `{ok = …}` or
+    /// `{double = …}`, or `None` for any other table.
     fn scalar(&self, table: &Table, depth: usize) -> mlua::Result<Option<Reply>> {
         let text = |table: &Table, name: &str| -> mlua::Result<Option<LuaString>> {
             let value: Value = table.raw_get(name)?;
@@ -189,7 +191,7 @@ impl ReplyBuilder<'_> {
     }
 }
 
-/// The value of a Lua number, which mlua presents as an integer or as a float.
+/// Returns the value of a Lua number, which mlua represents as an integer or as a float.
 pub(super) const fn number(value: &Value) -> Option<f64> {
     match value {
         Value::Integer(number) => Some(*number as f64),
@@ -198,7 +200,7 @@ pub(super) const fn number(value: &Value) -> Option<f64> {
     }
 }
 
-/// What a client is told of an error that nobody in the script has caught.
+/// Returns the error reply for an error that the script did not catch.
 pub(super) fn failure(value: &Value, script: &str) -> Reply {
     let said = match value {
         Value::Table(table) => table.raw_get::<LuaString>("err").ok(),
@@ -213,7 +215,8 @@ pub(super) fn failure(value: &Value, script: &str) -> Reply {
     Reply::error(format!("{text} script: {script}"))
 }
 
-/// An error in the words of a script: the first is its kind, unless it is the only one.
+/// Formats the message of `redis.error_reply`. The first word is the error code, so a message of
+/// only one word gets the code `ERR`.
 pub(super) fn error_text(text: &str) -> String {
     let text = text.strip_prefix('-').unwrap_or(text);
     if text.contains(' ') {
@@ -231,7 +234,7 @@ pub(super) fn is_memory(error: &mlua::Error) -> bool {
     }
 }
 
-/// Why the machine has given up.
+/// Returns the message for an error of the Lua VM.
 pub(super) fn said(error: &mlua::Error) -> String {
     match error {
         mlua::Error::MemoryError(_) => refusals::script_memory(),
@@ -241,7 +244,7 @@ pub(super) fn said(error: &mlua::Error) -> String {
     }
 }
 
-/// Without what follows the point.
+/// Truncates `number` towards zero, saturating at the limits of `i64`.
 pub(super) fn whole(number: f64) -> i64 {
     #[expect(
         clippy::cast_possible_truncation,
@@ -251,12 +254,13 @@ pub(super) fn whole(number: f64) -> i64 {
     whole
 }
 
-/// A number as an argument: no digit is lost.
+/// Formats a number for use as a command argument, without loss of precision.
 pub(super) fn text_of(number: f64) -> String {
     general(number, 17)
 }
 
-/// A number with so many digits at most, as C's `%g` writes it; the shortest text that means the same number, where that is shorter.
+/// Formats a number with at most `digits` significant digits, like C's `%g`. Uses fewer digits if
+/// they are enough to represent the same number.
 pub(super) fn general(number: f64, digits: usize) -> String {
     const PLAIN: std::ops::Range<i32> = -4..17;
     if !number.is_finite() {
@@ -286,7 +290,7 @@ pub(super) fn general(number: f64, digits: usize) -> String {
     };
     let mut text = mantissa.to_owned();
     let sign = if exponent < 0 { '-' } else { '+' };
-    // Into memory it cannot fail.
+    // Writing to a `String` cannot fail.
     let _written = write!(text, "e{sign}{:02}", exponent.unsigned_abs());
     text
 }

@@ -1,4 +1,4 @@
-//! What commands make of a key, and the action that does it.
+//! The buffered change to one key, and its conversion into an action of the commit.
 
 use std::collections::BTreeMap;
 
@@ -9,26 +9,28 @@ use super::held::Value;
 
 pub(in crate::redis) type FieldChange = kv::field_change::Change;
 
-/// How long a number or a hash lasts that goes on from what is there.
+/// Specifies what happens to the TTL of a counter or a hash that is updated instead of replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lasts {
     AsBefore,
-    /// For ever without a time.
+    /// Sets the expiry time, or removes the TTL if the time is `None`.
     Until(Option<u64>),
 }
 
-/// What becomes of a key.
+/// The combined effect of a transaction's commands on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Change {
     Put(Value),
     Delete,
-    /// What all zones add sums up, so the sum that was seen is not written.
+    /// An increment. It is committed as an add instead of a put of the sum, so that concurrent
+    /// increments from all zones are summed.
     Add {
         by: i64,
         lasts: Lasts,
     },
     Expire(Option<u64>),
-    /// Other fields stay, whatever zones write to them meanwhile.
+    /// Changes to some fields of a hash. The other fields are not written, so concurrent writes to
+    /// them in any zone are preserved.
     Fields {
         changes: BTreeMap<Bytes, FieldChange>,
         lasts: Lasts,
@@ -50,7 +52,7 @@ impl Change {
 }
 
 impl Lasts {
-    /// The expiry time as the service takes it: 0 for none.
+    /// Returns the expiry time in the form that the service expects, where 0 means none.
     fn expires_at_ms(self) -> u64 {
         match self {
             Self::AsBefore => 0,
@@ -59,7 +61,8 @@ impl Lasts {
     }
 }
 
-/// Each name once.
+/// Builds the operation that applies `changes` to the fields of `key`. Each field name must occur
+/// only once.
 pub(in crate::redis) fn change_of_fields(
     key: Bytes,
     changes: impl IntoIterator<Item = (Bytes, FieldChange)>,
@@ -75,7 +78,8 @@ pub(in crate::redis) fn change_of_fields(
     }
 }
 
-/// Returns the action for a change. Expiry times are absolute, so the time that a commit takes does not extend them.
+/// Returns the action for a change. Expiry times are absolute, so the time that a commit takes does
+/// not extend them.
 pub(super) fn action(key: Bytes, change: Change) -> kv::action::Action {
     match change {
         Change::Put(Value {

@@ -1,4 +1,5 @@
-//! Fields of hashes, as commands read and change them. Only those that were changed are written, and an add stays an add.
+//! Reads and changes the fields of hashes in the overlay. Only changed fields are written, and an
+//! increment is committed as an add instead of a put.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::redis::refusals;
 use crate::redis::reply::Reply;
 
 impl View {
-    /// None where the key holds nothing.
+    /// Returns the fields of a hash, which are empty if the key does not exist.
     pub(in crate::redis) fn fields(&mut self, key: &Bytes) -> Result<Arc<Fields>, Reply> {
         match self.any(key)? {
             Some(found) => found.fields.ok_or_else(refusals::wrong_type),
@@ -21,7 +22,8 @@ impl View {
         }
     }
 
-    /// Gives fields these values, or deletes them; how many came or went.
+    /// Sets each field in `values`, or deletes it if its value is `None`. Returns the number of
+    /// fields that were added or removed.
     pub(in crate::redis) fn write_fields(
         &mut self,
         key: &Bytes,
@@ -73,7 +75,8 @@ impl View {
         Ok(sum)
     }
 
-    /// The key, which was looked at, has these fields by these changes.
+    /// Buffers `changes` to a hash, which then consists of `fields`. The caller must already have
+    /// looked up the key.
     fn change_fields(
         &mut self,
         key: &Bytes,
@@ -109,7 +112,8 @@ impl View {
                     lasts: *lasts,
                 }
             }
-            // What was there has gone before: this is another hash.
+            // The transaction has already deleted or replaced the stored value, so this is a new
+            // hash.
             Some(_) if is_empty => Change::Delete,
             Some(_) => Change::Put(value.clone()),
         };

@@ -1,4 +1,4 @@
-//! What a key holds, as commands see it.
+//! The stored value of a key, in the form that commands use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,27 +7,28 @@ use bytes::Bytes;
 use meridian_core::limits::MAP_BYTES_MAX;
 use meridian_proto::kv::v1 as kv;
 
-/// Of a hash, by their names.
+/// The fields of a hash, by name.
 pub(in crate::redis) type Fields = BTreeMap<Bytes, Bytes>;
 
-/// What a key has.
+/// The value of an existing key: a string or a hash, with its expiry time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::redis) struct Value {
     pub(in crate::redis) bytes: Bytes,
-    /// Where it is a hash.
+    /// The fields if the value is a hash, or `None` if it is a string.
     pub(in crate::redis) fields: Option<Arc<Fields>>,
-    /// By the clock that the nodes agree on.
+    /// The expiry time on the cluster clock, or `None` if the key has no TTL.
     pub(in crate::redis) expires_at_ms: Option<u64>,
-    /// Set if the value was not read: its length, or an upper bound for a hash. `bytes` and `fields` are then empty.
+    /// Set if the value was not read: its length, or an upper bound for a hash. `bytes` and
+    /// `fields` are then empty.
     pub(in crate::redis) omitted_bytes: Option<usize>,
 }
 
-/// What the zone holds of a key.
+/// The state of a key in the local zone: absent, present with one value, or in conflict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::redis) enum Held {
     Nothing,
     One(Value),
-    /// Versions in conflict.
+    /// The key has this number of conflicting versions (siblings).
     Several(usize),
 }
 
@@ -52,7 +53,8 @@ impl Held {
         }
     }
 
-    /// Drops a hash's fields, and a text whose length `omitted_length` returns.
+    /// Drops the content of the value and keeps its metadata. A hash's fields are always dropped,
+    /// and a string is dropped if `omitted_length` returns a length for it.
     pub(in crate::redis) fn omit(
         mut self,
         omitted_length: impl Fn(&[u8]) -> Option<usize>,
@@ -67,7 +69,7 @@ impl Held {
         self
     }
 
-    /// See [`Value::omitted_bytes`].
+    /// Returns [`Value::omitted_bytes`]: the size of the value if its content was not read.
     pub(in crate::redis) const fn omitted_bytes(&self) -> Option<usize> {
         match self {
             Self::One(value) => value.omitted_bytes,
@@ -75,7 +77,7 @@ impl Held {
         }
     }
 
-    /// The bytes of the value that are in memory.
+    /// Returns the number of bytes of the value that are in memory.
     pub(in crate::redis) fn size_bytes(&self) -> usize {
         match self {
             Self::One(value) => value.size_bytes(),
@@ -99,7 +101,7 @@ impl Value {
         }
     }
 
-    /// The bytes of the text, or of the names and values of the fields.
+    /// Returns the length of the string, or the total length of the hash's field names and values.
     pub(in crate::redis) fn size_bytes(&self) -> usize {
         let fields = self.fields.iter().flat_map(|fields| fields.iter());
         let field_bytes = fields.map(|(name, value)| name.len() + value.len());

@@ -1,6 +1,7 @@
-//! Increments of numbers that the same transaction has put.
+//! Tracks increments of numbers that the same transaction has put.
 //!
-//! They are committed as a put of the initial number and an add. A put of the sum would lose the increments of other zones.
+//! They are committed as a put of the initial number, followed by an add. A put of the sum would
+//! lose concurrent increments from other zones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use meridian_causal::number_of;
 
 use super::change::{Change, FieldChange, Lasts};
 
-/// A number within a key: a field of a hash, or `None` for the key's own value.
+/// The location of a number within a key: the name of a hash field, or `None` for the key's own
+/// value.
 type Slot = Option<Bytes>;
 
 /// The number that was put before the first increment, for each key and slot.
@@ -18,7 +20,8 @@ type Slot = Option<Bytes>;
 pub(super) struct Increments(BTreeMap<Bytes, BTreeMap<Slot, i64>>);
 
 impl Increments {
-    /// Records an increment of a number that the transaction has put, and that was `before` until now.
+    /// Records an increment of a number that the transaction has put. `before` is the number's
+    /// value before this increment.
     pub(super) fn record(&mut self, key: &Bytes, slot: Slot, before: i64) {
         let slots = self.0.entry(key.clone()).or_default();
         slots.entry(slot).or_insert(before);
@@ -36,7 +39,8 @@ impl Increments {
         }
     }
 
-    /// Turns the sums in `change` back into the initial numbers, and returns the add that must follow it.
+    /// Turns the sums in `change` back into the initial numbers, and returns the add that must
+    /// follow it.
     pub(super) fn split(&self, key: &Bytes, change: &mut Change) -> Option<Change> {
         let (mut changes, lasts) = (BTreeMap::new(), Lasts::AsBefore);
         for (slot, initial) in self.0.get(key)? {
@@ -56,7 +60,7 @@ impl Increments {
     }
 }
 
-/// The value that `change` puts into a field, or into the key itself.
+/// Returns the value that `change` puts into `field`, or into the key itself if `field` is `None`.
 fn put_value<'a>(change: &'a mut Change, field: Option<&Bytes>) -> Option<&'a mut Bytes> {
     match (change, field) {
         (Change::Put(value), None) => Some(&mut value.bytes),

@@ -1,4 +1,5 @@
-//! `KEYS` and `SCAN` in a script: the store's result, corrected by the transaction's own changes.
+//! Implements `KEYS` and `SCAN` inside a script: takes the result from the store, and applies the
+//! transaction's own changes to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::redis::commands::Words;
 use crate::redis::reply::Reply;
 use crate::redis::scanning::{Listing, Wanted};
 
-/// The result of each `KEYS` or `SCAN` command, by its arguments.
+/// The store's result for each `KEYS` or `SCAN` command, indexed by the command's arguments.
 pub(in crate::redis) type Listings = BTreeMap<Vec<Bytes>, Result<Listing, Reply>>;
 
 impl View {
@@ -38,7 +39,8 @@ impl View {
         Ok(self.listing(words, is_on_page)?.into_scan_reply())
     }
 
-    /// Returns the stored keys that the transaction has not changed, and the changed keys for which `is_listed` holds.
+    /// Returns the stored keys that the transaction has not changed, and the changed keys for which
+    /// `is_listed` returns true.
     fn listing(
         &mut self,
         words: Words<'_>,

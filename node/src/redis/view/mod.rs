@@ -1,7 +1,15 @@
-//! What commands see of their keys, and what they change: decided here first, and done as one afterwards if nothing has changed meanwhile.
+//! A transaction's private copy of its keys: the values that it has read, overlaid with its
+//! buffered changes.
 //!
-//! Invariants: each key has one change, however many commands have written it; a key is compared if what it held has decided anything. A
-//! number that is only added to decides nothing: its sum comes with the commit.
+//! Commands run against the overlay first. Their changes are then committed atomically, provided
+//! that the keys they depend on have not changed in the meantime.
+//!
+//! Invariants:
+//! * Each key has one buffered change, however many commands have written it.
+//! * A key is a dependency, and is compared at commit, if its stored value has affected the outcome
+//!   of any command.
+//! * A *blind* increment, which adds to a key that the transaction does not otherwise read, creates
+//!   no dependency. The commit returns the value that is needed to compute its sum.
 
 mod change;
 mod fields;
@@ -26,7 +34,8 @@ use super::messages::Publisher;
 use super::refusals;
 use super::reply::Reply;
 
-/// See the module.
+/// The keys that one run of a transaction sees, with its buffered changes and its read
+/// dependencies.
 #[derive(Debug, Default)]
 pub(super) struct View {
     pub(super) now_ms: u64,
@@ -34,31 +43,35 @@ pub(super) struct View {
     pub(super) time_us: u64,
     held: BTreeMap<Bytes, Held>,
     looked_at: BTreeSet<Bytes>,
-    /// The keys whose value was needed, but not read.
+    /// The keys whose values were needed but have not been read.
     missing_values: BTreeSet<Bytes>,
     changes: BTreeMap<Bytes, Change>,
     increments: Increments,
     /// The results of `KEYS` and `SCAN` for scripts.
     listings: Arc<Listings>,
-    /// The `KEYS` or `SCAN` command whose result a script needs next.
+    /// The `KEYS` or `SCAN` command that a script has called and whose result has not been fetched
+    /// yet.
     pub(super) missing_listing: Option<Vec<Bytes>>,
-    /// Bytes of the values, key names and listings that were read or requested.
+    /// The total size of the values, key names and listings that were read or requested.
     read_bytes: usize,
-    /// Bytes of the replies of earlier scripts.
+    /// The total size of the replies of the transaction's earlier scripts.
     pub(super) reply_bytes: usize,
-    /// Of the keys and values that are to be written.
+    /// The total size of the keys and values in the buffered changes.
     written_bytes: usize,
-    /// Keys that were looked at, but not read: what was decided by them is a guess.
+    /// The number of keys that commands accessed but that have not been read. If it is not 0, the
+    /// outcome of this run is speculative.
     unread: usize,
-    /// Numbers may be added to before they are known.
+    /// Whether keys may be incremented blindly, without reading their values first.
     pub(super) adds_unseen: bool,
-    /// Those, held here as what was added.
+    /// The keys that were incremented blindly. For these keys, `values` holds only the sum of the
+    /// increments.
     unseen: BTreeSet<Bytes>,
-    /// The last command has told such a sum.
+    /// The key that the last command incremented blindly, if any. That command's reply must be
+    /// corrected after the commit.
     unseen_sum: Option<Bytes>,
-    /// Keeps messages until all else is done.
+    /// Buffers the published messages until the transaction has committed.
     pub(super) publisher: Option<Publisher>,
-    /// Why nothing at all is to be done.
+    /// The error that aborts the entire transaction, if any. Nothing is committed if this is set.
     pub(super) refusal: Option<Reply>,
 }
 
@@ -87,7 +100,7 @@ impl View {
         *self.held(key) != Held::Nothing
     }
 
-    /// The text that the key has.
+    /// Returns the key's value if it is a string. Fails if it is a hash.
     pub(super) fn value(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
         match self.any(key)? {
             Some(Value {
@@ -97,7 +110,8 @@ impl View {
         }
     }
 
-    /// What the key has, of whatever type. A conflict is somebody's to settle.
+    /// Returns the key's value, of either type. Fails if the key has conflicting versions, which
+    /// the application must resolve.
     pub(super) fn any(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
         let held = self.held.get(key).filter(|_| !self.unseen.contains(key));
         let is_omitted = held.is_some_and(|held| held.omitted_bytes().is_some());
@@ -107,7 +121,8 @@ impl View {
         self.metadata(key)
     }
 
-    /// Like [`View::any`], for a command that does not use the value, which may be omitted.
+    /// Like [`TxnOverlay::any_value`], but for a command that does not use the value's content,
+    /// which may therefore be omitted.
     pub(super) fn metadata(&mut self, key: &Bytes) -> Result<Option<Value>, Reply> {
         match self.held(key) {
             Held::Nothing => Ok(None),
@@ -120,7 +135,7 @@ impl View {
         self.put_any(key, Value::text(bytes, expires_at_ms));
     }
 
-    /// One that expires in the past is gone.
+    /// Writes a value of either type. If its expiry time has passed, the key is deleted instead.
     pub(super) fn put_any(&mut self, key: &Bytes, value: Value) {
         self.increments.forget_key(key);
         if value.expires_at_ms.is_some_and(|at| at <= self.now_ms) {
@@ -129,7 +144,7 @@ impl View {
         self.change(key, Held::One(value.clone()), Change::Put(value));
     }
 
-    /// Whether anything was there.
+    /// Deletes the key, and returns whether it existed.
     pub(super) fn delete(&mut self, key: &Bytes) -> bool {
         let exists = self.exists(key);
         if exists {
@@ -138,7 +153,8 @@ impl View {
         exists
     }
 
-    /// What was only added to, and not read.
+    /// Returns the sum of the key's blind increments as a value, or `None` if the key was not
+    /// incremented blindly.
     pub(super) fn unseen(&self, key: &Bytes) -> Option<Value> {
         match self.held.get(key) {
             Some(Held::One(value)) if self.unseen.contains(key) => Some(value.clone()),
@@ -146,7 +162,8 @@ impl View {
         }
     }
 
-    /// The key whose sum the last command has told, without what the key held.
+    /// Takes the key that the last command incremented blindly. That command's reply does not yet
+    /// include the key's stored value.
     pub(super) const fn take_unseen_sum(&mut self) -> Option<Bytes> {
         self.unseen_sum.take()
     }
@@ -184,7 +201,7 @@ impl View {
                 by,
                 lasts: Lasts::Until(*at),
             },
-            // Together they may be more than one add can say.
+            // The combined increments may overflow the range of a single add operation.
             Some(Change::Add { by: before, lasts }) => match before.checked_add(by) {
                 Some(by) => Change::Add { by, lasts: *lasts },
                 None => return Err(refusals::overflow()),
@@ -198,7 +215,8 @@ impl View {
         Ok(sum)
     }
 
-    /// Another time to live for a value that was found; one that is over ends it.
+    /// Changes the expiry time of `found`, the key's current value. A time that has passed deletes
+    /// the key.
     pub(super) fn expire(&mut self, key: &Bytes, found: Value, expires_at_ms: Option<u64>) {
         if expires_at_ms.is_some_and(|at| at <= self.now_ms) {
             return self.change(key, Held::Nothing, Change::Delete);
@@ -241,12 +259,12 @@ impl View {
             .keep(channel, payload)
     }
 
-    /// With what is to be published.
+    /// Returns the total size of the buffered changes and of the messages to publish.
     pub(super) fn written_bytes(&self) -> usize {
         self.written_bytes + self.publisher.as_ref().map_or(0, Publisher::bytes)
     }
 
-    /// The bytes that the transaction keeps in memory outside of Lua.
+    /// Returns the number of bytes that the transaction keeps in memory outside of Lua.
     pub(super) fn retained_bytes(&self) -> usize {
         self.read_bytes + self.written_bytes() + self.reply_bytes
     }
@@ -263,12 +281,14 @@ impl View {
         !self.changes.is_empty()
     }
 
-    /// The keys that have decided something.
+    /// Returns the keys whose stored values have affected the outcome of a command. The commit
+    /// checks that they are unchanged.
     pub(super) const fn looked_at(&self) -> &BTreeSet<Bytes> {
         &self.looked_at
     }
 
-    /// The actions that commit the changes. Without `may_put_then_add`, a number that was put and incremented is put as its sum.
+    /// Returns the actions that commit the changes. If `may_put_then_add` is false, a number that
+    /// was put and then incremented is committed as a put of the sum.
     pub(super) fn actions(&self, may_put_then_add: bool) -> Vec<kv::Action> {
         let actions = self.changes.iter().flat_map(|(key, change)| {
             let mut change = change.clone();

@@ -1,7 +1,8 @@
-//! A hash over what this zone holds.
+//! Computes a digest (a hash) of the data that this zone stores for a keyspace.
 //!
-//! Of a keyspace that spans zones it is this zone's own replicas that are read, once they have all that was acknowledged before: a leader
-//! elsewhere would tell of itself.
+//! If the keyspace's groups span zones, this zone's own replicas are read, once they have all
+//! writes that were acknowledged before the call. A leader in another zone would return the digest
+//! of its own copy instead.
 
 use meridian_causal::VersionVector;
 use meridian_core::Error;
@@ -51,7 +52,8 @@ impl AdminService {
         }])
     }
 
-    /// What the zone's leaders hold, or the generation that its mirror shows.
+    /// Builds the digest reads for the zone's leaders, or for the current generation if the zone
+    /// has a mirror.
     async fn reads_of_zone(&self, subject: &Subject) -> Result<Vec<Read>, Error> {
         let keyspace = subject.catalog.keyspaces.get(&subject.id);
         let keyspace = keyspace.ok_or(Error::KeyspaceNotFound)?;
@@ -63,7 +65,8 @@ impl AdminService {
         Ok(subject.shards().map(read).collect())
     }
 
-    /// What the zone's replicas hold, each once it has what its leader has now.
+    /// Builds the digest reads for this zone's replicas of a `sync` keyspace. Each read waits until
+    /// the replica has all writes that its leader has now.
     async fn reads_of_replicas(&self, subject: &Subject) -> Result<Vec<Read>, Error> {
         let nothing = |shard| Read {
             keyspace: subject.id,
@@ -86,7 +89,7 @@ impl AdminService {
         subject.shards().zip(answers).map(read).collect()
     }
 
-    /// The answers to reads of all shards, in their order.
+    /// Executes one read per shard, and returns the results in shard order.
     async fn read(&self, subject: &Subject, reads: Vec<Read>) -> Result<Vec<Answer>, Error> {
         let asks = subject.shards().zip(reads).map(|(shard, read)| Ask {
             kind: Kind::Digest,
@@ -105,7 +108,7 @@ impl AdminService {
         answers.collect()
     }
 
-    /// An answer, unless a replica of another zone has given it.
+    /// Unwraps a read result. Fails if a replica in another zone served it.
     fn of_this_zone(&self, answer: Answer) -> Result<Answer, Error> {
         let Answer::Shown(shown) = answer else {
             return Ok(answer);
@@ -133,7 +136,7 @@ fn digest(subject: &Subject, shard: ShardId, level: ReadLevel, session: Option<S
     }
 }
 
-/// Lets a read wait for a replica that has all of this.
+/// Returns a session that makes a read wait until the replica has all writes in `after`.
 fn having(after: VersionVector) -> Session {
     Session {
         after,

@@ -1,4 +1,4 @@
-//! What this zone has not yet handed to each other one.
+//! Measures replication lag: the writes that this zone has not yet delivered to each other zone.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::calls::Ask;
 use crate::convert::Failure;
 use crate::cores::Kind;
 
-/// A leader that says nothing for so long is not reached: another may have been elected.
+/// Timeout of one attempt. A leader that does not respond within this time is considered
+/// unreachable, and another one may have been elected.
 const ANSWER: Duration = Duration::from_secs(1);
 
 impl AdminService {
@@ -49,7 +50,8 @@ impl AdminService {
                 sums.entry(lag.to).or_default().add(lag);
             }
         }
-        // The leaders of a sync keyspace may be in several zones: it is behind them, not behind this zone.
+        // The leaders of a `sync` keyspace may be in several zones. The lag is relative to those
+        // leaders, not to this zone.
         let from = match subject.policy.serving_zone(shared.zone) {
             ZoneId::GLOBAL => ZoneId::GLOBAL.to_string(),
             _ => shared.zone_name.clone(),
@@ -59,8 +61,10 @@ impl AdminService {
     }
 }
 
-/// Whether a zone has something for others: a mirror has not, nor a zone without the keyspace. Where one log spans zones, any node may ask
-/// its leader.
+/// Returns whether `zone` can report lag for a keyspace with this policy.
+///
+/// A mirror sends no writes, and neither does a zone that does not store the keyspace. In a `sync`
+/// keyspace, one log spans the zones, so any node can query its leader.
 fn hands_over(policy: &Policy, zone: ZoneId) -> bool {
     match policy.mode {
         Mode::Async => policy.zones.contains(&zone),
@@ -69,7 +73,7 @@ fn hands_over(policy: &Policy, zone: ZoneId) -> bool {
     }
 }
 
-/// What a zone lacks of several shards.
+/// The lag of one zone, aggregated over several shards.
 #[derive(Debug, Default)]
 struct Sum {
     lag_ms: u64,

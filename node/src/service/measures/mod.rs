@@ -1,7 +1,8 @@
-//! What is measured over all shards of a keyspace: lag and digests.
+//! Measurements over all shards of a keyspace: replication lag and digests.
 //!
-//! A zone tells of the keyspaces that it has a part in, and of no others. Each is measured for itself: one that is being made or altered
-//! is looked up anew until it can be measured, one that is deleted meanwhile is left out.
+//! A zone reports only on the keyspaces in which it participates. Each keyspace is measured
+//! independently. A keyspace that is being created or altered is looked up again until it can be
+//! measured, and one that is deleted in the meantime is omitted.
 
 mod digest;
 mod lag;
@@ -19,16 +20,18 @@ use super::admin::By;
 use crate::access::Verdict;
 use crate::convert::Failure;
 
-/// What cannot be measured for longer than this is neither being made nor altered, and its leaders are not being elected.
+/// How long a failing measurement is retried. A failure that lasts longer is not caused by the
+/// creation or alteration of the keyspace, or by a leader election.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Between two attempts.
+/// Delay between two attempts to measure a keyspace.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Keyspaces measured at a time: a digest reads everything.
+/// Maximum number of keyspaces that are measured concurrently. It is limited because a digest reads
+/// all data.
 const AT_ONCE: usize = 8;
 
-/// A keyspace as it is when it is measured.
+/// The keyspace to measure, as of the catalog at the start of an attempt.
 struct Subject {
     catalog: Arc<Catalog>,
     id: KeyspaceId,
@@ -58,7 +61,7 @@ impl Subject {
 }
 
 impl AdminService {
-    /// The rows of the keyspace of that name, or of all.
+    /// Measures the named keyspace, or all keyspaces if `name` is empty, and returns the rows.
     async fn each<T, F>(
         &self,
         name: &str,
@@ -85,7 +88,8 @@ impl AdminService {
         Ok(rows.into_iter().flatten().flatten().collect())
     }
 
-    /// The rows of one keyspace; `None` where there is none of that name any more.
+    /// Measures one keyspace, retrying after transient errors. Returns `None` if no keyspace has
+    /// that name any more.
     async fn one<T, F>(
         &self,
         name: String,
@@ -116,7 +120,8 @@ impl AdminService {
         }
     }
 
-    /// Whether clients have been refused for so long that nothing will change in a moment.
+    /// Returns whether the keyspace has been rejecting client requests for so long that a quick
+    /// retry will not help.
     fn refuses(&self, keyspace: KeyspaceId) -> bool {
         let health = self.calls.shared.health();
         let mut refusals = health.refusals.iter();
@@ -124,7 +129,7 @@ impl AdminService {
     }
 }
 
-/// Whether it may be otherwise with the next catalog, or the next leader.
+/// Returns whether a newer catalog or a new leader may resolve `error`.
 const fn may_pass(error: &Error) -> bool {
     let is_elsewhere = matches!(
         error,
@@ -133,7 +138,7 @@ const fn may_pass(error: &Error) -> bool {
     is_elsewhere || error.is_retryable()
 }
 
-/// A core has answered something else than it was asked.
+/// Returns the error for a core response whose type does not match the request.
 fn odd() -> Error {
     Error::Corruption {
         detail: "internal error: the response type does not match the request".to_owned(),

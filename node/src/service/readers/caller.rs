@@ -1,4 +1,4 @@
-//! Who calls, and what they take.
+//! The permissions and limits of a call to the `Readers` service.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::convert::scope::Scope;
 use crate::limits::DEADLINE_DEFAULT;
 use crate::service::{KvService, deadline, rights, size};
 
-/// See the module.
+/// The caller's permissions, the call's timeout, and the largest response that the caller accepts.
 pub(super) struct Caller {
     pub(super) rights: Arc<Rights>,
     pub(super) timeout: Duration,
@@ -28,7 +28,7 @@ impl Caller {
         }
     }
 
-    /// A keyspace as this caller meets it at this node.
+    /// Looks up a keyspace, and returns its scope on this node with the caller's permissions.
     pub(super) fn scope<'a>(
         &'a self,
         service: &KvService,

@@ -1,8 +1,12 @@
-//! The service `Readers` of kv.v1: a keyspace in parts, and what a cache is to forget.
+//! The `Readers` service of `kv.v1`: parallel reads of a keyspace in parts, and invalidation of
+//! client caches.
 //!
-//! What it is not: it remembers no reader. All that one has, it brings along with each call, to whichever node of its zone.
+//! The service keeps no state per reader. A reader sends all its state with each call, so it can
+//! call any node of its zone.
 //!
-//! Read `docs/internals/parallel-reads-and-caches.md`; then `moment` (what all parts are read of), `page`, `pace` (what readers may take), `touched`.
+//! See `docs/internals/parallel-reads-and-caches.md`. `read_point` fixes the point in time at which
+//! all parts are read, `page` reads one page of a part, `rate_limit` limits the load from parallel
+//! reads, and `invalidation` serves caches.
 
 mod caller;
 mod moment;
@@ -20,7 +24,7 @@ use super::{KvService, size};
 use caller::Caller;
 use pace::Pace;
 
-/// See the module.
+/// Implements the `Readers` service of `kv.v1`.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadersService {
     kv: KvService,
@@ -28,7 +32,7 @@ pub(crate) struct ReadersService {
 }
 
 impl ReadersService {
-    /// All readers of parts together take so much of this node at most.
+    /// Creates the service. All parallel reads on this node together are limited to `bytes_per_s`.
     pub(crate) fn new(kv: KvService, bytes_per_s: u64) -> Self {
         let pace = Arc::new(Pace::new(bytes_per_s));
         Self { kv, pace }

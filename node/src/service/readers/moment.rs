@@ -1,6 +1,8 @@
-//! What all parts of a keyspace are read of: a view, a generation of a mirror, or whatever is at hand.
+//! The read point (`kv::Moment`) at which all parts of a parallel read are read: a view, a
+//! generation of a mirror, or whichever state a replica currently has.
 //!
-//! Invariant: a page is of the point in time that was named, or it is refused with `VIEW_LOST`.
+//! Invariant: a page reflects the point in time that the request specifies, or the request fails
+//! with `VIEW_LOST`.
 
 use bytes::Bytes;
 use meridian_core::api::backup::{Changed, Want};
@@ -75,7 +77,8 @@ async fn fix(
     Ok(())
 }
 
-/// The name of a node of this zone that reads a shard without asking another, if there is one.
+/// Returns the name of a node in this zone that can read the shard without forwarding the request,
+/// if there is one.
 fn nearest(
     service: &KvService,
     scope: &Scope<'_>,
@@ -100,7 +103,8 @@ fn nearest(
         .map(|node| node.name.clone())
 }
 
-/// Has every core that holds a part of the view keep it, as backups do.
+/// Renews the read point's view on every core that holds a part of it, by sending each shard an
+/// empty read as backups do.
 pub(super) async fn keep(
     service: &KvService,
     caller: &Caller,
@@ -146,7 +150,8 @@ pub(super) async fn keep(
     Ok(kv::PartsKeepResponse {})
 }
 
-/// How a shard is read at a moment.
+/// Returns the read level that reads `shard` at the read point `moment`. Fails if the read point
+/// does not match the keyspace or this zone.
 pub(super) fn level_of(
     scope: &Scope<'_>,
     moment: &kv::Moment,

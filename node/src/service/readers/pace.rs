@@ -1,6 +1,8 @@
-//! What all readers of parts together may take of a node: few pages at a time, and so many bytes a second.
+//! Limits the load that all parallel reads together put on a node: the number of concurrent pages,
+//! and the bytes per second.
 //!
-//! A page is paid for after it is read, by those that follow. Nothing is saved up while nobody reads.
+//! A page is charged after it has been read, and its cost delays the following pages. No credit
+//! accumulates while the limiter is idle.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,16 +13,16 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::convert::Failure;
 use crate::limits::PART_PAGES_MAX;
 
-/// See the module.
+/// The concurrency and rate limits that all parallel reads on a node share.
 #[derive(Debug)]
 pub(super) struct Pace {
     bytes_per_s: u64,
     pages: Semaphore,
-    /// When all that was read is paid for.
+    /// The earliest time at which the next page may be read, given the cost of all previous pages.
     paid: Mutex<Instant>,
 }
 
-/// The right to read one page.
+/// A permit to read one page.
 pub(super) struct Turn<'a> {
     pace: &'a Pace,
     began: Instant,
@@ -37,7 +39,7 @@ impl Pace {
         }
     }
 
-    /// Waits, in the order of asking, and for so long at most.
+    /// Waits at most `wait` for a permit to read one page. Waiters are served in FIFO order.
     pub(super) async fn turn(&self, wait: Duration) -> Result<Turn<'_>, Failure> {
         let waited = timeout(wait, async {
             let page = self.pages.acquire().await.ok()?;

@@ -1,4 +1,5 @@
-//! One page of one shard, as rows: what a scan shows, without what only writers need.
+//! Reads one page of one shard for a parallel read. The rows have the same data as a scan, without
+//! the metadata that only writers need.
 
 use bytes::Bytes;
 use meridian_causal::{Sameness, SiblingSet, Version};
@@ -56,7 +57,7 @@ pub(super) async fn read(
     })
 }
 
-/// Nothing where the range is empty.
+/// Authorizes the read, and builds the request to the shard. Returns `None` if the range is empty.
 fn ask(
     scope: &Scope<'_>,
     asked: &kv::PartReadRequest,
@@ -80,7 +81,8 @@ fn ask(
         to,
         limit: SCAN_KEYS_MAX,
         filter: Filter::Live,
-        // Values tell which siblings are one version.
+        // Values are needed even for a keys-only read, to determine which siblings are the same
+        // version.
         keys_only: false,
     };
     let read = Read {

@@ -1,6 +1,8 @@
-//! Which keys a cache is to forget: waits until a replica here has changed, then asks the leader of every shard.
+//! The `Touched` RPC, which returns the keys that a client's cache must invalidate. It waits until
+//! a local replica has changed, and then queries the leader of every shard.
 //!
-//! Invariant: leaders are asked after the time that the answer names. Waiting only spares questions: no promise rests on it.
+//! Invariant: the leaders are queried after the wait that the response reports in `waited_ms`.
+//! Waiting only reduces the number of queries; no guarantee depends on it.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -44,7 +46,7 @@ pub(super) async fn tell(
         wait_for_change(service, &scope, &after, wait.min(caller.timeout / 2)).await?;
     }
     let waited = arrived.elapsed();
-    // The keyspace may be another one by now.
+    // Look up the keyspace again, because it may have been altered or replaced during the wait.
     let catalog = service.calls.shared.catalog();
     let scope = caller.scope(service, &catalog, &asked.keyspace)?;
     let asks = asks(&scope, asked, judge(&scope, &asked.prefix)?);
@@ -81,7 +83,9 @@ fn shards(scope: &Scope<'_>) -> impl Iterator<Item = ShardId> + use<> {
     (0..scope.keyspace.shards).map(ShardId)
 }
 
-/// A revision is that of a watch, behind a byte: every key reads otherwise once a keyspace has another way with conflicts.
+/// Encodes a cache revision: one byte for the conflict policy, followed by a watch revision. A
+/// change of the policy invalidates the revision, because it can change the result of reading any
+/// key.
 fn revision_of(scope: &Scope<'_>, positions: &Positions) -> Bytes {
     let shows = [u8::from(scope.shows().shows_newest())];
     [&shows[..], &revisions::seal(scope, scope.zone, positions)]
@@ -109,7 +113,8 @@ async fn wait_for_change(
     }
 }
 
-/// Once a replica here is past a position; or soon, where this node would not learn of every change.
+/// Returns once a local replica has advanced past its position in `after`. If this node would not
+/// be notified of every change, returns after a short delay instead.
 async fn changed(service: &KvService, scope: &Scope<'_>, after: &Positions) {
     let (keyspace, all): (_, BTreeSet<ShardId>) = (scope.keyspace.id, shards(scope).collect());
     let groups = service.groups_of(scope.catalog, keyspace, &all);
@@ -119,7 +124,7 @@ async fn changed(service: &KvService, scope: &Scope<'_>, after: &Positions) {
         .watched
         .register(keyspace, all, CACHES_WOKEN_MAX);
     if let (Ok(groups), Some(woken)) = (groups, woken) {
-        // All shards count as changed at first.
+        // A new registration reports all shards as changed, so discard that initial set.
         drop(woken.taken());
         while let Ok(present) = service.present(groups.clone()).await {
             let is_past = |(here, told): (&Position, &Position)| {
@@ -162,7 +167,8 @@ fn asks(scope: &Scope<'_>, asked: &kv::TouchedRequest, verdict: Verdict) -> Vec<
         .collect()
 }
 
-/// What the shards have said, as far as one message holds it.
+/// Merges the changed keys of all shards into one response. If a shard cannot list its keys, or the
+/// keys do not fit in one message, the response invalidates everything.
 fn together(scope: &Scope<'_>, caller: &Caller, touched: Vec<TouchedKeys>) -> kv::TouchedResponse {
     let positions = shards(scope).zip(touched.iter().map(|one| one.through));
     let revision = revision_of(scope, &positions.collect());

@@ -1,12 +1,14 @@
-//! Watching: the changes of a key or of a prefix, from this node's own replicas, for as long as the watcher takes them.
+//! The `Watch` RPC, which streams the changes of a key or prefix from this node's own replicas for
+//! as long as the client consumes them.
 //!
-//! What it is: a task per watcher, which reads pages of changes from the store and puts them into a queue of few
-//! messages. It reads no more while the queue is full, and gives up when nothing is taken for long.
+//! Each watcher has a task that reads pages of changes from the store and puts them into a small
+//! bounded queue. The task stops reading while the queue is full, and ends the watch if the client
+//! consumes nothing for too long.
 //!
-//! What it is not: no part of a write waits for it. Core threads say which shards changed and go on.
+//! Writes never wait for a watcher. Core threads only signal which shards have changed.
 //!
-//! Positions are the same on every replica, so a watcher goes on at another node where it left this one. Read
-//! `docs/internals/watch.md`, then `meridian_core::reads::changes`.
+//! Positions are the same on every replica, so a client can resume on another node where it left
+//! off. See `docs/internals/watch.md` and `meridian_core::reads::watch`.
 
 mod outlet;
 
@@ -45,7 +47,7 @@ use outlet::Inlet;
 
 pub(super) type WatchStream = Pin<Box<dyn Stream<Item = Result<kv::WatchResponse, Status>> + Send>>;
 
-/// Shards looked at in one go: bounds what is in memory for one watcher.
+/// Maximum number of shards that are read in one batch. It bounds the memory that one watcher uses.
 const SHARDS_AT_ONCE: usize = 8;
 
 const PAGE: PageLimits = PageLimits {
@@ -53,7 +55,7 @@ const PAGE: PageLimits = PageLimits {
     bytes: WATCH_PAGE_BYTES,
 };
 
-/// One watcher.
+/// The state of one watcher's task.
 struct Watching {
     service: KvService,
     catalog: Arc<Catalog>,
@@ -63,12 +65,12 @@ struct Watching {
     positions: Positions,
     registration: Registration,
     inlet: Inlet,
-    /// Changes of keys that are not watched, since the watcher was told a revision.
+    /// The number of changes to unwatched keys since the client was last sent a revision.
     skipped: u64,
 }
 
 impl KvService {
-    /// Serves one watcher.
+    /// Authorizes and registers a watch, spawns its task, and returns the stream of responses.
     pub(super) async fn watch_on(
         &self,
         request: kv::WatchRequest,
@@ -117,7 +119,7 @@ impl KvService {
         Ok(while_allowed(bearer, stream, judge))
     }
 
-    /// This zone's groups of some shards.
+    /// Returns the group that serves each of `shards` in this zone.
     pub(super) fn groups_of(
         &self,
         catalog: &Catalog,
@@ -133,7 +135,7 @@ impl KvService {
         shards.iter().map(group).collect()
     }
 
-    /// Where each shard stands.
+    /// Returns the current position of each shard's local replica.
     pub(super) async fn present(
         &self,
         groups: BTreeMap<ShardId, GroupId>,
@@ -153,7 +155,7 @@ impl KvService {
 }
 
 impl Watching {
-    /// Why the watch ended; it does not end by itself.
+    /// Runs the watch until it fails, and returns the error. A watch never completes successfully.
     async fn run(mut self) -> Failure {
         let shared = Arc::clone(&self.service.calls.shared);
         let (mut closing, mut clearance) = (shared.watch_closing(), shared.watch_clearance());
@@ -191,8 +193,11 @@ impl Watching {
         }
     }
 
-    /// Waits for changes. After a silence the watcher is told where it stands, unless it has yet to take what it was
-    /// told before; and every shard is looked at, so that no missed call can hide a change for long.
+    /// Waits for changes, and returns the shards to read.
+    ///
+    /// If nothing changes for `idle_timeout`, this sends the client its current revision, unless
+    /// the queue is full. It then returns all shards, so that a missed notification cannot hide a
+    /// change for long.
     async fn wait(&mut self, silence: Duration) -> BTreeSet<ShardId> {
         if let Ok(changed) = tokio::time::timeout(silence, self.registration.take()).await {
             return changed;
@@ -203,7 +208,8 @@ impl Watching {
         self.groups.keys().copied().collect()
     }
 
-    /// Follows changes of the catalog: the keyspace may be gone, a group may have begun anew.
+    /// Switches to the latest catalog, in which the keyspace may have been deleted or a group
+    /// recreated.
     fn refresh(&mut self) -> Result<(), Failure> {
         let catalog = self.service.calls.shared.catalog();
         if catalog.revision == self.catalog.revision {
@@ -229,7 +235,7 @@ impl Watching {
         })
     }
 
-    /// What comes next in each of some shards, in one state of the store.
+    /// Reads the next page of changes of each of `shards`, all from one snapshot of the store.
     async fn read(&self, shards: Vec<ShardId>) -> Result<Vec<(ShardId, Changes)>, Failure> {
         let place = |shard: ShardId| {
             let (group, at) = (self.groups.get(&shard)?, self.positions.get(&shard)?);
@@ -249,7 +255,7 @@ impl Watching {
         off_thread(read).await?
     }
 
-    /// Shows a page; true when there is more after it.
+    /// Sends a page of changes to the client, and returns whether the shard has more changes.
     async fn show(&mut self, shard: ShardId, page: Changes) -> Result<bool, Failure> {
         match page {
             Changes::Page {
@@ -274,7 +280,8 @@ impl Watching {
         }
     }
 
-    /// The events of a page of one shard, each with the revision after it.
+    /// Converts one shard's changes to events and advances the shard's position. Each event carries
+    /// the revision that follows it.
     fn events(
         &mut self,
         shard: ShardId,
@@ -324,7 +331,8 @@ impl Watching {
     }
 }
 
-/// Events in the messages that they go in.
+/// Splits `events`, in order, into batches that each fit in one message. Always returns at least
+/// one batch.
 fn parts(events: Vec<kv::WatchEvent>) -> Vec<Vec<kv::WatchEvent>> {
     let (mut parts, mut part) = (Vec::new(), Vec::new());
     let empty = || Page::new(PAGE_BYTES_MAX, ENVELOPE_BYTES);
@@ -360,13 +368,15 @@ fn selection(keys: Option<kv::watch_request::Keys>) -> Result<Selection, Failure
     }
 }
 
-/// Whether somebody may see the changes: when they ask, and for as long as they watch.
+/// Returns a function that checks whether a set of permissions allows reading the watched keys. It
+/// is called when the watch starts, and for as long as the watch runs.
 fn judgement(
     keyspace: &Keyspace,
     selection: &Selection,
 ) -> impl Fn(&Rights) -> Result<(), Failure> + Send + 'static {
     let (lineage, name) = (keyspace.lineage, &keyspace.name);
-    // Its name and lineage say all: a watcher lives longer than the groups.
+    // Authorization needs only the keyspace's name and lineage. A watch can outlive the keyspace's
+    // groups.
     let keyspace = Keyspace::new(lineage, name, keyspace.shards, keyspace.policy.clone());
     let ends = match selection {
         Selection::Key(_) => Vec::new(),
@@ -398,7 +408,7 @@ async fn off_thread<T: Send + 'static>(
 ) -> Result<T, Failure> {
     match tokio::task::spawn_blocking(read).await {
         Ok(read) => Ok(read),
-        // The pool is ending with the process.
+        // The blocking thread pool is shutting down with the process.
         Err(_) => Err(Failure::draining()),
     }
 }

@@ -1,6 +1,7 @@
-//! The queue between a watcher's task and its stream.
+//! The bounded queue between a watcher's task and its response stream.
 //!
-//! Invariant: the reason of the end comes after everything that was queued before it.
+//! Invariant: the error that ends the stream is delivered after all messages that were queued
+//! before it.
 
 use std::future::Future;
 use std::time::Duration;
@@ -12,18 +13,19 @@ use super::WatchStream;
 use crate::convert::Failure;
 use crate::task::AbortOnDrop;
 
-/// Where the task puts messages.
+/// The sending half of the queue, which the watcher's task owns.
 pub(super) struct Inlet {
     messages: mpsc::Sender<kv::WatchResponse>,
     timeout: Duration,
 }
 
-/// Where the stream takes them.
+/// The receiving half of the queue, which becomes the response stream.
 pub(super) struct Outlet {
     messages: mpsc::Receiver<kv::WatchResponse>,
 }
 
-/// A queue of at most `messages`, whose reader may take none for `timeout` while it is full.
+/// Creates a queue that holds at most `capacity` messages. A send fails if the queue stays full for
+/// `timeout`.
 pub(super) fn queue(messages: usize, timeout: Duration) -> (Inlet, Outlet) {
     let (sender, receiver) = mpsc::channel(messages);
     let inlet = Inlet {
@@ -34,31 +36,33 @@ pub(super) fn queue(messages: usize, timeout: Duration) -> (Inlet, Outlet) {
 }
 
 impl Inlet {
-    /// Waits for room.
+    /// Queues a message, waiting for free capacity if necessary. Fails if the client consumes
+    /// nothing within the timeout.
     pub(super) async fn send(&self, message: kv::WatchResponse) -> Result<(), Failure> {
         match tokio::time::timeout(self.timeout, self.messages.send(message)).await {
             Ok(Ok(())) => Ok(()),
-            // Nobody is there to read why.
+            // The receiver has been dropped, so no client will see this error.
             Ok(Err(_)) => Err(Failure::draining()),
             Err(_) => Err(Failure::watch_too_slow(self.timeout)),
         }
     }
 
-    /// Queues a message that may as well be left out.
+    /// Queues an optional message without waiting. The message is dropped if the queue is full.
     pub(super) fn offer(&self, message: kv::WatchResponse) {
         drop(self.messages.try_send(message));
     }
 }
 
 impl Outlet {
-    /// What is queued while `task` runs, then why it ended. The task ends with the stream.
+    /// Spawns `task`, and returns a stream of the queued messages followed by the error with which
+    /// the task ended. Dropping the stream aborts the task.
     pub(super) fn stream(
         self,
         task: impl Future<Output = Failure> + Send + 'static,
     ) -> WatchStream {
         let (reason, ended) = oneshot::channel();
         let task = tokio::spawn(async move {
-            // The stream may be gone.
+            // The stream may already have been dropped.
             drop(reason.send(task.await));
         });
         let reading = Reading {

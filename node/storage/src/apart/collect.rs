@@ -1,18 +1,24 @@
-//! Collecting: files of which little is alive are emptied, and go.
+//! Garbage collection (GC) of the value log: moves the live values out of mostly dead files, and
+//! deletes those files.
 //!
 //! ```text
-//! no new record names the file -> writes that had begun end -> all records that have named it, some at a time:
-//!     read those that still do, copy their values to the end of the newest file, sync, write them again unless changed meanwhile
-//! -> sync: no record that names the file comes back after a crash -> it goes with the last who reads from it
+//! 1. stop new records from pointing to the file, and wait for in-flight writes
+//! 2. for the records that have ever pointed to the file, a chunk at a time:
+//!      read those that still point to it -> append their values to the active file -> fsync
+//!      -> rewrite each record, unless it has changed in the meantime
+//! 3. fsync, so that no record that points to the file can reappear after a crash
+//! 4. delete the file once its last reader has released it
 //! ```
 //!
-//! A crash leaves a file that is emptied again. What is alive is estimated by some of the records that have named a file; a file is not
-//! removed by an estimate.
+//! After a crash, the file is simply collected again. The live data of a file is estimated from a
+//! sample of the records that have pointed to it. The estimate only selects the file: every such
+//! record is checked before the file is deleted.
 //!
-//! A damaged value cannot be copied. Its file stays, with the other values moved out, and is skipped until the records that refer to the
-//! damage are replaced or deleted.
+//! A damaged value cannot be copied. The other values are moved out, but the file stays, and GC
+//! skips it until the records that refer to the damage are replaced or deleted.
 //!
-//! What it is not: a thread. Whoever has the engine calls [`ApartEngine::collect`] now and then.
+//! This module starts no thread. The owner of the engine calls [`ValueLogEngine::collect_garbage`]
+//! periodically.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -25,41 +31,48 @@ use super::place::{self, Part, Place};
 use super::{ApartEngine, owners};
 use crate::{Batch, Durability, Read, StorageError};
 
-/// The newest files go only when nothing of them is alive: what logs still name would be copied for nothing.
+/// The number of newest sealed files that are collected only when they contain no live data. Logs
+/// still point to many of their values, so copying those values would be wasted work.
 const NEW_FILES: usize = 3;
 
-/// All files together take at most so many times what is alive, and some files more. Less would be copied more often.
+/// The target bound on the ratio of total file size to live data, not counting a few of the newest
+/// files. A lower bound would cause values to be copied more often.
 const ROOM_FACTOR: u64 = 2;
 
-/// Records that are asked for an estimate.
+/// The maximum number of records that are sampled to estimate the live data of a file.
 const ASKED: usize = 256;
 
-/// Records that are moved at a time, while who changes one of them goes on.
+/// The number of records that are relocated at a time. Concurrent writes to these records are not
+/// blocked.
 const MOVED: usize = 64;
 
-/// Damaged records that are read again in one call. Each can hold megabytes.
+/// The maximum number of damaged records that one GC call reads again. Each record can hold
+/// megabytes.
 const RECHECKED: usize = 32;
 
-/// What is known of a file.
+/// An estimate of the live data in one value file.
 #[derive(Clone, Copy, Debug, Default)]
 struct Estimate {
     alive_bytes: u64,
-    /// Writes of the engine until then.
+    /// The engine's write count when the estimate was made.
     writes: u64,
 }
 
-/// See the module.
+/// The latest live-data estimate of each sealed value file, by file number.
 #[derive(Debug, Default)]
 pub(super) struct Collected {
     files: Mutex<BTreeMap<u32, Estimate>>,
 }
 
 impl ApartEngine {
-    /// Looks at some file that has not been looked at for longest, and empties the one with the least that is alive, if it is time to.
-    /// Short of room, it is time as long as anything is gained. `rest` is called between parts of the work. True: there may be more to do.
+    /// Runs one GC step, and returns `true` if there may be more work.
+    ///
+    /// The step refreshes the oldest estimate, and then collects the file with the least live data
+    /// if a collection is due. With `is_low_on_space`, a collection is due whenever it frees space.
+    /// `pause` is called between chunks of work.
     ///
     /// # Errors
-    /// Those of the disk. What was done so far holds.
+    /// Returns disk errors. Work that was completed before the error remains valid.
     pub fn collect(&self, is_short: bool, rest: &mut dyn FnMut()) -> Result<bool, StorageError> {
         self.check_failed()?;
         self.recheck_damage()?;
@@ -68,14 +81,15 @@ impl ApartEngine {
         let has_looked = self.estimate_one(&full)?;
         let victim = self.victim(&full, is_short);
         if let Some(number) = victim {
-            // If the file stays, it counts as fully live until its next estimate, so that the other files are collected first.
+            // If the file stays, it counts as fully live until its next estimate, so that the other
+            // files are collected first.
             self.known().entry(number).or_default().alive_bytes = u64::MAX;
             self.empty(number, rest)?;
         }
         Ok(victim.is_some() || (is_short && has_looked))
     }
 
-    /// Removes records from the damage list that are readable or deleted by now.
+    /// Removes the records that are now readable or deleted from the damage list.
     fn recheck_damage(&self) -> Result<(), StorageError> {
         for key in self.damage.next_keys(RECHECKED) {
             match self.get(&key) {
@@ -87,7 +101,8 @@ impl ApartEngine {
         Ok(())
     }
 
-    /// False: nothing was written since all were looked at.
+    /// Refreshes the oldest estimate among the `sealed` files. Returns `false` if nothing has been
+    /// written since all of them were estimated.
     fn estimate_one(&self, full: &[(u32, u64)]) -> Result<bool, StorageError> {
         let writes = self.writes.load(Ordering::Relaxed);
         let mut known = self.known();
@@ -97,7 +112,8 @@ impl ApartEngine {
         let oldest = oldest.filter(|file| since(&file) != Some(writes));
         drop(known);
         if let Some((file, bytes)) = oldest {
-            // A file whose index is unreadable must not block the estimates of the others.
+            // A file whose back references are unreadable must not block the estimates of the other
+            // files.
             let estimated = self.estimate(file);
             let alive_bytes = *estimated.as_ref().unwrap_or(&bytes);
             let estimate = Estimate {
@@ -115,7 +131,7 @@ impl ApartEngine {
         files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The file that is worth it most, if one is.
+    /// Returns the file that is most worth collecting, or `None` if no file is worth it.
     fn victim(&self, full: &[(u32, u64)], is_short: bool) -> Option<u32> {
         let known = self.known();
         let alive = |(file, bytes): &(u32, u64)| match known.get(file) {
@@ -135,7 +151,8 @@ impl ApartEngine {
         (is_worth_it && alive(least) < least.1 / 8 * 7).then_some(least.0)
     }
 
-    /// About how many bytes of a file records name.
+    /// Estimates how many bytes of `file` are still referenced, from a sample of its back
+    /// references.
     fn estimate(&self, file: u32) -> Result<u64, StorageError> {
         let owners = self.owners(file)?;
         let step = owners.len().div_ceil(ASKED).max(1);
@@ -150,7 +167,8 @@ impl ApartEngine {
         Ok(bytes.saturating_mul(u64::try_from(step).unwrap_or(u64::MAX)))
     }
 
-    /// A record, and the parts of it that lie in a file.
+    /// Reads the stored record of `key`, and returns it with those of its external values that are
+    /// in `file`. The record is `None` if it does not exist or has no pointer header.
     pub(super) fn named(
         &self,
         key: &[u8],
@@ -166,7 +184,8 @@ impl ApartEngine {
     }
 
     fn empty(&self, file: u32, rest: &mut dyn FnMut()) -> Result<(), StorageError> {
-        // A write that has appended to the file offers its values to later ones only when they are synced.
+        // A write adds its values to the dedup cache only after their fsync. Wait for in-flight
+        // writes first, so that none of them adds an entry for this file after the eviction.
         self.moving.settle();
         self.files.forget(file);
         self.moving.settle();
@@ -188,8 +207,11 @@ impl ApartEngine {
         Ok(())
     }
 
-    /// Those of some records that name places in a file, with places elsewhere. `moved`: values that are there already;
-    /// `None` for a damaged one, which stays where it is.
+    /// Copies the values that the records of `keys` have in `file` to the active file, and returns
+    /// those records with updated pointers.
+    ///
+    /// `relocated` maps the old pointer of each value that was already handled to its new pointer,
+    /// or to `None` if the value is damaged and stays where it is.
     fn moved(
         &self,
         keys: &[Bytes],
@@ -205,7 +227,8 @@ impl ApartEngine {
             for part in &parts {
                 match moved.entry(part.place) {
                     Entry::Vacant(entry) => new.extend(*entry.insert(self.copy(key, part.place)?)),
-                    // Reading the record lists it too: the first one may be a log entry, and this one the key's version.
+                    // Reading this record adds it to the damage list too. The record that first hit
+                    // the damage may be a Raft log entry, and this one the key's version.
                     Entry::Occupied(entry) if entry.get().is_none() => {
                         self.get_partial(key)?;
                     }
@@ -219,7 +242,7 @@ impl ApartEngine {
         self.sync(&new)?;
         let again = records.into_iter().map(|(key, record)| {
             let (mut parts, rest) = place::parts(&record)?;
-            // Who names the files of the other parts is noted already.
+            // Values that did not move already have back references.
             let mut named = Vec::new();
             for part in &mut parts {
                 if let Some(Some(place)) = moved.get(&part.place) {
@@ -232,7 +255,8 @@ impl ApartEngine {
         again.collect()
     }
 
-    /// Copies a value of the record `key` to the end of the newest file. If the value is damaged, lists the record and returns `None`.
+    /// Copies a value of the record `key` to the end of the active file, and returns its new
+    /// pointer. If the value is damaged, adds the record to the damage list and returns `None`.
     fn copy(&self, key: &[u8], from: Place) -> Result<Option<Place>, StorageError> {
         let value = match self.files.value(from) {
             Ok(value) => value,

@@ -1,7 +1,8 @@
 //! The list of records that were found to refer to a damaged value.
 //!
-//! Readers and the collector add to it. The collector reads the listed records again, and removes those that were replaced, deleted or
-//! restored. The list is kept in memory: after a restart, damage is listed again when it is next read.
+//! Reads and garbage collection (GC) add records to the list. GC reads the listed records again,
+//! and removes those that were replaced, deleted or restored. The list is kept in memory: after a
+//! restart, damage is listed again when it is next read.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,7 +12,8 @@ use bytes::Bytes;
 
 use crate::StorageError;
 
-/// Maximum number of listed records. A lost file can affect thousands; further ones are listed when there is space again.
+/// The maximum number of listed records. A lost file can affect thousands of records; the others
+/// are listed once the list has capacity again.
 const RECORDS_MAX: usize = 1024;
 
 /// A record that refers to a damaged value.
@@ -22,7 +24,7 @@ pub struct DamagedRecord {
     pub key: Bytes,
     /// The number of the value file.
     pub file: u32,
-    /// The error of the read.
+    /// The error that reading the value returned.
     pub error: StorageError,
 }
 
@@ -40,7 +42,7 @@ struct State {
 }
 
 impl DamageList {
-    // Nothing panics while the lock is held.
+    // Lock poisoning can be ignored, because nothing panics while the lock is held.
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -65,13 +67,13 @@ impl DamageList {
         self.state().records.values().cloned().collect()
     }
 
-    /// Whether a listed record refers to a damaged value in this file.
+    /// Returns `true` if a listed record refers to a damaged value in `file`.
     pub(super) fn has_file(&self, file: u32) -> bool {
         let state = self.state();
         state.records.values().any(|record| record.file == file)
     }
 
-    /// Up to `count` listed keys, round-robin.
+    /// Returns the next listed keys in round-robin order, at most `count` of them.
     pub(super) fn next_keys(&self, count: usize) -> Vec<Bytes> {
         let mut state = self.state();
         let from = state

@@ -1,9 +1,10 @@
-//! Files of values: appended to, never changed, removed as a whole.
+//! The set of value files. A value file is append-only, and is only ever deleted as a unit.
 //!
 //! Invariants:
-//! * the file that is appended to was made by this start: what a crash has torn is never written behind;
-//! * after a failed fsync no later one succeeds;
-//! * a file is removed once nobody has it pinned, and after no record names it any more.
+//! * The active file was created since the engine was opened, so no value is ever appended after a
+//!   write that a crash has torn.
+//! * After a failed fsync, no later fsync succeeds.
+//! * A file is deleted only when no record points to it and no reader has it pinned.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,28 +14,32 @@ use super::place::{Place, corrupt};
 use super::recent::Recent;
 use crate::StorageError;
 
-/// A folder of numbered files.
+/// A directory of numbered value files, on disk or in memory.
 pub trait Files: Send + Sync + 'static {
-    /// Number and length of each file that is there.
+    /// Returns the number and length of each existing file.
     fn list(&self) -> Result<Vec<(u32, u64)>, StorageError>;
 
-    /// Makes an empty file, which a crash does not take away. Returns [`StorageError::DiskFull`] if the disk is full.
+    /// Creates an empty file that survives a crash. Returns [`StorageError::DiskFull`] if the disk
+    /// is full.
     fn create(&self, number: u32) -> Result<(), StorageError>;
 
-    /// Writes behind the bytes before `at`, which are written already. [`StorageError::DiskFull`] when there is no room.
+    /// Writes `bytes` at `offset`. All bytes before `offset` must already be written. Returns
+    /// [`StorageError::DiskFull`] if the disk is full.
     fn append(&self, number: u32, at: u64, bytes: &[u8]) -> Result<(), StorageError>;
 
-    /// What was appended before survives a crash.
+    /// Makes all bytes that were appended to the file so far durable.
     fn sync(&self, number: u32) -> Result<(), StorageError>;
 
-    /// Reads as many bytes as `into` takes; fewer are an error.
+    /// Fills `into` with the bytes at `offset`. A short read is an error.
     fn read(&self, number: u32, at: u64, into: &mut [u8]) -> Result<(), StorageError>;
 
-    /// Removes a file, if it is there. The implementation reports a failure itself: the file is then collected after the next start.
+    /// Removes a file if it exists. The implementation reports a failure itself, and the file is
+    /// then garbage-collected after the next restart.
     fn remove(&self, number: u32);
 }
 
-/// One file, removed when it has to go and nobody has it pinned.
+/// A handle to one value file. If the file is obsolete, it is deleted when the last reference to
+/// the handle is dropped.
 pub(super) struct ValueFile {
     folder: Arc<dyn Files>,
     number: u32,
@@ -56,7 +61,7 @@ impl std::fmt::Debug for ValueFile {
 }
 
 impl ValueFile {
-    /// Reads a value and checks it.
+    /// Reads a value and verifies its checksum.
     pub(super) fn read(&self, place: Place, into: &mut [u8]) -> Result<(), StorageError> {
         self.folder.read(self.number, u64::from(place.at), into)?;
         if crc32c::crc32c(into) == place.checksum {
@@ -69,7 +74,8 @@ impl ValueFile {
     }
 }
 
-/// The files that were there at some time; they stay as long as this does.
+/// The value files that existed at one point in time, by number. None of them is deleted while this
+/// set is alive.
 pub(super) type Pinned = Arc<BTreeMap<u32, Arc<ValueFile>>>;
 
 /// Reads a value from one of the pinned files, and verifies its checksum.
@@ -102,24 +108,27 @@ impl Synced {
     }
 }
 
-/// The file that is appended to.
+/// The state of the active file, to which new values are appended.
 #[derive(Debug, Default)]
 struct Open {
-    /// None yet.
+    /// The number of the active file, or `None` if no file has been created since the engine was
+    /// opened.
     number: Option<u32>,
     len: u64,
-    /// Number of the next one. None is given twice: somebody may still read the file that had it.
+    /// The number of the next file to create. Numbers are not reused, because a reader may still
+    /// have the old file pinned.
     next: u32,
 }
 
-/// See the module.
+/// The value files of one engine. Appends, syncs, reads and deletes values, and finds duplicates of
+/// recent values.
 pub(super) struct ValueFiles {
     folder: Arc<dyn Files>,
     file_bytes: u64,
     all: RwLock<Pinned>,
     open: Mutex<Open>,
-    /// Held during each fsync. Linux reports a writeback error to only one caller, so a concurrent or later fsync of the same file
-    /// would succeed although its data is lost.
+    /// Held during each fsync. Linux reports a writeback error to only one caller, so a concurrent
+    /// or later fsync of the same file would succeed although its data is lost.
     synced: Mutex<Synced>,
     recent: Mutex<Recent>,
 }
@@ -156,7 +165,8 @@ impl ValueFiles {
         })
     }
 
-    /// The files that are there, and what `look` finds while none comes or goes.
+    /// Pins the current files, and runs `action` while no file can be added or removed. Returns the
+    /// pinned files and the result of `action`.
     pub(super) fn pin_while<T>(&self, look: impl FnOnce() -> T) -> (Pinned, T) {
         let all = self.all.read().unwrap_or_else(PoisonError::into_inner);
         (Arc::clone(&all), look())
@@ -166,9 +176,11 @@ impl ValueFiles {
         self.pin_while(|| ()).0
     }
 
-    /// Number and length of each file but that which is appended to.
+    /// Returns the number and length of each sealed file, that is, of every file except the active
+    /// one.
     pub(super) fn full(&self) -> Result<Vec<(u32, u64)>, StorageError> {
-        // In this order: a file that is begun in between is not taken for a full one.
+        // Pin before reading the active file's number, so that a file created in between is not
+        // mistaken for a sealed file.
         let pinned = self.pin();
         let open = locked(&self.open).number;
         let mut files = self.folder.list()?;
@@ -180,7 +192,7 @@ impl ValueFiles {
         Ok(self.folder.list()?.iter().map(|(_, bytes)| bytes).sum())
     }
 
-    /// Where a value lies that was written lately.
+    /// Returns a pointer to a recently written copy of `value`, if there is one.
     pub(super) fn find(&self, value: &[u8], checksum: u32) -> Option<Place> {
         let len = u32::try_from(value.len()).ok()?;
         let place = locked(&self.recent).find(checksum, len)?;
@@ -191,21 +203,23 @@ impl ValueFiles {
         is_same.then_some(place)
     }
 
-    /// A value of a file that is there.
+    /// Reads a value from one of the current files.
     pub(super) fn value(&self, place: Place) -> Result<Vec<u8>, StorageError> {
         let mut value = vec![0; usize::try_from(place.len).unwrap_or(usize::MAX)];
         read_value(&self.pin(), place, &mut value)?;
         Ok(value)
     }
 
-    /// Appends values with their checksums. They are not on the disk yet.
+    /// Appends values, each given with its checksum, and returns their pointers. The values are not
+    /// durable until they are synced.
     pub(super) fn append(&self, values: &[(u32, &[u8])]) -> Result<Vec<Place>, StorageError> {
         let mut open = locked(&self.open);
         let mut places = Vec::with_capacity(values.len());
         for (checksum, value) in values {
             let number = self.with_room(&mut open)?;
             let at = open.len;
-            // After a failure the next value overwrites these bytes, so retries on a full disk do not start file after file.
+            // After a failure the next value overwrites these bytes, so retries on a full disk do
+            // not create one new file after another.
             self.folder.append(number, at, value)?;
             open.len += u64::try_from(value.len()).unwrap_or(u64::MAX);
             places.push(Place {
@@ -218,13 +232,15 @@ impl ValueFiles {
         Ok(places)
     }
 
-    /// The file that is appended to; a new one when it is full.
+    /// Returns the number of the active file. Creates a new active file first if there is none, or
+    /// if the current one is full.
     fn with_room(&self, open: &mut Open) -> Result<u32, StorageError> {
         if let Some(number) = open.number.filter(|_| open.len < self.file_bytes) {
             return Ok(number);
         }
         let number = open.next;
-        // It takes a sync, for which no reader is to wait.
+        // Creating a file takes an fsync. Do it before taking the write lock, so that readers do
+        // not wait for it.
         self.folder.create(number)?;
         let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
         Arc::make_mut(&mut all).insert(number, Self::file(&self.folder, number));
@@ -236,7 +252,8 @@ impl ValueFiles {
         Ok(number)
     }
 
-    /// Puts these values on the disk. From then on they are found when they come again.
+    /// Makes the given values durable, and then adds them to the dedup cache so that later writes
+    /// can point to them.
     pub(super) fn sync(&self, places: &[Place]) -> Result<(), StorageError> {
         for in_file in places.chunk_by(|a, b| a.file == b.file) {
             in_file
@@ -250,7 +267,8 @@ impl ValueFiles {
         Ok(())
     }
 
-    /// Makes a file durable up to the end of `place`. Writers that waited for another thread's fsync often need none of their own.
+    /// Makes a file durable up to the end of the value at `pointer`. A writer that waited for
+    /// another thread's fsync often needs none of its own.
     fn sync_through(&self, place: Place) -> Result<(), StorageError> {
         let mut synced = locked(&self.synced);
         if let Some(failure) = &synced.failure {
@@ -270,12 +288,13 @@ impl ValueFiles {
         outcome
     }
 
-    /// No new record is to name a file.
+    /// Evicts a file's values from the dedup cache, so that no new record points to the file.
     pub(super) fn forget(&self, number: u32) {
         locked(&self.recent).forget_file(number);
     }
 
-    /// No record names the file any more: it goes with the last who has it pinned.
+    /// Marks a file as obsolete. No record may point to it any more. The file is deleted when its
+    /// last pin is released.
     pub(super) fn remove(&self, number: u32) {
         let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(file) = Arc::make_mut(&mut all).remove(&number) {

@@ -1,4 +1,5 @@
-//! Files of values in memory, for the simulator and for tests: what was not synced goes with the power, and bytes are damaged on request.
+//! In-memory value files for the simulator and for tests. A simulated power loss destroys unsynced
+//! bytes, and tests can corrupt individual bytes.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,19 +16,20 @@ struct File {
     corrupted: Vec<usize>,
 }
 
-/// See the module.
+/// An in-memory directory of value files, with fault injection.
 #[derive(Debug, Default)]
 pub struct MemoryFiles {
     files: Mutex<BTreeMap<u32, File>>,
 }
 
 impl MemoryFiles {
-    // Nothing panics while the lock is held.
+    // Lock poisoning can be ignored, because nothing panics while the lock is held.
     fn files(&self) -> MutexGuard<'_, BTreeMap<u32, File>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The machine loses power: of what was appended since the last sync, bytes are there that were never written.
+    /// Simulates a power loss: the bytes that were appended to each file since its last sync are
+    /// replaced by garbage.
     pub fn crash(&self) {
         for file in self.files().values_mut() {
             let torn = file.bytes.iter_mut().skip(file.synced);
@@ -36,7 +38,7 @@ impl MemoryFiles {
         }
     }
 
-    /// Damages the byte at a place of the file, if there is one.
+    /// Inverts the byte at `offset` in file `number`, if that byte exists.
     pub fn corrupt(&self, number: u32, at: usize) {
         let mut files = self.files();
         if let Some(file) = files.get_mut(&number)

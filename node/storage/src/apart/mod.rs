@@ -1,22 +1,29 @@
-//! Large values in files of their own: each is written once, however many records hold it.
+//! The value log: stores each large value once in an append-only file, however many records contain
+//! it.
 //!
-//! A value stands in three records: the log's entry, the key's version, and what other zones get of it. The engine below would write each
-//! of them to its log, and again whenever it merges. So this engine, which stands over another one, appends a large value to a file, syncs
-//! it, and then writes the records with the place of the value in it. Whoever reads sees them whole.
+//! A value appears in three records: the Raft log entry, the key's version, and the outbox entry
+//! for other zones. The underlying engine would write each copy to its WAL, and again in every
+//! compaction. This engine wraps the underlying engine: it appends a large value to a value file,
+//! fsyncs the file, and then writes the records with a pointer in place of the value. Reads return
+//! complete records.
 //!
 //! ```text
-//! write    values -> file -> sync -> records that name their places -> sync
-//! read     record -> the places that it names -> the whole record
-//! collect  the file with the least that is alive: its values to another one, its records again, sync, and it goes (`collect`)
+//! write  append values to a file -> fsync -> write records with pointers -> fsync
+//! read   read the record -> follow its pointers -> return the complete record
+//! GC     pick the file with the least live data -> copy its live values to another file
+//!        -> rewrite their records -> fsync -> delete the file (see `gc`)
 //! ```
 //!
-//! What it is not: it knows no record. Whoever opens it says where large values stand ([`ValueOptions::locate`]).
+//! This module does not parse records. The caller supplies a function that finds the large values
+//! in a record ([`ValueOptions::locate`]).
 //!
 //! Invariants:
-//! * a value that a record names is on the disk, or the record is not there;
-//! * only a synced write brings values. One that is not names those that are there, and keeps others in its records;
-//! * a store does not open if a record refers to a missing file;
-//! * until [`Engine::keep_values_apart`], records are written as the engine below would write them: an older release reads them.
+//! * A record is on disk only if every value that it points to is on disk.
+//! * Only a synced write appends values. A buffered write points to values that are already in a
+//!   file, and keeps all others inline.
+//! * A store does not open if a record refers to a missing file.
+//! * Until [`Engine::enable_value_log`] is called, records are stored exactly as the underlying
+//!   engine would store them, so an older release can read them.
 
 mod collect;
 mod damage;
@@ -51,24 +58,27 @@ pub use files::Files;
 pub use memory::MemoryFiles;
 pub use partial::{DamagedValue, PartialRecord, checksum};
 
-/// Tells where values of at least so many bytes stand in a record: each range once, ascending.
+/// A function that finds the values of at least `bytes_min` bytes in a record. It calls `found`
+/// once with the byte range of each such value, in ascending order.
 pub type Locate =
     fn(key: &[u8], record: &Bytes, bytes_min: usize, found: &mut dyn FnMut(Range<usize>));
 
-/// Which values lie apart.
+/// Options that determine which values are stored in the value log.
 #[derive(Clone, Copy, Debug)]
 pub struct ValueOptions {
-    /// Finds the values of a record.
+    /// Finds the large values in a record.
     pub locate: Locate,
-    /// Shorter values stay in their records.
+    /// The minimum size of a value in the value log. Shorter values stay inline in their records.
     pub value_bytes_min: usize,
-    /// Fewer bytes of new values in one write stay in their records: they are not worth a second sync.
+    /// The minimum total size of the new values in one write. Below this size the values stay
+    /// inline, because they do not justify a second fsync.
     pub write_bytes_min: usize,
-    /// The same for a value that comes alone: somebody waits for it, and for each sync.
+    /// Replaces `write_bytes_min` for a write with only one new value. Such a write has a single
+    /// client, which waits for each fsync.
     pub alone_bytes_min: usize,
-    /// A file that is as long is full.
+    /// The size at which a value file is sealed and a new file is started.
     pub file_bytes: u64,
-    /// Faults that checkers are to find; none.
+    /// Bugs to inject in order to test the checkers. Production enables none.
     pub planted: PlantedValueBugs,
 }
 
@@ -77,33 +87,37 @@ pub struct ValueOptions {
 /// A switch can only be turned on in builds with the Cargo feature `injected-bugs`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PlantedValueBugs {
-    /// Records are written before the values that they name are on the disk.
+    /// Writes records before the values that they point to are on disk.
     pub early_record: BugSwitch,
-    /// Files are collected as if only those records counted that were written first.
+    /// Records back references only for the first record of a batch that points to a value file, so
+    /// that GC overlooks the other records.
     pub forgets_owners: BugSwitch,
 }
 
-/// See the module.
+/// An engine that stores large values in value files, and all other data in an underlying engine.
 pub struct ApartEngine {
     records: Arc<dyn Engine>,
     files: ValueFiles,
     options: ValueOptions,
     may_name: AtomicBool,
-    /// A file could not be synced: what is on the disk is not known.
+    /// Set when the state on disk is unknown, for example because the fsync of a value file failed.
+    /// The engine is then poisoned.
     has_failed: AtomicBool,
     moving: Moving,
     owners: Owners,
     collected: Collected,
     damage: Arc<DamageList>,
-    /// Writes so far: where there was none there is nothing new to collect.
+    /// The number of writes so far. While it is unchanged, there is no new garbage to collect.
     writes: AtomicU64,
 }
 
 impl ApartEngine {
-    /// Over an engine that this one has for itself, with a folder of files.
+    /// Opens a value log that stores its records in `records` and its value files in `dir`. No
+    /// other code may use `records`.
     ///
     /// # Errors
-    /// Those of the folder and of the engine below; [`StorageError::MissingValueFiles`] if a record refers to a file that is not there.
+    /// Returns the errors of `dir` and of the underlying engine, and
+    /// [`StorageError::MissingValueFiles`] if a record refers to a file that does not exist.
     pub fn open(
         records: Arc<dyn Engine>,
         folder: Arc<dyn Files>,
@@ -125,10 +139,11 @@ impl ApartEngine {
         Ok(engine)
     }
 
-    /// Where the large values of a record are stored: the file, and the bytes in it. For tools that inject corruption.
+    /// Returns the file number and byte range of each value of a record that is in the value log.
+    /// Used by tools that inject corruption.
     ///
     /// # Errors
-    /// Those of the engine below.
+    /// Returns the errors of the underlying engine.
     pub fn value_locations(&self, key: &[u8]) -> Result<Vec<(u32, Range<u32>)>, StorageError> {
         let Some(record) = self
             .records
@@ -151,7 +166,7 @@ impl ApartEngine {
         }
     }
 
-    /// A view of the records, and the files that they name.
+    /// Takes a snapshot of the records, and pins the value files that they point to.
     fn take_view(&self) -> Result<ApartView, StorageError> {
         self.check_failed()?;
         let (pinned, records) = self.files.pin_while(|| self.records.view());
@@ -169,7 +184,7 @@ impl ApartEngine {
         Resolver { files, damage }
     }
 
-    /// Reads a record of the newest state with its values.
+    /// Reads the latest version of a record, together with its values from the value files.
     fn get_resolved(&self, key: &[u8]) -> Result<Option<Resolved>, StorageError> {
         self.check_failed()?;
         let found = self.records.get(key)?.filter(|_| !owners::is_own(key));
@@ -181,7 +196,8 @@ impl ApartEngine {
         }
         let mut before = None;
         loop {
-            // What a record names that is read after this stays, or was made since: then it is there the next time.
+            // A file that the record points to is either pinned here, or was created after the pin.
+            // In the second case, the next iteration pins it.
             let pinned = self.files.pin();
             let Some(record) = self.records.get(key)? else {
                 return Ok(None);
@@ -197,8 +213,11 @@ impl ApartEngine {
         }
     }
 
-    /// Resolves the records of one scan of the newest state. What a record names is there as the scan begins, or was made until it
-    /// shows the first.
+    /// Returns a resolver for one scan of the latest state.
+    ///
+    /// Every file that a scanned record points to either exists before the scan begins, or was
+    /// created before the scan returns its first record. The resolver therefore pins the files at
+    /// both points.
     fn scan_resolver(&self) -> Result<impl Resolve, StorageError> {
         self.check_failed()?;
         let (before, since) = (self.files.pin(), OnceCell::new());
@@ -220,12 +239,14 @@ impl ApartEngine {
     }
 }
 
-/// Reads the values of a marked record, given its key and its stored bytes.
+/// A function that reads the external values of a record with a pointer header, given the record's
+/// key and stored bytes.
 trait Resolve: Fn(&[u8], &[u8]) -> Result<Resolved, StorageError> {}
 
 impl<T: Fn(&[u8], &[u8]) -> Result<Resolved, StorageError>> Resolve for T {}
 
-/// Runs a scan of the engine below, and visits each record with its values. Damaged values are replaced by stand-ins.
+/// Runs a scan of the underlying engine, and visits each record with its values filled in. Damaged
+/// values are replaced by stand-ins.
 fn visit_partial(
     visit: &mut PartialVisitor<'_>,
     resolve: impl Resolve,
@@ -339,7 +360,7 @@ impl Engine for ApartEngine {
     }
 }
 
-/// One state of an [`ApartEngine`], with the files that it names.
+/// A snapshot of a [`ValueLogEngine`]. It pins the value files that its records point to.
 struct ApartView {
     records: Box<dyn View>,
     pinned: Pinned,

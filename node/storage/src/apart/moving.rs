@@ -1,14 +1,16 @@
-//! Records are written again while others write: whoever moves a value hears of each record that somebody has changed meanwhile.
+//! Lets garbage collection (GC) rewrite records during concurrent writes, by tracking which of
+//! those records have changed.
 //!
 //! ```text
-//! mover   names the records -> waits for writes that had begun -> reads them, copies their values -> writes those nobody has changed
-//! writer  (begins: takes what it changes off that list) -> writes -> (ends)
+//! GC      registers the keys -> waits for in-flight writes -> reads the records
+//!         -> copies their values -> rewrites the records whose keys are still registered
+//! writer  begins, and unregisters the keys that it changes -> writes -> ends
 //! ```
 //!
-//! *Else:* a record that was read, changed by a client, and then written again would lose the change. A lock over both would let
-//! clients wait for the mover's disk.
+//! Without this, GC could read a record, a client could change it, and GC would then overwrite the
+//! client's change. A lock around both would make clients wait for the disk I/O of GC.
 //!
-//! Invariant: one mover at a time.
+//! Invariant: only one relocation runs at a time.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -18,7 +20,8 @@ use bytes::Bytes;
 
 use crate::{Batch, Op};
 
-/// See the module.
+/// Tracks the in-flight writes, and the records that have not changed since GC began to relocate
+/// them.
 #[derive(Debug, Default)]
 pub(super) struct Moving {
     state: Mutex<State>,
@@ -27,11 +30,11 @@ pub(super) struct Moving {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Which of the two counts writes add to that begin now.
+    /// Selects the counter in `in_flight` that newly started writes increment.
     round: bool,
-    /// Writes under way.
+    /// The number of in-flight writes in each of the two epochs.
     writing: [usize; 2],
-    /// Records that are being moved and that nobody has changed.
+    /// The keys of the records that are being relocated and that no write has changed.
     unchanged: BTreeSet<Bytes>,
 }
 
@@ -56,7 +59,7 @@ impl State {
     }
 }
 
-/// A write is under way.
+/// Counts a write as in flight until the guard is dropped.
 pub(super) struct Writing<'a> {
     moving: &'a Moving,
     round: bool,
@@ -74,12 +77,13 @@ impl Drop for Writing<'_> {
 }
 
 impl Moving {
-    // Nothing panics while the lock is held but an engine.
+    // Lock poisoning can be ignored: only the underlying engine can panic while the lock is held.
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A write begins.
+    /// Registers the start of a write, and excludes the keys that `batch` changes from the current
+    /// relocation.
     pub(super) fn begin(&self, batch: &Batch) -> Writing<'_> {
         let mut state = self.state();
         if !state.unchanged.is_empty() {
@@ -93,7 +97,7 @@ impl Moving {
         }
     }
 
-    /// Waits until all writes have ended that had begun.
+    /// Waits until all writes that started before this call have finished.
     pub(super) fn settle(&self) {
         let mut state = self.state();
         let before = state.round;
@@ -106,13 +110,15 @@ impl Moving {
         }
     }
 
-    /// These records are about to be read and written again.
+    /// Registers the keys of the records that GC is about to read and rewrite, and waits for
+    /// in-flight writes.
     pub(super) fn name(&self, keys: impl IntoIterator<Item = Bytes>) {
         self.state().unchanged = keys.into_iter().collect();
         self.settle();
     }
 
-    /// Writes those again that nobody has changed since they were named. No other write begins meanwhile.
+    /// Ends the relocation by calling `write` with the registered keys that no write has changed.
+    /// No other write can start until `write` returns.
     pub(super) fn write<T>(&self, write: impl FnOnce(&BTreeSet<Bytes>) -> T) -> T {
         let mut state = self.state();
         let written = write(&state.unchanged);

@@ -1,6 +1,9 @@
-//! Which records name a file: noted in the batch that writes them, so that whoever empties the file finds them.
+//! Back references: an index from each value file to the keys of the records that point to it.
 //!
-//! `[0xff][file u32 BE][number u64 BE]` to, for each record, `[length u16 BE][key]`. A record may have been changed since, or be gone.
+//! An index entry is written in the same batch as its records, so that garbage collection finds
+//! every record that points to a file. The key of an entry is `[0xff][file u32 BE][number u64 BE]`,
+//! and its value is `[length u16 BE][key]` for each record. Entries can be stale: a record may
+//! since have been changed or deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -12,14 +15,16 @@ use super::ApartEngine;
 use super::place::{Part, corrupt};
 use crate::{Batch, Durability, StorageError};
 
-/// First byte of these keys. Nobody above has such ones or sees these.
+/// The first byte of every index key. Callers of the engine do not use such keys, and reads do not
+/// return them.
 const OWN: u8 = 0xff;
 const PREFIX_BYTES: usize = 1 + 4;
 
-/// Keys of records, one behind the other, for each file that they name.
+/// For each value file, the concatenated, length-prefixed keys of the records that point to it.
 pub(super) type Named = BTreeMap<u32, Vec<u8>>;
 
-/// Numbers what is noted. A file is only noted by the start that has made it, so each start begins anew.
+/// Assigns sequence numbers to index entries. The numbers restart at zero whenever the engine is
+/// opened, because a file gets entries only during the run that created it.
 #[derive(Debug, Default)]
 pub(super) struct Owners {
     noted: AtomicU64,
@@ -29,7 +34,7 @@ pub(super) fn is_own(key: &[u8]) -> bool {
     key.first() == Some(&OWN)
 }
 
-/// A record names these places.
+/// Adds `key` to `keys_by_file` for each file that contains one of the record's external values.
 pub(super) fn note(named: &mut Named, key: &[u8], parts: &[Part]) {
     let files: BTreeSet<u32> = parts.iter().map(|part| part.place.file).collect();
     for file in files {
@@ -40,7 +45,7 @@ pub(super) fn note(named: &mut Named, key: &[u8], parts: &[Part]) {
 }
 
 impl Owners {
-    /// Puts what was noted into the batch that brings the records.
+    /// Adds one index entry per file to the batch that writes the records.
     pub(super) fn put(&self, named: Named, batch: &mut Batch) {
         for (file, keys) in named {
             let mut key = prefix(file);
@@ -63,7 +68,7 @@ fn file_of(key: &[u8]) -> Option<u32> {
 }
 
 impl ApartEngine {
-    /// The keys of all records that have named a file.
+    /// Returns the keys of all records that have ever pointed to `file`.
     pub(super) fn owners(&self, file: u32) -> Result<BTreeSet<Bytes>, StorageError> {
         let (from, mut keys, mut is_whole) = (prefix(file), BTreeSet::new(), true);
         let mut add = |_: &[u8], mut noted: &[u8]| {
@@ -86,7 +91,7 @@ impl ApartEngine {
         )))
     }
 
-    /// Forgets who has named a file.
+    /// Deletes the index entries of `file`.
     pub(super) fn drop_owners(&self, file: u32) -> Result<(), StorageError> {
         let (from, mut batch) = (prefix(file), Batch::new());
         let to = crate::prefix_end(&from);
@@ -97,8 +102,11 @@ impl ApartEngine {
         self.records.write(&batch, Durability::Buffered)
     }
 
-    /// Checks, at a start, the files that are in the index but not on disk. A crash can leave the index entries of a collected file, and
-    /// those are dropped. If a record still refers to such a file, nothing is written, so that the operator can put the file back.
+    /// Checks, at startup, the files that are in the index but not on disk.
+    ///
+    /// A crash can leave behind the index entries of a garbage-collected file, and such entries are
+    /// deleted. If a record still refers to a missing file, this fails without writing anything, so
+    /// that the operator can put the file back.
     pub(super) fn check_missing_files(&self) -> Result<(), StorageError> {
         let pinned = self.files.pin();
         let mut absent = self.indexed_files()?;
@@ -115,7 +123,7 @@ impl ApartEngine {
         absent.iter().try_for_each(|file| self.drop_owners(*file))
     }
 
-    /// The numbers of the files that have index entries.
+    /// Returns the numbers of the files that have index entries.
     fn indexed_files(&self) -> Result<Vec<u32>, StorageError> {
         let (mut files, mut next) = (Vec::new(), Some(0));
         let end = crate::prefix_end(&[OWN]);

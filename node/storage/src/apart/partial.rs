@@ -1,8 +1,10 @@
-//! Records that are read although some of their values are damaged.
+//! Partial records: records that can be read although some of their values are damaged.
 //!
-//! A writer that replaces a value needs the rest of its record, and not the value. So a damaged value is read as a *stand-in*: bytes
-//! of the same length that depend only on its checksum. A writer that keeps the value writes a [`PartialRecord`] back. The new record
-//! refers to the same damaged bytes, so reading it still fails and a stand-in is never stored.
+//! A writer that replaces a value needs the rest of the record, but not the value itself. A damaged
+//! value is therefore read as a *stand-in*: placeholder bytes of the same length that depend only
+//! on the value's checksum. A writer that keeps the value writes a [`PartialRecord`] back. The new
+//! record points to the same damaged bytes, so reading it still fails and a stand-in is never
+//! stored.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,7 +14,7 @@ use bytes::Bytes;
 use super::files::ValueFile;
 use super::place::{Part, Place};
 
-/// The checksum that protects values: CRC-32C.
+/// Computes the checksum that protects values (CRC-32C).
 pub fn checksum(bytes: &[u8]) -> u32 {
     crc32c::crc32c(bytes)
 }
@@ -34,17 +36,18 @@ impl PartialEq for DamagedValue {
 impl Eq for DamagedValue {}
 
 impl DamagedValue {
-    /// The position of the stand-in in the record.
+    /// Returns the byte range of the stand-in within the record.
     pub fn range(&self) -> Range<usize> {
         self.part.range().unwrap_or_default()
     }
 
-    /// Whether `value` has the length and the checksum of the lost value.
+    /// Returns `true` if `value` has the length and the checksum of the damaged value.
     pub fn matches(&self, value: &[u8]) -> bool {
         value.len() == self.range().len() && checksum(value) == self.part.place.checksum
     }
 
-    /// The same value at offset `start` of a new record with the same key.
+    /// Returns the same damaged value, positioned at offset `start` of a new record with the same
+    /// key.
     #[must_use]
     pub fn moved_to(&self, start: usize) -> Self {
         let mut moved = self.clone();
@@ -53,17 +56,18 @@ impl DamagedValue {
     }
 }
 
-/// A record with a stand-in for each damaged value.
+/// A record in which each damaged value is replaced by a stand-in (placeholder bytes of the same
+/// length).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartialRecord {
-    /// The record.
+    /// The bytes of the record, including the stand-ins.
     pub bytes: Bytes,
     /// The damaged values, in ascending order of position. Empty if the record is intact.
     pub damaged: Vec<DamagedValue>,
 }
 
 impl PartialRecord {
-    /// A record without damage.
+    /// Wraps a record that has no damaged values.
     pub const fn intact(bytes: Bytes) -> Self {
         Self {
             bytes,
@@ -71,7 +75,7 @@ impl PartialRecord {
         }
     }
 
-    /// The [`checksum`] of the record with its original values.
+    /// Returns the [`checksum`] that the record would have with its original values.
     pub fn checksum(&self) -> u32 {
         let (mut sum, mut from) = (0, 0);
         for value in &self.damaged {
@@ -84,8 +88,9 @@ impl PartialRecord {
         crc32c::crc32c_append(sum, self.bytes.get(from..).unwrap_or_default())
     }
 
-    /// Replaces the stand-ins of values that are readable again, for example because their file was restored. The collector may have
-    /// moved such a value in the meantime, so its old location must not be written back.
+    /// Replaces the stand-ins of values that are readable again, for example because their file was
+    /// restored. Garbage collection may have moved such a value in the meantime, so its old pointer
+    /// must not be written back.
     pub(super) fn with_restored_values(&self) -> Self {
         let mut bytes = self.bytes.to_vec();
         let mut damaged = self.damaged.clone();

@@ -1,11 +1,14 @@
-//! Records without their large values. Pure: bytes in, bytes out.
+//! The encoding of records whose large values are replaced by pointers into value files. This
+//! module performs no I/O.
 //!
 //! ```text
-//! record  MARK, format u8, number of parts u16, the parts, the rest of the record
-//! part    where the value stood u32, file u32, bytes before it there u32, length u32, checksum u32 (CRC-32C)
+//! record  MARKER, format u8, number of entries u16, the entries, the record's inline bytes
+//! entry   offset in the record u32, file u32, offset in the file u32, length u32, CRC-32C u32
 //! ```
 //!
-//! All numbers are big-endian. A record that has no value elsewhere stands as it is, unless it begins as those do.
+//! The part before the inline bytes is the *pointer header*, with one entry per external value. All
+//! numbers are big-endian. A record without external values is stored unchanged, unless it begins
+//! with the marker byte: it then gets a header without entries.
 
 use std::ops::Range;
 
@@ -13,26 +16,26 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::StorageError;
 
-/// What records begin with that name places. No record of the core does.
+/// The first byte of a pointer header. No record that the core writes begins with this byte.
 const MARK: u8 = 0xff;
 const FORMAT: u8 = 1;
 const HEAD_BYTES: usize = 1 + 1 + 2;
 const PART_BYTES: usize = 5 * 4;
 
-/// Values of a record that may lie elsewhere. All others stay in it.
+/// The maximum number of external values in one record. Any further values stay inline.
 pub(super) const PARTS_MAX: usize = 1 << 12;
 
-/// Where a value lies.
+/// The location, length and checksum of a value in a value file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     pub(super) file: u32,
-    /// Bytes before it in the file.
+    /// The offset of the value in the file.
     pub(super) at: u32,
     pub(super) len: u32,
     pub(super) checksum: u32,
 }
 
-/// A value that lies elsewhere, and where it stood in its record.
+/// A value that is stored in a value file, together with its offset in the complete record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Part {
     pub(super) start: u32,
@@ -40,19 +43,19 @@ pub(super) struct Part {
 }
 
 impl Part {
-    /// Where the value stands in the whole record.
+    /// Returns the byte range of the value in the complete record.
     pub(super) fn range(self) -> Option<Range<usize>> {
         let start = usize::try_from(self.start).ok()?;
         Some(start..start.checked_add(usize::try_from(self.place.len).ok()?)?)
     }
 }
 
-/// Whether a record names places, or begins as if it did.
+/// Returns `true` if a record begins with the marker byte of a pointer header.
 pub(super) fn is_marked(record: &[u8]) -> bool {
     record.first() == Some(&MARK)
 }
 
-/// What stands before the rest of a record, with room for that.
+/// Encodes a pointer header into a buffer that has capacity for `inline_len` more bytes.
 fn begin(parts: &[Part], rest_bytes: usize) -> Vec<u8> {
     let mut record = Vec::with_capacity(HEAD_BYTES + parts.len() * PART_BYTES + rest_bytes);
     record.put_u8(MARK);
@@ -66,14 +69,15 @@ fn begin(parts: &[Part], rest_bytes: usize) -> Vec<u8> {
     record
 }
 
-/// A record of which `rest` is left without its parts.
+/// Encodes a stored record from its external values and its inline bytes.
 pub(super) fn rejoined(parts: &[Part], rest: &[u8]) -> Bytes {
     let mut record = begin(parts, rest.len());
     record.extend_from_slice(rest);
     Bytes::from(record)
 }
 
-/// A record without these parts of it, which ascend and do not overlap.
+/// Encodes a complete record, replacing `externals` by pointers. The external values must be in
+/// ascending order and must not overlap.
 pub(super) fn without(record: &[u8], parts: &[Part]) -> Bytes {
     let ranges = || parts.iter().filter_map(|part| part.range());
     let apart: usize = ranges().map(|range| range.len()).sum();
@@ -87,7 +91,7 @@ pub(super) fn without(record: &[u8], parts: &[Part]) -> Bytes {
     Bytes::from(left)
 }
 
-/// The parts of a marked record that lie elsewhere, and the rest of it.
+/// Decodes a record with a pointer header into its external values and its inline bytes.
 pub(super) fn parts(record: &[u8]) -> Result<(Vec<Part>, &[u8]), StorageError> {
     let damaged = || {
         corrupt("a stored record is corrupt: cannot decode its references to values in value files")
@@ -113,7 +117,8 @@ pub(super) fn parts(record: &[u8]) -> Result<(Vec<Part>, &[u8]), StorageError> {
     Ok((parts.collect(), rest))
 }
 
-/// A marked record as it was, with the values that `read` fills in.
+/// Rebuilds the complete record from a record with a pointer header. `read` fills in each external
+/// value.
 pub(super) fn whole(
     record: &[u8],
     mut read: impl FnMut(Part, &mut [u8]) -> Result<(), StorageError>,
@@ -136,7 +141,8 @@ pub(super) fn whole(
         filled = range.end;
         read(part, whole.get_mut(range).ok_or_else(damaged)?)?;
     }
-    // The values and the gaps so far are in bounds and do not overlap, so exactly the rest is left.
+    // The values and gaps so far are in bounds and do not overlap, so the remaining inline bytes
+    // fit exactly.
     whole
         .get_mut(filled..)
         .ok_or_else(damaged)?
@@ -155,7 +161,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Cuts a record at these places; every other piece is a value.
+    /// Splits a record at the offsets in `cuts`, and returns every second piece as an external
+    /// value.
     fn pieces(record: &[u8], mut cuts: Vec<usize>) -> Vec<Part> {
         for cut in &mut cuts {
             *cut %= record.len() + 1;

@@ -1,18 +1,20 @@
-//! Values that were written last, to be found when they come again: in an entry's version, and in what other zones get of it.
+//! A cache of recently written values, which lets several records share one stored copy.
 //!
-//! Bound: so many places, and no value.
+//! The value in a Raft log entry is written again in the key's version and in the outbox entry for
+//! other zones. The cache holds a bounded number of pointers, and never the values themselves.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::place::Place;
 
-/// An entry is applied soon after it was logged.
+/// The maximum number of cached pointers. The cache can be small, because a Raft entry is applied
+/// soon after it is logged.
 const RECENT_MAX: usize = 1 << 12;
 
-/// Checksum and length of a value.
+/// The checksum and the length of a value.
 type Looks = (u32, u32);
 
-/// See the module.
+/// A FIFO cache that maps the fingerprints of recently written values to their pointers.
 #[derive(Debug, Default)]
 pub(super) struct Recent {
     places: BTreeMap<Looks, Place>,
@@ -24,12 +26,14 @@ fn looks(place: &Place) -> Looks {
 }
 
 impl Recent {
-    /// Where a value may lie that looks like this one. Whether it does is for its bytes to say.
+    /// Returns the pointer of a value with this checksum and length. The caller must compare the
+    /// bytes to confirm that the values are equal.
     pub(super) fn find(&self, checksum: u32, len: u32) -> Option<Place> {
         self.places.get(&(checksum, len)).copied()
     }
 
-    /// A value is on the disk.
+    /// Adds the pointer of a value that is durable, and evicts the oldest entry if the cache is
+    /// full.
     pub(super) fn add(&mut self, place: Place) {
         self.places.insert(looks(&place), place);
         self.order.push_back(place);
@@ -42,7 +46,7 @@ impl Recent {
         }
     }
 
-    /// A file goes: nobody is to name it any more.
+    /// Evicts all pointers into `file`, which is about to be deleted.
     pub(super) fn forget_file(&mut self, file: u32) {
         self.order.retain(|place| place.file != file);
         self.places.retain(|_, place| place.file != file);

@@ -1,4 +1,5 @@
-//! Joins a stored record with its values from the value files, and lists the damage that it finds.
+//! Resolves the pointers of a stored record by reading its values from the value files. Records
+//! with damaged values are added to the damage list.
 
 use bytes::Bytes;
 
@@ -8,21 +9,22 @@ use super::partial::{DamagedValue, PartialRecord, write_checksum, write_stand_in
 use super::place;
 use crate::StorageError;
 
-/// Reads values from a fixed set of files.
+/// Reads the external values of records from a fixed set of pinned files.
 #[derive(Clone, Copy)]
 pub(super) struct Resolver<'a> {
     pub(super) files: &'a Pinned,
     pub(super) damage: &'a DamageList,
 }
 
-/// A record with stand-ins, and the error of its first damaged value.
+/// A record with its values filled in. If values are damaged, it contains stand-ins and the error
+/// of the first damaged value.
 pub(super) struct Resolved {
     pub(super) record: PartialRecord,
     error: Option<StorageError>,
 }
 
 impl Resolved {
-    /// A record that has no values in files.
+    /// Wraps a record that has no values in value files.
     pub(super) const fn inline(record: Bytes) -> Self {
         Self {
             record: PartialRecord::intact(record),
@@ -30,21 +32,23 @@ impl Resolved {
         }
     }
 
-    /// The record, or an error if one of its values is damaged.
+    /// Returns the record, or an error if one of its values is damaged.
     pub(super) fn intact(self) -> Result<Bytes, StorageError> {
         self.error.map_or(Ok(self.record.bytes), Err)
     }
 }
 
 impl Resolver<'_> {
-    /// Whether every file that a marked record refers to is in the set.
+    /// Returns `true` if every file that `record` points to is in the pinned set. The record must
+    /// have a pointer header.
     pub(super) fn has_files_of(self, record: &[u8]) -> Result<bool, StorageError> {
         let (parts, _) = place::parts(record)?;
         let mut files = parts.iter().map(|part| part.place.file);
         Ok(files.all(|file| self.files.contains_key(&file)))
     }
 
-    /// Reads the values of a marked record.
+    /// Reads the external values of a record with a pointer header, and returns the complete
+    /// record.
     pub(super) fn resolve(self, key: &[u8], record: &[u8]) -> Result<Resolved, StorageError> {
         let (mut damaged, mut first_error) = (Vec::new(), None);
         let bytes = place::whole(record, |part, into| {

@@ -1,4 +1,5 @@
-//! Writing: which values of a batch lie apart, and where.
+//! The write path of the value log: moves the large values of a batch to value files, and replaces
+//! them by pointers.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,15 +11,15 @@ use super::place::{self, PARTS_MAX, Part, Place};
 use super::{ApartEngine, DamagedValue, owners};
 use crate::{Batch, Durability, Op, StorageError};
 
-/// A large value of a record.
+/// A large value within a record.
 struct Value {
     range: Range<usize>,
     checksum: u32,
-    /// Where it lies, if it lies apart.
+    /// The location of the value in a value file, or `None` if the value is still inline.
     place: Option<Place>,
 }
 
-/// A record of a batch, by its number there.
+/// A record that may need a pointer header, with its index in the batch and its large values.
 struct Large<'a> {
     op: usize,
     record: &'a Bytes,
@@ -26,7 +27,7 @@ struct Large<'a> {
 }
 
 impl<'a> Large<'a> {
-    /// Checksum and bytes of a value.
+    /// Returns the checksum and the bytes of one of the record's values.
     fn content(&self, value: &Value) -> (u32, &'a [u8]) {
         let bytes = self.record.get(value.range.clone());
         (value.checksum, bytes.unwrap_or_default())
@@ -41,7 +42,8 @@ impl<'a> Large<'a> {
     }
 }
 
-/// The batch with the values of its partial records read again; `None` if it has no partial record.
+/// Returns a copy of the batch in which the damaged values of partial records are restored if they
+/// are readable again. Returns `None` if the batch has no partial record.
 pub(super) fn with_restored_values(batch: &Batch) -> Option<Batch> {
     if !batch.iter().any(|op| matches!(op, Op::PutPartial { .. })) {
         return None;
@@ -62,7 +64,7 @@ pub(super) fn with_restored_values(batch: &Batch) -> Option<Batch> {
     Some(restored)
 }
 
-/// The key, the record and the damaged values of a put.
+/// Returns the key, the record and the damaged values of a put, or `None` for a delete.
 fn as_put(op: &Op) -> Option<(&Bytes, &Bytes, &[DamagedValue])> {
     match op {
         Op::Put { key, value } => Some((key, value, &[])),
@@ -72,7 +74,8 @@ fn as_put(op: &Op) -> Option<(&Bytes, &Bytes, &[DamagedValue])> {
 }
 
 impl ApartEngine {
-    /// The records of a batch that have large values, or begin as those do that name places.
+    /// Returns the records of a batch that have large or damaged values, or that begin with the
+    /// marker byte of a pointer header.
     fn large<'a>(&self, batch: &'a Batch) -> Vec<Large<'a>> {
         let may_name = self.may_name.load(Ordering::Acquire);
         let mut found = Vec::new();
@@ -97,7 +100,7 @@ impl ApartEngine {
         found
     }
 
-    /// A value, and where it lies if it was written lately.
+    /// Computes the checksum of the value at `range`, and looks for a recently written copy of it.
     fn value(&self, record: &[u8], range: Range<usize>) -> Value {
         let bytes = record.get(range.clone()).unwrap_or_default();
         let checksum = crc32c::crc32c(bytes);
@@ -108,7 +111,8 @@ impl ApartEngine {
         }
     }
 
-    /// Puts values on the disk that are not there, if that is worth it; equal ones once.
+    /// Appends and syncs the values that are not in a value file yet, if their total size justifies
+    /// an extra fsync. Equal values are written only once.
     fn bring(&self, large: &mut [Large<'_>]) -> Result<(), StorageError> {
         let mut new = BTreeMap::new();
         for record in &*large {
@@ -142,7 +146,8 @@ impl ApartEngine {
         Ok(())
     }
 
-    /// Puts values on the disk that were appended. Where that fails, nobody knows what is there.
+    /// Makes appended values durable. A failure poisons the engine, because the contents of the
+    /// file are then unknown.
     pub(super) fn sync(&self, places: &[Place]) -> Result<(), StorageError> {
         let synced = self.files.sync(places);
         if synced.is_err() {
@@ -151,7 +156,8 @@ impl ApartEngine {
         synced
     }
 
-    /// The batch with places for values; `None` when it stays as it is.
+    /// Returns a copy of the batch in which large values are replaced by pointers, or `None` if the
+    /// batch needs no change.
     pub(super) fn split(
         &self,
         batch: &Batch,
@@ -179,7 +185,8 @@ impl ApartEngine {
             if named.is_empty() || !self.options.planted.forgets_owners.is_on() {
                 owners::note(&mut named, key, &parts);
             }
-            // The key is already in the index of a damaged value's file.
+            // Damaged values need no new back reference, because their files already have one for
+            // this key.
             parts.extend(damaged.iter().map(|value| value.part));
             parts.sort_unstable_by_key(|part| part.start);
             split.put(key.clone(), place::without(record, &parts));

@@ -1,14 +1,18 @@
-//! An engine in memory for the simulator and for tests: what a disk does, and on request what a bad one does.
+//! An in-memory engine for the simulator and for tests. It behaves like a disk, and can inject disk
+//! faults.
 //!
-//! What this is not: it has no randomness, no clock and no threads. Every fault is asked for; a seed decides elsewhere.
+//! The engine uses no randomness, clock or threads. The caller triggers every fault explicitly, for
+//! example based on the simulator's seed.
 //!
 //! Invariants:
-//! * `live` is what reads see. Undoing `undo` from its end to its start gives what the disk surely holds.
-//! * `starts` holds where each batch since the last sync begins in `undo`, oldest first.
-//! * A poisoned engine answers nothing but [`StorageError::Poisoned`] until [`MemoryEngine::crash`].
+//! * `live` is the state that reads see. Applying `undo` to it in reverse order yields the durable
+//!   state.
+//! * `batch_starts` holds the index in `undo` at which each unsynced batch begins, oldest first.
+//! * A poisoned engine returns only [`StorageError::Poisoned`] until [`MemoryEngine::crash`] is
+//!   called.
 //!
-//! A write costs one insertion plus one remembered old value; a sync forgets the old values; a view shares the tree
-//! and copies only the nodes that change later.
+//! A write costs one insertion and one saved old value, and a sync discards the old values. A view
+//! shares the tree with the engine, so only the tree nodes that change later are copied.
 
 mod state;
 
@@ -19,57 +23,68 @@ use bytes::Bytes;
 use crate::{Batch, Durability, Engine, Read, StorageError, View, Visitor};
 use state::{Disk, Snapshot};
 
-/// An [`Engine`] in memory that crashes, tears, corrupts and fills up on request.
+/// An in-memory [`Engine`] that can inject crashes, torn writes, corruption and a full disk.
 #[derive(Debug, Default)]
 pub struct MemoryEngine {
     disk: RwLock<Disk>,
 }
 
 impl MemoryEngine {
-    /// An empty disk.
+    /// Creates an empty engine.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The machine loses power and starts again: of the batches written since the last sync, the first `keep_unsynced`
-    /// reached the disk, the others never happened. Heals poisoning, as opening again would. A batch whose write
-    /// failed with an unknown outcome counts as the last of them.
+    /// Simulates a power loss and a restart. The first `keep_unsynced` batches since the last sync
+    /// survive, and the others are lost.
+    ///
+    /// A batch whose write failed with an unknown outcome counts as the last unsynced batch. The
+    /// engine is no longer poisoned afterwards, as if it had been reopened.
     pub fn crash(&self, keep_unsynced: usize) {
         self.disk().restart(keep_unsynced);
     }
 
-    /// The same where the disk was not filled in order: `reached` says which of the unsynced batches, counted from 0, are whole on
-    /// it. Recovery cuts the log off at the first that is not, and drops those behind it. Gives how many are left.
+    /// Like `crash`, for a disk that persisted writes out of order. Returns the number of unsynced
+    /// batches that survive.
+    ///
+    /// `is_persisted` returns whether the unsynced batch with the given zero-based index reached
+    /// the disk completely. Recovery truncates the log at the first batch that did not, which also
+    /// drops all later batches.
     pub fn crash_scattered(&self, reached: impl FnMut(&usize) -> bool) -> usize {
         let kept = (0..self.unsynced()).take_while(reached).count();
         self.crash(kept);
         kept
     }
 
-    /// How many batches a crash could lose now: the largest useful argument of [`MemoryEngine::crash`].
+    /// Returns the number of batches that a crash could lose now. This is the largest useful
+    /// argument of [`MemoryEngine::crash`].
     pub fn unsynced(&self) -> usize {
         self.read_disk().unsynced()
     }
 
-    /// Damages the bytes under `key`: reading it, or scanning over it, answers [`StorageError::Corruption`] until it is
-    /// written again. Nothing happens when the key is absent.
+    /// Corrupts the value of `key`. Reading the key or scanning over it returns
+    /// [`StorageError::Corruption`] until the key is written again. Does nothing if the key is
+    /// absent.
     pub fn corrupt(&self, key: &[u8]) {
         self.disk().corrupt(key);
     }
 
-    /// The next write answers `error`. [`StorageError::DiskFull`] leaves everything as it was; with any other, the batch
-    /// may be on disk or not ([`MemoryEngine::crash`] decides) and the engine is poisoned.
+    /// Makes the next write fail with `error`.
+    ///
+    /// With [`StorageError::DiskFull`] the write has no effect. Any other error poisons the engine,
+    /// and the next [`MemoryEngine::crash`] determines whether the batch reached the disk.
     pub fn fail_next_write(&self, error: StorageError) {
         self.disk().fail_next_write = Some(error);
     }
 
-    /// From now on the disk is full (or no longer): a write of anything but an empty batch answers
-    /// [`StorageError::DiskFull`], without effect.
+    /// Sets whether the disk is full. While it is full, writing a non-empty batch fails with
+    /// [`StorageError::DiskFull`] and has no effect.
     pub fn fill_disk(&self, full: bool) {
         self.disk().full = full;
     }
 
-    /// A disk of its own with the same content, synced or not, and the same faults.
+    /// Returns an independent copy of the engine, with the same synced and unsynced data and the
+    /// same injected faults.
     #[must_use]
     pub fn fork(&self) -> Self {
         Self {
@@ -77,7 +92,8 @@ impl MemoryEngine {
         }
     }
 
-    /// A disk of its own with what this one would surely hold after a crash now.
+    /// Returns an independent copy that contains only the data that is guaranteed to survive a
+    /// crash.
     #[must_use]
     pub fn durable_copy(&self) -> Self {
         let copy = self.fork();
@@ -85,17 +101,18 @@ impl MemoryEngine {
         copy
     }
 
-    /// Number of keys that reads see.
+    /// Returns the number of keys that are visible to reads.
     pub fn len(&self) -> usize {
         self.read_disk().len()
     }
 
-    /// True when reads see no key.
+    /// Returns `true` if no key is visible to reads.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    // Nothing panics while the lock is held, except in a visitor, which holds a copy.
+    // Lock poisoning can be ignored, because nothing panics while the lock is held. A visitor may
+    // panic, but it runs on a snapshot.
     fn disk(&self) -> RwLockWriteGuard<'_, Disk> {
         self.disk.write().unwrap_or_else(PoisonError::into_inner)
     }
@@ -104,7 +121,7 @@ impl MemoryEngine {
         self.disk.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What a scan runs over, so that a visitor may use the engine.
+    /// Returns a snapshot to scan. The scan holds no lock, so its visitor may use the engine.
     fn snapshot(&self) -> Result<Snapshot, StorageError> {
         self.read_disk().snapshot()
     }

@@ -1,4 +1,5 @@
-//! What the memory engine holds: the live map, how to undo what is not synced, and the faults asked for.
+//! The state of the memory engine: the live map, the undo log of unsynced writes, and the injected
+//! faults.
 
 use std::ops::Bound;
 
@@ -7,23 +8,23 @@ use imbl::{OrdMap, OrdSet};
 
 use crate::{Batch, Durability, Op, Read, StorageError, View, Visitor};
 
-/// What a full disk reports as kept in reserve; the figure is arbitrary.
+/// The reserve that a `DiskFull` error reports. The value is arbitrary.
 const RESERVE_BYTES: u64 = 1 << 20;
 
-/// A change to take back: the key and the value it had.
+/// An entry of the undo log: a key and its value before the change.
 #[derive(Debug, Clone)]
 struct Undo {
     key: Bytes,
     before: Option<Bytes>,
 }
 
-/// The content of one disk. See the module above for its invariants.
+/// The contents of one simulated disk. The parent module documents its invariants.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Disk {
     live: OrdMap<Bytes, Bytes>,
     undo: Vec<Undo>,
     starts: Vec<usize>,
-    /// Batches that are synced.
+    /// The number of batches that have been synced.
     synced: u64,
     corrupted: OrdSet<Bytes>,
     size_bytes: u64,
@@ -113,7 +114,8 @@ impl Disk {
         self.fail_next_write = None;
     }
 
-    /// So many batches are on the disk for good, and nothing else is.
+    /// Counts `batches` more batches as durable, and clears the undo log. Any other unsynced
+    /// batches must already have been undone.
     fn sync(&mut self, batches: usize) {
         self.synced += u64::try_from(batches).unwrap_or(u64::MAX);
         self.starts.clear();
@@ -171,7 +173,7 @@ impl Disk {
         keys
     }
 
-    /// Sets a key and gives back what it was. New bytes are good bytes.
+    /// Sets a key and returns its previous value. Overwriting a key clears its injected corruption.
     fn set(&mut self, key: Bytes, value: Bytes) -> Option<Bytes> {
         let added = size_of(&key, &value);
         if !self.corrupted.is_empty() {
@@ -198,7 +200,7 @@ impl Disk {
     }
 }
 
-/// A state that does not change any more; shares its tree with the disk it was taken from.
+/// An immutable state of a disk. It shares its tree with the disk from which it was taken.
 #[derive(Debug)]
 pub(super) struct Snapshot {
     map: OrdMap<Bytes, Bytes>,

@@ -1,11 +1,12 @@
-//! The store's background threads: starting, joining, and logging the errors that they have no caller to return to.
+//! Helpers that start and join the store's background threads, and log the errors of those threads,
+//! which have no caller to return them to.
 
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crate::StorageError;
 
-/// Minimum interval between two log lines of one task. A task is retried every second.
+/// The minimum interval between two log lines of one task. A failed task is retried every second.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Starts a named thread.
@@ -26,7 +27,7 @@ pub(super) fn join(thread: JoinHandle<()>) {
     }
 }
 
-/// Logs the failures of a task that is retried, at a bounded rate.
+/// A rate-limited logger for the failures of a task that is retried.
 pub(super) struct FailureLog {
     task: &'static str,
     logged_at: Option<Instant>,
@@ -40,7 +41,8 @@ impl FailureLog {
         }
     }
 
-    /// Returns the result of a successful attempt, and logs a failed one.
+    /// Returns the value of a successful attempt. For a failed attempt, logs the error (subject to
+    /// the rate limit) and returns `None`.
     pub(super) fn check<T>(&mut self, result: Result<T, StorageError>) -> Option<T> {
         if let Err(error) = &result
             && self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL)

@@ -1,4 +1,5 @@
-//! What RocksDB and the operating system say, in our words. The only place that looks at RocksDB's messages.
+//! Converts RocksDB and operating system errors to `StorageError`. No other module inspects the
+//! text of RocksDB's error messages.
 
 use std::path::Path;
 
@@ -27,7 +28,8 @@ pub(super) fn from_rocksdb(error: &rocksdb::Error) -> StorageError {
     }
 }
 
-/// As [`from_rocksdb`], for opening `path`: there, a lock that is held has a name of its own.
+/// Like [`from_rocksdb`], for an error while opening `path`. Reports a directory that is already
+/// locked as `StorageError::Locked`.
 pub(super) fn from_opening(path: &Path, error: &rocksdb::Error) -> StorageError {
     let text = error.as_ref();
     let names_the_lock =

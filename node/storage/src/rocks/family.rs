@@ -1,20 +1,20 @@
-//! The two families of keys, which RocksDB keeps apart.
+//! The two RocksDB column families, and the mapping from keys to them.
 
 use crate::LOG_FAMILY_FIRST;
 
-/// The two families, in the order of their keys.
+/// A column family. The variants are in key order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Family {
-    /// All other keys.
+    /// Keys that sort before the log family.
     State,
-    /// Keys from [`LOG_FAMILY_FIRST`] on.
+    /// Keys whose first byte is at least [`LOG_FAMILY_FIRST`].
     Log,
 }
 
 impl Family {
     pub(crate) const ALL: [Self; 2] = [Self::State, Self::Log];
 
-    /// Where `key` lives.
+    /// Returns the column family that stores `key`.
     pub(crate) fn of(key: &[u8]) -> Self {
         match key.first() {
             Some(&first) if first >= LOG_FAMILY_FIRST => Self::Log,
@@ -22,7 +22,8 @@ impl Family {
         }
     }
 
-    /// The part of `[from, to)` that lies in this family, or `None` when it is empty.
+    /// Returns the part of `[from, to)` that belongs to this column family, or `None` if that part
+    /// is empty.
     pub(crate) fn clip<'a>(self, from: &'a [u8], to: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
         const BORDER: &[u8] = &[LOG_FAMILY_FIRST];
         let (from, to) = match self {

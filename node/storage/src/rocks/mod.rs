@@ -1,15 +1,18 @@
-//! The engine on a real disk: RocksDB with two column families and one write-ahead log.
+//! The on-disk engine: RocksDB with two column families and one write-ahead log (WAL).
 //!
-//! What this is not: RocksDB's transactions, merge operators and compaction filters are not used; what is stored is
-//! decided above, and a replica's bytes depend on nothing but its log.
+//! RocksDB's transactions, merge operators and compaction filters are not used. The core alone
+//! determines the stored data, so the bytes of a replica depend only on its Raft log.
 //!
 //! Invariants:
-//! * Every batch goes through the one write-ahead log, so it is atomic across the families and batches are lost only
-//!   from the end (`recovery.rs` says how that is kept at a restart).
-//! * After a write with unknown outcome, nothing is read or written (`poisoned`): RocksDB may show what its log does not
-//!   hold. A write is refused with `DiskFull` before anything happens, while there is still room for what RocksDB does
-//!   in the background (`space.rs`); running out of space inside RocksDB poisons.
-//! * The folder has one owner, until the engine and every view of it are dropped.
+//! * Every batch goes through the single WAL. A batch is therefore atomic across the column
+//!   families, and a crash loses only a suffix of the batches. `recovery.rs` preserves this at a
+//!   restart.
+//! * After a write with an unknown outcome, all reads and writes fail (`poisoned`), because RocksDB
+//!   may return data that is not in its WAL.
+//! * A write is rejected with `DiskFull` before it has any effect, while there is still space for
+//!   RocksDB's background work (`free_space.rs`). If RocksDB itself runs out of space, the engine
+//!   is poisoned.
+//! * The directory stays locked until the engine and all of its views are dropped.
 
 mod background;
 mod errors;
@@ -43,26 +46,30 @@ use space::Space;
 pub use options::RocksOptions;
 pub use store::DiskEngine;
 
-/// What stands before a batch, and beside the key and value of each change: so that the batch is not copied as it grows.
+/// The encoding overhead of a batch, and of each of its changes. Used to preallocate the encoded
+/// batch, so that it is not copied as it grows.
 const BATCH_HEAD_BYTES: usize = 12 + log::MARKED_BYTES;
 const BATCH_OP_BYTES: usize = 12;
 
-/// Column families are fixed at opening, so no lock is needed to find them.
+/// The RocksDB handle. The column families are fixed when the database is opened, so looking them
+/// up needs no lock.
 type Db = DBWithThreadMode<SingleThreaded>;
 
-/// An [`Engine`] on RocksDB.
+/// An [`Engine`] that stores all data in RocksDB.
 #[derive(Debug)]
 pub struct RocksEngine {
     _reclaim: Reclaim,
     inner: Arc<Inner>,
 }
 
-/// What the engine shares with its views. Fields drop in order: the database before the lock.
+/// The state that the engine shares with its views. Fields are dropped in order, so the database is
+/// closed before the directory lock is released.
 struct Inner {
     db: Db,
     path: PathBuf,
     poisoned: AtomicBool,
-    /// Number of a write up to which all are on the disk. Each batch says so in the log.
+    /// The sequence number up to which all writes are durable. Every batch records this number in
+    /// the WAL as its sync mark.
     synced_to: AtomicU64,
     space: Space,
     point_read: ReadOptions,
@@ -72,11 +79,14 @@ struct Inner {
 }
 
 impl RocksEngine {
-    /// Opens the folder `path`, creating it when it is missing, and replays its log.
+    /// Opens the database in the directory `path` and replays its WAL. Creates the directory if it
+    /// is missing.
     ///
     /// # Errors
-    /// [`StorageError::Locked`] when it is open elsewhere; [`StorageError::Corruption`] when synced bytes are damaged or
-    /// missing; [`StorageError::Torn`] when they may be; [`StorageError::Format`] when it is not ours to read.
+    /// * [`StorageError::Locked`] if the directory is already open.
+    /// * [`StorageError::Corruption`] if synced data is damaged or missing.
+    /// * [`StorageError::Torn`] if synced data may be damaged or missing.
+    /// * [`StorageError::Format`] if the directory has an unsupported format.
     pub fn open(path: impl AsRef<Path>, options: &RocksOptions) -> Result<Self, StorageError> {
         let path = path.as_ref();
         let (db, lock) = recovery::open(path, options)?;
@@ -86,7 +96,7 @@ impl RocksEngine {
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
         let inner = Inner {
-            // What the log held was written to tables.
+            // Opening flushed the contents of the WAL to SST files, so all writes are durable.
             synced_to: AtomicU64::new(db.latest_sequence_number()),
             db,
             path: path.to_path_buf(),
@@ -169,8 +179,11 @@ impl Inner {
         }
     }
 
-    /// Syncs, and notes up to which write. Others may write meanwhile: what was there before and as many as are written here are
-    /// no more than what is synced.
+    /// Runs `sync`, which writes `writes` operations and fsyncs the WAL, and then advances
+    /// `synced_to`.
+    ///
+    /// Other threads may write concurrently, so the new value is a lower bound: the sequence number
+    /// before the call plus `writes` never exceeds the last synced write.
     fn syncing(
         &self,
         writes: usize,
@@ -183,7 +196,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Whatever RocksDB fails in writing has an unknown outcome.
+    /// Converts the result of a RocksDB write. Any failure has an unknown outcome, and poisons the
+    /// engine.
     fn outcome(&self, result: Result<(), rocksdb::Error>) -> Result<(), StorageError> {
         result.map_err(|error| {
             self.poisoned.store(true, Ordering::Release);
@@ -191,7 +205,8 @@ impl Inner {
         })
     }
 
-    /// Bytes of all files in the folder; files that go away meanwhile do not count.
+    /// Returns the total size of the files in the directory. Files that are deleted during the
+    /// listing are not counted.
     fn size_bytes(&self) -> Result<u64, StorageError> {
         let mut total = 0;
         for entry in std::fs::read_dir(&self.path)

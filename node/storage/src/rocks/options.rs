@@ -1,4 +1,4 @@
-//! How RocksDB is set up, each choice with its reason.
+//! The RocksDB configuration, with the reason for each setting.
 
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, LogLevel,
@@ -9,41 +9,50 @@ use super::family::Family;
 
 const MIB: u64 = 1 << 20;
 
-/// Of a small file system, one part in so many is kept in reserve.
+/// The free-space reserve is at most the size of the file system divided by this number.
 pub(super) const RESERVE_PART: u64 = 8;
-/// Of a small file system, one write buffer takes at most one part in so many, the log one in so many. All buffers of
-/// both families then take less than the eighth that is kept in reserve.
+/// On a small file system, one write buffer is limited to the file system's size divided by this
+/// number, and the WAL to the size divided by `WAL_DIVISOR`. All buffers of both column families
+/// then fit into the reserve, which is an eighth of the file system.
 const WRITE_BUFFER_PART: u64 = 128;
 const WAL_PART: u64 = 16;
-/// More at a time would let readers and writers wait.
+/// The maximum size of one compaction. Larger compactions would delay reads and writes.
 const MERGE_BYTES_MAX: u64 = 256 * MIB;
-/// A merge takes a few tables of the next level.
+/// The number of SST files of the next level that one compaction should cover.
 const TABLES_OF_A_MERGE: u64 = 4;
-/// Write buffers of one family: one being filled, the others waiting to be written out.
+/// The number of write buffers (memtables) per column family. One is being filled, and the others
+/// wait to be flushed.
 const WRITE_BUFFERS: i32 = 4;
 
-/// RocksDB grants what it writes in the background in steps of this time, in microseconds, and looks at every hundredth how much
-/// was asked for. Short, so that a burst of flushes gets more within a second or two.
+/// The refill period of RocksDB's rate limiter for background writes, in microseconds.
+///
+/// The limiter adjusts its rate to the demand every 100 periods. The period is short, so that a
+/// burst of flushes gets a higher rate within a second or two.
 const GRANT_US: i64 = 1_000;
-/// Of what is written in the background, the part that compactions are given before flushes, so that they do not starve.
+/// The rate limiter's fairness: compactions are served before flushes once in this many times, so
+/// that they do not starve.
 const FAIRNESS: i32 = 10;
 
-/// What an operator may tune. The default suits a node with one GiB of memory to spare.
+/// The RocksDB settings that an operator can tune. The defaults suit a node with 1 GiB of spare
+/// memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RocksOptions {
-    /// Memory for blocks read from disk, shared by both families.
+    /// The size of the block cache, which both column families share.
     pub block_cache_bytes: u64,
-    /// Size of one write buffer. Each family may fill one while up to three wait to be written out.
+    /// The size of one write buffer (memtable). Each column family can fill one buffer while up to
+    /// three wait to be flushed.
     pub write_buffer_bytes: u64,
-    /// When the log is longer, the oldest write buffer is written out. Bounds the replay at a restart.
+    /// The WAL size above which the oldest write buffer is flushed. This bounds the replay at a
+    /// restart.
     pub wal_bytes: u64,
-    /// Most bytes per second that flushes and compactions write. They begin with a twentieth of it, and get more, up to this,
-    /// while that does not suffice.
+    /// The maximum write rate of flushes and compactions, in bytes per second. The rate starts at a
+    /// twentieth of this value, and rises towards it while more is needed.
     pub background_bytes_per_s: u64,
-    /// Space on the file system that our writes leave free, for RocksDB to flush and compact in. On a small file
-    /// system, an eighth of it.
+    /// The disk space that writes must leave free for RocksDB's flushes and compactions. On a small
+    /// file system, the reserve is limited to an eighth of its size.
     pub reserve_bytes: u64,
-    /// Open also where the log's end may have held synced writes ([`crate::StorageError::Torn`]); they are gone then.
+    /// Opens the store even if the invalid end of the WAL may have held synced writes
+    /// ([`crate::StorageError::Torn`]). Any such writes are lost.
     pub accept_torn_log: bool,
 }
 
@@ -61,11 +70,13 @@ impl Default for RocksOptions {
 }
 
 impl RocksOptions {
-    /// Tables that are open at a time: a share of the files that a process may have open, beside its sockets.
+    /// The maximum number of open SST files. They share the process's file descriptor limit with
+    /// its sockets.
     pub const TABLES_OPEN_MAX: usize = 256;
 
-    /// The same for a file system of `total_bytes`: on a small one, everything that the reserve must have room for (all
-    /// write buffers of both families) shrinks with it.
+    /// Returns these options scaled to a file system of `total_bytes`. On a small file system the
+    /// reserve shrinks, and so does the data that must fit into it: all write buffers of both
+    /// column families.
     #[must_use]
     pub(super) fn fitted(&self, total_bytes: u64) -> Self {
         let mut fitted = self.clone();
@@ -77,14 +88,15 @@ impl RocksOptions {
         fitted
     }
 
-    /// What a merge writes at most, about: a full disk has room for no more than the reserve, and is emptied by merges.
+    /// Returns the approximate maximum output size of one compaction. A full disk has only the
+    /// reserve left, and needs compactions to free space.
     fn merge_bytes(&self) -> u64 {
         let least = 8 * self.write_buffer_bytes;
         self.reserve_bytes.min(MERGE_BYTES_MAX).max(least)
     }
 }
 
-/// The name a family has on disk. Never change one: it is stored.
+/// Returns the name of a column family. The names are stored on disk, and must never change.
 pub(super) fn family_name(family: Family) -> &'static str {
     match family {
         Family::State => "state",
@@ -92,42 +104,48 @@ pub(super) fn family_name(family: Family) -> &'static str {
     }
 }
 
-/// RocksDB always has this family; it stays empty.
+/// RocksDB's default column family, which always exists. It stays empty.
 const UNUSED_FAMILY: &str = "default";
 
-/// Every family that a folder of ours may hold.
+/// Returns the names of all column families that a Meridian store may contain.
 pub(super) fn known_families() -> Vec<&'static str> {
     let mut names = vec![UNUSED_FAMILY];
     names.extend(Family::ALL.map(family_name));
     names
 }
 
-/// The options of the database as a whole.
+/// Returns the database-wide options.
 pub(super) fn database(options: &RocksOptions, recovery: DBRecoveryMode) -> Options {
-    // Once a log that is no longer written to is synced, it counts as done. Otherwise RocksDB keeps it until the next flush, and
-    // with every synced write it syncs that log again, and its manifest to say so: three syncs for one. That was the case half of
-    // the time, as two buffers of the log family are filled for one flush.
+    // Close an inactive WAL file once it is synced. Otherwise RocksDB keeps the file open until the
+    // next flush, and every synced write also syncs that file and records the sync in the manifest:
+    // three fsyncs instead of one. This would happen half of the time, because the log family fills
+    // two write buffers per flush.
     let mut db = with("background_close_inactive_wals=true");
     db.create_if_missing(true);
     db.create_missing_column_families(true);
-    // fdatasync: the log's length is enough, its times are not worth a second write.
+    // Use fdatasync. Only the length of the WAL file must be durable, and its timestamps are not
+    // worth a second write.
     db.set_use_fsync(false);
     db.set_wal_recovery_mode(recovery);
-    // A recycled log would overwrite allocated blocks and sync in 56 µs instead of 72, but then a damaged record cannot
-    // be told from the remains of the log before it: damage to synced records would pass for the end of the log.
+    // A recycled WAL file would overwrite allocated blocks, and sync in 56 µs instead of 72 µs.
+    // However, a damaged record would be indistinguishable from the file's previous contents, so
+    // damage to synced records would be mistaken for the end of the WAL.
     db.set_recycle_log_file_num(0);
-    // A log file that is missing, or shorter than it once was synced, is an error at the next start.
+    // Fail at the next startup if a WAL file is missing, or is shorter than its synced length.
     db.set_track_and_verify_wals_in_manifest(true);
     db.set_wal_compression_type(DBCompressionType::None);
     db.set_max_total_wal_size(options.wal_bytes);
     db.set_paranoid_checks(true);
-    // Write-back in small steps, so that a flush in the background does not delay the log's syncs all at once.
+    // Write back in small steps, so that a background flush does not stall WAL fsyncs with one
+    // large burst.
     db.set_bytes_per_sync(MIB);
-    // A flush at full speed takes a processor for half a second, and keeps the disk so busy that each sync of the log waits for
-    // 10 to 20 ms. Spread over the time in which the next buffer fills it is hardly felt.
+    // An unthrottled flush occupies a CPU for half a second, and keeps the disk so busy that each
+    // WAL fsync waits for 10 to 20 ms. A flush that is spread over the time in which the next
+    // buffer fills has almost no effect on latency.
     let most = i64::try_from(options.background_bytes_per_s).unwrap_or(i64::MAX);
     db.set_auto_tuned_ratelimiter(most, GRANT_US, FAIRNESS);
-    // Merges keep the priority of everybody: at a lower one, busy programs beside the node starve them, and writes stop.
+    // Compactions run at normal priority. At a lower priority, other busy programs on the machine
+    // would starve them, and writes would stall.
     db.set_max_background_jobs(2);
     db.set_max_open_files(i32::try_from(RocksOptions::TABLES_OPEN_MAX).unwrap_or(i32::MAX));
     db.set_log_level(LogLevel::Warn);
@@ -138,7 +156,7 @@ pub(super) fn database(options: &RocksOptions, recovery: DBRecoveryMode) -> Opti
     db
 }
 
-/// The named families with their options; they share one block cache.
+/// Returns descriptors for the column families in `names`. The families share one block cache.
 pub(super) fn families(options: &RocksOptions, names: &[&str]) -> Vec<ColumnFamilyDescriptor> {
     let cache = Cache::new_lru_cache(to_usize(options.block_cache_bytes));
     let describe = |name: &&str| {
@@ -155,25 +173,32 @@ pub(super) fn families(options: &RocksOptions, names: &[&str]) -> Vec<ColumnFami
     names.iter().map(describe).collect()
 }
 
-/// Table files that flushes leave side by side before they are merged into the next level. Each merge writes most of that level
-/// anew, whatever came, so more of them cost less of a processor, and a lookup asks a few filters more; with 12 one merge lasts so
-/// long that writes between zones take half as long again at the 99th percentile.
+/// The number of level-0 files that triggers a compaction into the next level.
+///
+/// Each such compaction rewrites most of the next level regardless of its input size. A higher
+/// number therefore uses less CPU, while a lookup checks a few more bloom filters. With 12, one
+/// compaction takes so long that the p99 latency of writes between zones rises by 50 %.
 const FLUSHED_TABLES: i32 = 6;
 
-/// Keys that begin alike in so many bytes are of one kind and shard; and in the log family, of one actor there besides.
+/// The length of the key prefix that identifies a record kind and a shard. In the log family, the
+/// longer prefix `ACTOR_BYTES` also identifies an actor in that shard.
 const KIND_AND_SHARD_BYTES: usize = 7;
 const ACTOR_BYTES: usize = KIND_AND_SHARD_BYTES + 8;
 
-/// Options under which a record enters the write buffer from where the last one went whose key begins alike. Batches are
-/// sorted, so that is near: a search from the top of the skip list meets a dozen records that are in no cache, and was a fifth
-/// of a core's time. A key shorter than that is searched for from the top.
+/// Returns options that start each memtable insertion at the position of the last key with the same
+/// `prefix_bytes`-byte prefix.
+///
+/// Batches are sorted, so that position is close. A search from the top of the skip list visits
+/// about a dozen uncached records, and would take a fifth of a core's time. Keys that are shorter
+/// than the prefix are still searched from the top.
 fn beside_the_last(prefix_bytes: usize) -> Options {
     with(&format!(
         "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.{prefix_bytes}"
     ))
 }
 
-/// The defaults with one option that the binding has no name for.
+/// Returns the default options with one setting applied from its string form. Used for settings
+/// that the Rust binding does not expose.
 fn with(option: &str) -> Options {
     #[expect(
         clippy::expect_used,
@@ -184,7 +209,8 @@ fn with(option: &str) -> Options {
         .expect("RocksDB must accept the option string")
 }
 
-/// Read at random and kept: filters, compression, blocks of a few records.
+/// Returns the options of the state family, whose records are long-lived and read at random. It
+/// uses bloom filters, compression, and blocks of a few records.
 fn state_family(options: &RocksOptions, cache: &Cache) -> Options {
     let mut table = blocks(cache);
     table.set_bloom_filter(10.0, false);
@@ -193,11 +219,13 @@ fn state_family(options: &RocksOptions, cache: &Cache) -> Options {
     family.set_block_based_table_factory(&table);
     family.set_write_buffer_size(to_usize(options.write_buffer_bytes));
     family.set_max_write_buffer_number(WRITE_BUFFERS);
-    // What is looked for is seldom in memory: the filter spares such lookups the skip list.
+    // Most looked-up keys are not in the memtable. The bloom filter lets those lookups avoid the
+    // skip list.
     family.set_memtable_whole_key_filtering(true);
     family.set_memtable_prefix_bloom_ratio(0.1);
     family.set_level_zero_file_num_compaction_trigger(FLUSHED_TABLES);
-    // What is flushed is merged soon, or read often: only what stays is worth compressing.
+    // Newly flushed files are compacted soon or read often, so only the lower levels are worth
+    // compressing.
     bound_merges(&mut family, options);
     family.set_compression_type(DBCompressionType::Lz4);
     family.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::Lz4]);
@@ -205,8 +233,11 @@ fn state_family(options: &RocksOptions, cache: &Cache) -> Options {
     family
 }
 
-/// Written once, read in order, deleted soon: two buffers are merged before they are written out, so that most records
-/// meet their deletion in memory and never reach a table file.
+/// Returns the options of the log family, whose records are written once, read in order and soon
+/// deleted.
+///
+/// Two write buffers are merged before a flush, so that most records are deleted in memory and
+/// never reach an SST file.
 fn log_family(options: &RocksOptions, cache: &Cache) -> Options {
     let mut table = blocks(cache);
     table.set_block_size(32 << 10);
@@ -221,8 +252,8 @@ fn log_family(options: &RocksOptions, cache: &Cache) -> Options {
     family
 }
 
-/// A table is cut where it would meet more of the next level than one merge may write; so the first level that is merged into is no
-/// larger either.
+/// Limits the size of compactions. An SST file is split where it would overlap more of the next
+/// level than one compaction may write, and the base level is limited to the same size.
 fn bound_merges(family: &mut Options, options: &RocksOptions) {
     let merge_bytes = options.merge_bytes();
     family.set_max_compaction_bytes(merge_bytes);
@@ -233,7 +264,8 @@ fn bound_merges(family: &mut Options, options: &RocksOptions) {
 fn blocks(cache: &Cache) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
-    // Filters and indexes count against the cache, so its size is the whole of what reading may take.
+    // Filters and indexes count against the block cache, so its size bounds all memory that reads
+    // use.
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     table

@@ -1,14 +1,19 @@
-//! Deleted data gives its room back without more writes.
+//! Frees the disk space of deleted data by manual compaction, without waiting for further writes.
 //!
-//! What is deleted or replaced lies in large tables, what deletes it in small ones above them. RocksDB merges by bytes, so it leaves
-//! both where they are until as much is written as ever: on a full disk, that is never. So a thread counts records instead. Where
-//! those above tables of the lowest level are about as many as these hold, and far smaller, most of it is gone: that range is merged.
+//! Deleted or overwritten data is in large SST files, and the records that delete it are in small
+//! files in the levels above. RocksDB schedules compactions by size, so it leaves both in place
+//! until a comparable amount of data is written. On a full disk that never happens. A background
+//! thread therefore compares record counts instead. If the records above some bottom-level files
+//! are about as numerous as the records in those files, and much smaller, most of that data is dead
+//! and the thread compacts the range.
 //!
-//! Paced: one range at a time, within RocksDB's rate for the background, then a rest. Short of room, there is no rest, and less to be
-//! gained is enough. One merge writes no more than the reserve has room for (`options.rs`); what would need more room than there is
-//! is left alone.
+//! The thread compacts one range at a time, within RocksDB's background rate limit, and then
+//! pauses. When disk space is low, it skips the pause and accepts a smaller gain. One compaction
+//! writes no more than fits into the reserve (`options.rs`), and a range that would need more space
+//! than is free is skipped.
 //!
-//! Not seen: ranges deleted as a whole count as one record. RocksDB weighs those itself, and short of room they go with the rest.
+//! Limitation: a range deletion counts as a single record. RocksDB accounts for range deletions
+//! itself, and when space is low they are compacted together with the other records.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Weak};
@@ -23,14 +28,14 @@ use super::space::Room;
 use super::{Inner, options};
 use crate::StorageError;
 
-/// How often is looked.
+/// The interval at which the thread checks for space to reclaim.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// After a merge, so many times as long nothing is merged.
+/// After a compaction, the thread pauses for this multiple of the compaction's duration.
 const REST: u32 = 4;
-/// Less to be gained is not worth a merge.
+/// The minimum estimated gain that justifies a compaction.
 const GAIN_BYTES_MIN: u64 = 4 << 20;
 
-/// The thread that does it; ends when this is dropped.
+/// A handle to the thread that reclaims space. Dropping the handle stops the thread.
 #[derive(Debug)]
 pub(super) struct Reclaim {
     inner: Weak<Inner>,
@@ -55,7 +60,8 @@ impl Drop for Reclaim {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(inner) = self.inner.upgrade() {
-            // Whoever still has a view only reads.
+            // The engine is being dropped. Any remaining views only read, so they need no
+            // background work.
             inner.db.cancel_all_background_work(false);
         }
         if let Some(thread) = self.thread.take() {
@@ -64,7 +70,7 @@ impl Drop for Reclaim {
     }
 }
 
-/// Lets a time pass; true when the end comes before.
+/// Waits for `duration`. Returns `true` if the thread was signalled to stop before then.
 fn passes(time: Duration, stopped: &Receiver<()>) -> bool {
     !matches!(stopped.recv_timeout(time), Err(RecvTimeoutError::Timeout))
 }
@@ -82,7 +88,8 @@ fn run(inner: &Weak<Inner>, stopped: &Receiver<()>) {
 }
 
 impl Inner {
-    /// Merges what is worth it most, if anything is. True: short of room.
+    /// In each column family, compacts the range that frees the most space, if any range is worth
+    /// it. Returns `true` if disk space is low.
     pub(super) fn reclaim(&self) -> Result<bool, StorageError> {
         let room = Room::of(&self.path)?;
         let is_short = room.is_short_of(self.space.reserve_bytes());
@@ -97,7 +104,8 @@ impl Inner {
         Ok(is_short)
     }
 
-    /// The tables of a family, and its write buffers as one that lies above them all.
+    /// Returns the statistics of a column family's SST files. The write buffers are included as one
+    /// more table, above all levels.
     fn tables(&self, family: Family) -> Result<Vec<Table>, StorageError> {
         let handle = self.family(family)?;
         let number = |name| {
@@ -132,35 +140,38 @@ impl Inner {
     }
 }
 
-/// `/000123.sst`: its number.
+/// Parses the number from an SST file name such as `/000123.sst`.
 fn number_of(name: &str) -> u64 {
     let digits = name.trim_start_matches('/').split('.').next();
     digits.and_then(|digits| digits.parse().ok()).unwrap_or(0)
 }
 
-/// What a table holds.
+/// The level, key range and size of an SST file, or of the write buffers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Table {
     level: i32,
-    /// Of two in level 0, that with the larger number was written later.
+    /// The file number. In level 0, a file with a larger number was written later.
     number: u64,
-    /// First and last key.
+    /// The first key. `to` is the last key.
     from: Vec<u8>,
     to: Vec<u8>,
     bytes: u64,
-    /// Records. RocksDB counts those of a few tables at a time after a start; 0 until then.
+    /// The number of records. After a restart, RocksDB loads this count for a few files at a time,
+    /// and it is 0 until then.
     entries: u64,
 }
 
 impl Table {
-    /// Whether its records may replace some of the other's.
+    /// Returns `true` if this table is newer than `other` and overlaps it, so that its records may
+    /// replace some of those in `other`.
     fn is_above(&self, other: &Self) -> bool {
         let is_newer = self.level < other.level || (other.level == 0 && self.number > other.number);
         is_newer && self.from <= other.to && other.from <= self.to
     }
 }
 
-/// Neighbours of the lowest level, and what a merge with all that lies above makes of them.
+/// A run of adjacent bottom-level tables, with the estimated bytes that compacting it with all
+/// tables above would free and keep.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Run {
     from: Vec<u8>,
@@ -169,7 +180,8 @@ struct Run {
     stays: u64,
 }
 
-/// The run that would lose most, of tables that are each worth it.
+/// Returns the run of adjacent tables whose compaction would free the most space. Every table in
+/// the run must be worth compacting by itself.
 fn worth_most(tables: &[Table], is_short: bool, free_bytes: u64) -> Option<Run> {
     let lowest = tables.iter().map(|table| table.level).max()?;
     let mut below: Vec<&Table> = tables
@@ -204,7 +216,8 @@ fn worth_most(tables: &[Table], is_short: bool, free_bytes: u64) -> Option<Run> 
     runs.into_iter().max_by_key(|run| run.gain)
 }
 
-/// Records and bytes that lie above each of these tables. What lies above several is taken to be spread evenly.
+/// Returns the number of records and bytes that are above each table in `below`. A table that is
+/// above several of them is assumed to be spread evenly over those tables.
 fn above<'a>(tables: &'a [Table], below: &'a [&Table]) -> impl Iterator<Item = (u64, u64)> + 'a {
     let parts = |upper: &Table| below.iter().filter(|table| upper.is_above(table)).count();
     let uppers: Vec<(&Table, u64)> = tables
@@ -220,7 +233,9 @@ fn above<'a>(tables: &'a [Table], below: &'a [&Table]) -> impl Iterator<Item = (
     })
 }
 
-/// Bytes that a table would lose to so many records and bytes above it, each of which replaces one, if it is worth it.
+/// Estimates the bytes that a compaction would free in `table`, or returns `None` if the compaction
+/// is not worth it. `entries` and `bytes` describe the records above the table, each of which is
+/// assumed to replace one record.
 fn gain(table: &Table, entries: u64, bytes: u64, is_short: bool) -> Option<u64> {
     let held = u128::from(table.entries.max(1));
     let gone = u128::from(table.bytes) * held.min(u128::from(entries)) / held;
@@ -333,7 +348,7 @@ mod tests {
             batch.put(vec![1, at], value);
             engine.write(&batch, Durability::Buffered).unwrap();
         };
-        // Bytes that do not compress.
+        // Generate incompressible bytes.
         let mut state = 1_u64;
         let mut byte = || {
             state = state
@@ -344,7 +359,7 @@ mod tests {
         (0..100).for_each(|at| write(at, (0..1 << 18).map(|_| byte()).collect()));
         let before = engine.size_bytes().unwrap();
         (0..100).for_each(|at| write(at, vec![0]));
-        // What is still on its way out of memory is looked at again.
+        // Retry, because some of the data may still be being flushed.
         let mut sizes = (0..10_000).map(|_| {
             engine.inner.reclaim().unwrap();
             std::thread::yield_now();

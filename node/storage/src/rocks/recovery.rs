@@ -1,8 +1,9 @@
-//! Opening a folder: who owns it, what its log says, and whether that is believed.
+//! Opens a RocksDB directory: locks it, verifies and repairs its WAL, and checks its format.
 //!
-//! After a crash the log may end in the middle of a write, or lack one in the middle. That is mended first (`log/`): what is left
-//! is whole, or opening fails and nothing has been touched. So RocksDB is told that it will find no fault; where it does, that is an
-//! error, and never the end of the log.
+//! After a crash, the WAL may end in the middle of a write, or a write in the middle may be
+//! missing. The `wal` module repairs this first: either the remaining WAL is intact, or opening
+//! fails and nothing has been modified. RocksDB is then opened in its strictest recovery mode, so
+//! that any fault that it finds is an error and is never mistaken for the end of the WAL.
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
@@ -13,12 +14,13 @@ use super::space::Room;
 use super::{Db, errors, log, options};
 use crate::{RocksOptions, StorageError};
 
-/// Held as long as the engine lives. RocksDB has a lock of its own, but takes it after the log was mended.
+/// The file that stays locked for the lifetime of the engine. RocksDB has its own lock, but takes
+/// it only after the WAL has been repaired.
 const LOCK_FILE: &str = "ENGINE_LOCK";
-/// RocksDB's pointer to its newest manifest: a folder with data has it.
+/// The file in which RocksDB names its latest manifest. Every directory with data has this file.
 const CURRENT_FILE: &str = "CURRENT";
 
-/// The opened database and the lock on its folder.
+/// Opens the database, and returns it together with the locked file that guards its directory.
 pub(super) fn open(path: &Path, options: &RocksOptions) -> Result<(Db, File), StorageError> {
     crate::create_folder(path).map_err(|error| errors::from_io("create", path, &error))?;
     let lock = lock(path)?;
@@ -53,7 +55,7 @@ fn lock(path: &Path) -> Result<File, StorageError> {
     }
 }
 
-/// All families in the folder are known.
+/// Fails if the directory contains an unknown column family.
 fn check_families(path: &Path) -> Result<(), StorageError> {
     let stored = Db::list_cf(&rocksdb::Options::default(), path)
         .map_err(|error| errors::from_opening(path, &error))?;
@@ -66,7 +68,8 @@ fn check_families(path: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// A folder without `CURRENT` would be filled anew: it must not hold anything.
+/// Fails if a directory without `CURRENT` contains data, because RocksDB would create a new
+/// database in it.
 fn check_unused(path: &Path) -> Result<(), StorageError> {
     let has_data = |name: &Path, len| {
         len > 0 && (is_log(name) || name.extension().is_some_and(|ext| ext == "sst"))

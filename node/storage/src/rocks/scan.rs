@@ -1,4 +1,4 @@
-//! Ordered iteration over both families as if they were one map.
+//! Ordered iteration over both column families, as if they were one map.
 
 use std::ops::ControlFlow;
 
@@ -17,7 +17,7 @@ pub(super) enum Direction {
     Down,
 }
 
-/// Where iterators come from.
+/// A source of RocksDB iterators: the database or one of its snapshots.
 pub(super) trait Source {
     fn iterator<'a>(&'a self, family: &ColumnFamily, options: ReadOptions) -> RawIterator<'a>;
 }
@@ -34,8 +34,8 @@ impl Source for SnapshotWithThreadMode<'_, Db> {
     }
 }
 
-/// Scans the newest state. A scan over both families takes a snapshot, so that both halves are of one moment; within a
-/// family the iterator is one by itself.
+/// Scans the latest state. A scan over both column families takes a snapshot, so that both halves
+/// are consistent. Within one family, the iterator is already an implicit snapshot.
 pub(super) fn newest(
     inner: &Inner,
     range: (&[u8], &[u8]),
@@ -53,7 +53,7 @@ pub(super) fn newest(
     }
 }
 
-/// Scans `source` over the families in the order of the direction.
+/// Scans a range of `source`, visiting the column families in the order given by `direction`.
 pub(super) fn walk(
     inner: &Inner,
     source: &impl Source,
@@ -100,7 +100,8 @@ fn run(
             Direction::Down => entries.prev(),
         }
     }
-    // An iterator that fails is no longer valid, just like one that has reached its end: only the status tells.
+    // A failed iterator becomes invalid, just like one that has reached its end. Only the status
+    // distinguishes the two.
     entries
         .status()
         .map_err(|error| errors::from_rocksdb(&error))?;

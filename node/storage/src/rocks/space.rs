@@ -1,9 +1,11 @@
-//! Refusing a write while refusing is still harmless.
+//! Rejects writes before the disk is full, while a rejection is still harmless.
 //!
-//! When RocksDB itself runs out of space, a record may be half in the log, and no later write can be trusted. So we
-//! look at the free space ourselves and stop early, while all write buffers can still be written out (compaction may fail
-//! for want of space, that does no harm). Asking the system for every batch would cost more than many a batch,
-//! so an answer is good for a number of bytes, fewer the closer the end is.
+//! If RocksDB itself runs out of space, the WAL may contain half a record, and no later write can
+//! be trusted. The engine therefore checks the free space itself, and stops writing while all write
+//! buffers can still be flushed. A compaction may still fail for lack of space, which is harmless.
+//!
+//! Querying the file system often costs more than writing a batch. Each query therefore grants a
+//! credit of bytes that can be written without another query. The credit shrinks as the disk fills.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,20 +14,25 @@ use super::errors;
 use super::options::RESERVE_PART;
 use crate::{Batch, StorageError};
 
-/// Bytes that may be written on one answer of the system, at most: other writers use the disk too.
+/// The maximum number of bytes that may be written between two queries of the free space. Other
+/// writers use the disk too.
 const CREDIT_BYTES_MAX: u64 = 4 << 20;
-/// A byte of a batch takes some more on disk: log, table file, and compaction of it.
+/// The assumed disk usage per byte of a batch. It covers the WAL, the SST file and the compaction
+/// of that file.
 pub(super) const AMPLIFICATION: u64 = 8;
-/// What a record costs beside its bytes, roughly.
+/// The approximate disk usage of a record in addition to its key and value.
 const RECORD_OVERHEAD_BYTES: u64 = 32;
 
-/// Of a file system, one part in so many is kept free of dead values: more than the tenth below which operators are alerted.
+/// Garbage collection of the value log aims to keep the file system's size divided by this number
+/// free. That is more than the 10 % below which operators are alerted.
 const HEADROOM_PART: u64 = 8;
 
-/// Second names that earlier releases gave the database's files: each kept the room of a file that is long deleted.
+/// The directory in which earlier releases kept hard links to the database's files. Each link
+/// prevents the space of a deleted file from being freed.
 const SECOND_NAMES: &str = "deleted";
 
-/// Gives that room back; what cannot go now may go at the next start.
+/// Removes the hard links that earlier releases created, to free their space. After a failure, the
+/// next startup tries again.
 pub(super) fn drop_second_names(path: &Path) {
     let folder = path.join(SECOND_NAMES);
     if let Err(error) = std::fs::remove_dir_all(&folder)
@@ -36,7 +43,7 @@ pub(super) fn drop_second_names(path: &Path) {
     }
 }
 
-/// What the system says of a file system.
+/// The free and total space of a file system.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Room {
     pub(super) free_bytes: u64,
@@ -44,7 +51,7 @@ pub(super) struct Room {
 }
 
 impl Room {
-    /// Of the file system that `path` is on.
+    /// Queries the file system that contains `path`.
     pub(super) fn of(path: &Path) -> Result<Self, StorageError> {
         let stat = rustix::fs::statvfs(path)
             .map_err(|errno| errors::from_io("statvfs", path, &errno.into()))?;
@@ -54,30 +61,35 @@ impl Room {
         })
     }
 
-    /// Of a reserve that was asked for, what is kept here.
+    /// Returns the effective reserve: the `requested` reserve, limited to a fraction of this file
+    /// system.
     fn reserve_bytes(self, asked: u64) -> u64 {
         asked.min(self.total_bytes / RESERVE_PART)
     }
 
-    /// Whether less is free than three times what is to stay free. The writes of clients are refused a little above twice of it, and
-    /// taken again with a quarter more.
+    /// Returns `true` if the free space is less than three times the reserve. Client writes are
+    /// rejected slightly above twice the reserve, and are accepted again when a quarter more is
+    /// free.
     pub(super) fn is_short_of(self, reserve_bytes: u64) -> bool {
         self.free_bytes < self.reserve_bytes(reserve_bytes).saturating_mul(3)
     }
 
-    /// Whether dead values have to give their room back. They may fill the disk up to this mark and then keep it there, so what the
-    /// database takes for a moment (a merge, its log) has to fit between it and the refusal.
+    /// Returns `true` if garbage collection must free the space of dead values.
+    ///
+    /// Dead values may fill the disk up to this threshold and keep it there. The database's
+    /// temporary space (a compaction, the WAL) must therefore fit between this threshold and the
+    /// point at which writes are rejected.
     pub(super) fn lacks_headroom(self, reserve_bytes: u64) -> bool {
         self.free_bytes < self.total_bytes / HEADROOM_PART || self.is_short_of(reserve_bytes)
     }
 }
 
-/// The watch over the free space of one folder.
+/// Admits writes to one directory as long as they leave the reserve of disk space free.
 #[derive(Debug)]
 pub(super) struct Space {
     path: PathBuf,
     reserve_bytes: u64,
-    /// Bytes that one byte takes.
+    /// The assumed disk usage per byte written.
     amplification: u64,
     credit_bytes: AtomicU64,
 }
@@ -92,19 +104,19 @@ impl Space {
         }
     }
 
-    /// What was asked to be kept free.
+    /// Returns the configured reserve.
     pub(super) const fn reserve_bytes(&self) -> u64 {
         self.reserve_bytes
     }
 
-    /// Asks for room for `batch`.
+    /// Claims disk space for `batch`, or returns `DiskFull`.
     pub(super) fn claim(&self, batch: &Batch) -> Result<(), StorageError> {
         let records = u64::try_from(batch.len()).unwrap_or(u64::MAX);
         let bytes = u64::try_from(batch.size_bytes()).unwrap_or(u64::MAX);
         self.claim_bytes(bytes.saturating_add(records.saturating_mul(RECORD_OVERHEAD_BYTES)))
     }
 
-    /// Asks for room for so many bytes.
+    /// Claims disk space for a write of `bytes` bytes, or returns `DiskFull`.
     pub(super) fn claim_bytes(&self, bytes: u64) -> Result<(), StorageError> {
         let spend = |credit: u64| credit.checked_sub(bytes);
         if self
@@ -120,7 +132,8 @@ impl Space {
         Ok(())
     }
 
-    /// The refusal where the system has said that there is no room.
+    /// Returns the `DiskFull` error for a write that the operating system rejected for lack of
+    /// space.
     pub(super) fn full(&self) -> StorageError {
         StorageError::DiskFull {
             free_bytes: Room::of(&self.path).map_or(0, |room| room.free_bytes),
@@ -129,7 +142,8 @@ impl Space {
     }
 }
 
-/// The credit left after a write of `bytes`, or the refusal.
+/// Returns the credit that remains after a write of `bytes`, or `DiskFull` if the write does not
+/// fit.
 fn grant(
     room: Room,
     reserve_bytes: u64,

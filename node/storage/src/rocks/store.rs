@@ -1,4 +1,5 @@
-//! What a node stores in: RocksDB for records, files for large values, and a thread that gives the room of those back.
+//! The engine that a node uses: RocksDB for records, a value log for large values, and a thread
+//! that garbage-collects the value log.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -18,35 +19,42 @@ use crate::{
     View, Visitor,
 };
 
-/// Shorter values are read with their records more cheaply than by themselves.
+/// The minimum size of a value in the value log. A shorter value is cheaper to read with its record
+/// than separately.
 const VALUE_BYTES_MIN: usize = 4 << 10;
-/// New values of one write take a sync of their own: for fewer bytes the database's log is as quick.
+/// The minimum total size of the new values that one write stores in the value log. The value log
+/// costs an extra fsync, and for fewer bytes the WAL is equally fast.
 const WRITE_BYTES_MIN: usize = 32 << 10;
-/// A client alone would wait for two syncs in place of one. From here on the log takes longer than the second.
+/// The minimum size at which a write's only new value goes to the value log. A single client then
+/// waits for two fsyncs instead of one. From this size on, writing the value to the WAL takes
+/// longer than the second fsync.
 const ALONE_BYTES_MIN: usize = 256 << 10;
-/// Emptying one takes as much room for a moment.
+/// The size of a value file. Collecting a file temporarily needs up to this much free space.
 const FILE_BYTES: u64 = 64 << 20;
-/// On a small file system, one part in so many.
+/// On a small file system, a value file is limited to the file system's size divided by this
+/// number.
 const FILE_PART: u64 = 64;
 
-/// How often is looked while nothing is to be done.
+/// The interval at which the garbage collection (GC) thread checks for work while it is idle.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Between two files. Short of room with nothing to gain, looking would else take a processor for as long as clients write.
+/// The minimum pause between two files. Without it, when space is low and nothing can be freed, the
+/// checks would occupy a CPU for as long as clients write.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-/// After some work, so many times as long nothing is done.
+/// After each unit of work, the GC thread pauses for this multiple of the work's duration.
 const REST: u32 = 3;
 
-/// An [`Engine`] on a disk that writes large values once.
+/// The production [`Engine`]: RocksDB with a value log, which stores each large value only once.
 pub struct DiskEngine {
     _collecting: Collecting,
     engine: Arc<ApartEngine>,
 }
 
 impl DiskEngine {
-    /// Opens the folder `path`, as [`RocksEngine::open`] does. `locate` finds the large values of a record.
+    /// Opens the directory `path`, as [`RocksEngine::open`] does. `locate` finds the large values
+    /// in a record.
     ///
     /// # Errors
-    /// Those of [`RocksEngine::open`], and [`StorageError::MissingValueFiles`].
+    /// Returns the errors of [`RocksEngine::open`], and [`StorageError::MissingValueFiles`].
     pub fn open(
         path: impl AsRef<Path>,
         options: &RocksOptions,
@@ -64,7 +72,8 @@ impl DiskEngine {
             planted: PlantedValueBugs::default(),
         };
         let engine = Arc::new(ApartEngine::open(records, Arc::clone(&files) as _, values)?);
-        // Only now: an empty directory would be in the way of an operator who puts the missing one back.
+        // Create the directory only after the check for missing files. An empty directory would be
+        // in the way of an operator who restores the missing one.
         files.create_folder()?;
         let is_short = {
             let (path, reserve_bytes) = (path.to_path_buf(), options.reserve_bytes);
@@ -139,7 +148,7 @@ impl Engine for DiskEngine {
     }
 }
 
-/// The thread that empties files; ends when this is dropped.
+/// A handle to the thread that garbage-collects value files. Dropping the handle stops the thread.
 struct Collecting {
     stop: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -174,7 +183,7 @@ fn run(
     is_short: &dyn Fn() -> Result<bool, StorageError>,
     stopped: &Receiver<()>,
 ) {
-    // True when the end comes before.
+    // Waits for `duration`, and returns `true` if the thread was signalled to stop before then.
     let passes = |time| !matches!(stopped.recv_timeout(time), Err(RecvTimeoutError::Timeout));
     let mut pause = LOOK_EVERY;
     let mut measuring = FailureLog::of("measuring the free disk space");

@@ -1,4 +1,4 @@
-//! Files of values beside the database: `STORE/values/000012.values`.
+//! Value files on disk, in a subdirectory of the database: `STORE/values/000012.values`.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -11,31 +11,35 @@ use super::errors;
 use super::space::Space;
 use crate::{Files, StorageError};
 
-/// The folder, in that of the database.
+/// The name of the subdirectory, within the database's directory.
 const FOLDER: &str = "values";
 const EXTENSION: &str = "values";
 
-/// Files that are open at a time: a share of those that a process may have, beside its sockets and tables.
+/// The maximum number of cached open files. They share the process's file descriptor limit with its
+/// sockets and SST files.
 const OPEN_MAX: usize = 64;
 
-/// The newest files stay open. Linux may forget a writeback error of a file that is closed between the write and the fsync.
+/// The number of newest files that always stay open. Linux may forget a writeback error of a file
+/// that is closed between the write and the fsync.
 const CREATED_MAX: usize = 4;
 
-/// A byte of a value takes one on the disk, and another one while its file is emptied.
+/// The assumed disk usage per byte of a value: one byte, and a second one while garbage collection
+/// copies the value.
 const AMPLIFICATION: u64 = 2;
 
-/// See the module.
+/// The directory of value files on disk, with a cache of open file handles.
 pub(super) struct DiskFiles {
     folder: PathBuf,
     space: Space,
-    /// Those that were used last are at the end.
+    /// An LRU cache of open files. The most recently used file is last.
     open: Mutex<VecDeque<(u32, Arc<File>)>>,
-    /// The files that were created last, oldest first.
+    /// The most recently created files, oldest first.
     created: Mutex<VecDeque<(u32, Arc<File>)>>,
 }
 
 impl DiskFiles {
-    /// The files of a store. A missing directory is treated as empty until [`DiskFiles::create_folder`].
+    /// Creates the backend for the store in the directory `store`. A missing value directory is
+    /// treated as empty until [`DiskFiles::create_dir`] is called.
     pub(super) fn of(store: &Path, reserve_bytes: u64) -> Self {
         let folder = store.join(FOLDER);
         Self {
@@ -52,7 +56,8 @@ impl DiskFiles {
             .map_err(|error| self.write_error("create", &self.folder, &error))
     }
 
-    /// Converts the error of a write whose bytes no record refers to yet. A full disk has then had no effect.
+    /// Converts the error of a write whose bytes no record points to yet. If the disk is full, such
+    /// a write has had no effect, so it fails with `DiskFull`.
     fn write_error(&self, what: &str, path: &Path, error: &std::io::Error) -> StorageError {
         if matches!(
             error.kind(),
@@ -68,7 +73,7 @@ impl DiskFiles {
         self.folder.join(format!("{number:06}.{EXTENSION}"))
     }
 
-    /// A file, opened if it is not open.
+    /// Returns a handle to a file, and opens the file if it is not cached.
     fn file(&self, number: u32) -> Result<Arc<File>, StorageError> {
         if let Some((_, file)) = locked(&self.created)
             .iter()
@@ -96,12 +101,13 @@ impl DiskFiles {
     }
 }
 
-// Nothing panics while a lock is held.
+// Lock poisoning can be ignored, because nothing panics while a lock is held.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A file that should be there, or be longer, is damage. So is a sector that the disk cannot read.
+/// Converts the error of opening or reading a value file. A missing or truncated file and an
+/// unreadable sector are corruption. All other failures are I/O errors.
 fn damaged_or(what: &str, path: &Path, error: &std::io::Error) -> StorageError {
     let is_bad_sector = error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
     if !is_bad_sector && !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) {
@@ -112,7 +118,7 @@ fn damaged_or(what: &str, path: &Path, error: &std::io::Error) -> StorageError {
     }
 }
 
-/// `000012.values`: its number.
+/// Parses the number from a file name such as `000012.values`.
 fn number_of(path: &Path) -> Option<u32> {
     let is_ours = path.extension().is_some_and(|found| found == EXTENSION);
     path.file_stem().filter(|_| is_ours)?.to_str()?.parse().ok()

@@ -1,4 +1,5 @@
-//! A view that owns its engine: RocksDB's snapshot borrows the database, and the two travel together.
+//! Views of the RocksDB engine. A RocksDB snapshot borrows its database, so a view stores the
+//! snapshot together with a shared reference to the database.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use crate::{Read, StorageError, View, Visitor};
 type Snapshot<'a> = SnapshotWithThreadMode<'a, Db>;
 
 self_cell!(
-    /// The snapshot is released before its owner, whatever the order in which the rest is dropped.
+    /// A snapshot and the database that it borrows. The snapshot is always released first,
+    /// regardless of the order in which the engine and its views are dropped.
     struct Pinned {
         owner: Arc<Inner>,
         #[covariant]
@@ -22,7 +24,7 @@ self_cell!(
     }
 );
 
-/// One state of a [`super::RocksEngine`].
+/// A snapshot of a [`super::RocksEngine`].
 pub(super) struct RocksView {
     pinned: Pinned,
 }

@@ -1,4 +1,4 @@
-//! Values in files of their own: what a crash leaves, what collecting needs, and whether a fault that was put in is found.
+//! Tests of the value log: crash recovery, garbage collection, and the detection of injected bugs.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -17,10 +17,11 @@ type State = BTreeMap<u8, Vec<u8>>;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Keys and values; none: the key goes. Whether it is synced.
+    /// Writes a batch of keys and values, where `None` deletes the key. The flag specifies whether
+    /// the write is synced.
     Write(Vec<(u8, Option<Vec<u8>>)>, bool),
     Collect(bool),
-    /// So many writes that were not synced are kept.
+    /// Crashes the disk, keeping this many unsynced writes.
     Crash(usize),
 }
 
@@ -43,7 +44,8 @@ fn state_of(engine: &ApartEngine) -> Result<State, StorageError> {
     Ok(state)
 }
 
-/// A crash leaves a state that was there since the last sync, and no value is missing, whatever was collected.
+/// Runs `steps`, and checks that every crash recovers a state that existed at or after the last
+/// sync, and that garbage collection never loses a live value.
 fn run(steps: &[Step], planted: PlantedValueBugs) -> Result<(), TestCaseError> {
     let fails = |error: StorageError| TestCaseError::fail(error.to_string());
     let disk = Disk::default();
@@ -188,7 +190,8 @@ fn a_view_reads_from_files_that_are_gone_for_everybody_else() {
     assert_ne!(there().0, 0);
 }
 
-/// Files 0 and 1 have two values each, and a record one of both: it is moved out of one after a restart, and the other one is emptied.
+/// Files 0 and 1 hold two values each, and one record points into both. After a restart, garbage
+/// collection moves the record's value out of one file, and then collects the other file.
 #[test]
 fn who_names_a_file_is_known_after_a_restart_and_a_move() {
     let disk = Disk::default();

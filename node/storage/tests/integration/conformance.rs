@@ -1,7 +1,8 @@
-//! One suite for all engines, through `&dyn Engine`: what the contract says, whoever keeps it.
+//! A conformance suite that checks the `Engine` contract for every engine, through `&dyn Engine`.
 //!
-//! Every case runs on RocksDB and on the memory engine, and on both with values in files of their own; the last ones compare each with
-//! a plain ordered map, over random batches, scans and views.
+//! Every case runs on RocksDB and on the memory engine, each with and without the value log. The
+//! property tests at the end compare the engines with a plain ordered map, using random batches,
+//! scans and views.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -239,7 +240,7 @@ fn the_engine_grows_with_what_is_written() {
     });
 }
 
-/// One step of the comparison with a plain map.
+/// One step of the property tests that compare an engine with a plain ordered map.
 #[derive(Debug, Clone)]
 enum Step {
     Write(Vec<Change>, bool),
@@ -255,7 +256,8 @@ enum Change {
     DeleteRange(Vec<u8>, Vec<u8>),
 }
 
-/// Few keys, many collisions, on both sides of the family border.
+/// Generates keys from a small set, so that they often collide, on both sides of the column family
+/// boundary.
 fn key() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(
         prop::sample::select(vec![0x00, 0x41, 0x7f, 0x80, 0x81, 0xfe]),
@@ -322,7 +324,8 @@ fn same_content(source: &(impl Read + ?Sized), model: &Model) {
     assert_eq!(down(source, &[], &prefix_end(&[])), expected);
 }
 
-/// `between`: what the engine does by itself between two steps.
+/// Runs `steps` on the engine and on a model, and asserts that they agree. `before_step` runs the
+/// engine's background work before each step.
 fn compare_with_model(engine: &dyn Engine, steps: &[Step], between: &dyn Fn()) {
     let mut model = Model::new();
     let mut view = (engine.view().unwrap(), model.clone());

@@ -1,4 +1,4 @@
-//! What the memory engine does when it is asked to fail.
+//! Tests of the memory engine's fault injection.
 
 use std::ops::ControlFlow;
 
@@ -21,7 +21,8 @@ fn content(engine: &MemoryEngine) -> Vec<(Vec<u8>, Vec<u8>)> {
     found
 }
 
-/// A synced "a", then three buffered batches: "b", a deletion of "a", "a" again.
+/// Returns an engine with a synced put of "a", followed by three buffered batches: a put of "b", a
+/// deletion of "a", and another put of "a".
 fn three_unsynced() -> MemoryEngine {
     let engine = MemoryEngine::new();
     engine
@@ -151,7 +152,8 @@ fn a_fork_and_its_origin_do_not_see_each_other_and_a_durable_copy_holds_what_is_
 }
 
 proptest! {
-    /// Whatever was written, undoing a suffix gives exactly the state before it, size included.
+    /// For any sequence of batches, a crash restores exactly the contents and the size that the
+    /// engine had after the last surviving batch.
     #[test]
     fn a_crash_returns_exactly_to_the_state_after_the_kept_batches(
         batches in prop::collection::vec(prop::collection::vec((0_u8..6, 0_u8..6, 0_u8..4), 0..6), 1..12),
@@ -163,7 +165,8 @@ proptest! {
         let mut states = Vec::new();
         for (at, changes) in batches.iter().enumerate() {
             let mut batch = Batch::new();
-            // Never empty: an empty batch has no place in the log.
+            // Keep the batch non-empty, because the engine does not count an empty batch as a
+            // write.
             batch.put(vec![9], vec![9]);
             for &(key, other, what) in changes {
                 match what {

@@ -1,6 +1,8 @@
-//! What a crash may leave of the log, and what only damage explains: each shape on log files that the engine has written.
+//! Tests that WAL recovery distinguishes crashes from corruption, using WAL files that the engine
+//! has written.
 //!
-//! A crash is a copy of the files as they lie while the engine is open, changed as a power loss or a bad disk would.
+//! A crash is simulated by copying the files while the engine is open, and then modifying the copy
+//! as a power loss or a faulty disk would.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +21,7 @@ fn options() -> RocksOptions {
     }
 }
 
-/// A batch over both families; so many bytes go to that of the log.
+/// Writes a batch to both column families. The value in the log family has `bytes` bytes.
 fn write(engine: &RocksEngine, at: u8, bytes: usize, durability: Durability) {
     let mut batch = Batch::new();
     batch.put(vec![b'k', at], vec![at + 1; 600]);
@@ -27,7 +29,7 @@ fn write(engine: &RocksEngine, at: u8, bytes: usize, durability: Durability) {
     engine.write(&batch, durability).unwrap();
 }
 
-/// Ten batches of 1.2 kB, the first five synced.
+/// Returns a copy of an open store with ten batches of 1.2 kB, of which the first five are synced.
 fn crashed() -> TempDir {
     let origin = tempfile::tempdir().unwrap();
     let engine = RocksEngine::open(origin.path(), &options()).unwrap();
@@ -53,7 +55,7 @@ fn copy_of(origin: &Path) -> TempDir {
     copy
 }
 
-/// Log files with something in them, oldest first.
+/// Returns the non-empty WAL files, oldest first.
 fn logs(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).unwrap();
     let mut logs: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
@@ -64,7 +66,8 @@ fn logs(folder: &Path) -> Vec<PathBuf> {
     logs
 }
 
-/// Where the records of a log end that fits into one block: checksum u32, length u16, kind u8, bytes.
+/// Returns 0, followed by the end offset of each record, for a WAL that fits into one block. A
+/// record consists of checksum u32, length u16, kind u8 and the payload.
 fn ends(log: &[u8]) -> Vec<usize> {
     let mut ends = vec![0];
     while let Some(&[_, _, _, _, low, high, _]) = log[*ends.last().unwrap()..].first_chunk() {
@@ -73,7 +76,8 @@ fn ends(log: &[u8]) -> Vec<usize> {
     ends
 }
 
-/// How many batches are there: the first ones, each whole.
+/// Returns how many of the `total` batches survived. Asserts that the survivors form a prefix, and
+/// that each is complete.
 fn kept(engine: &RocksEngine, of: u8) -> u8 {
     let has = |key: [u8; 2]| engine.get(&key).unwrap().is_some();
     let whole: Vec<bool> = (0..of)
@@ -89,11 +93,11 @@ fn kept(engine: &RocksEngine, of: u8) -> u8 {
 
 #[derive(Debug, PartialEq)]
 enum Start {
-    /// It starts with so many batches.
+    /// The engine opens with this many batches.
     Kept(u8),
-    /// It starts with so many when the loss is accepted.
+    /// The engine opens only with `accept_torn_log`, and then has this many batches.
     Unsure(u8),
-    /// It does not start.
+    /// The engine fails to open with a corruption error.
     Damaged,
 }
 
@@ -122,7 +126,7 @@ fn start(folder: &Path, of: u8) -> Start {
     }
 }
 
-/// A change of a log file's bytes; it is told where the batches end.
+/// A function that modifies the bytes of a WAL file, given the offsets at which its batches end.
 type Shape = fn(&mut Vec<u8>, &[usize]);
 
 fn zero_sector_in(log: &mut [u8], batch: usize, ends: &[usize]) {
@@ -221,16 +225,17 @@ fn a_crash_costs_the_last_unsynced_batches_and_damage_is_an_error() {
     }
 }
 
-/// A log of two files.
+/// A store whose WAL consists of two files.
 struct TwoLogs {
     folder: TempDir,
     batches: u8,
     older: PathBuf,
-    /// Where the last batch of the older file begins.
+    /// The offset at which the last batch of the older file begins.
     last: u64,
 }
 
-/// Fills one write buffer of the log family; RocksDB syncs the older file only when it writes out the second.
+/// Returns a store with two WAL files, by filling one write buffer of the log family. RocksDB syncs
+/// the older file only when it flushes the second buffer.
 fn two_logs(durability: Durability) -> TwoLogs {
     let origin = tempfile::tempdir().unwrap();
     let small = RocksOptions {
@@ -264,7 +269,7 @@ fn cut(path: &Path, length: u64) {
 
 #[test]
 fn an_older_log_that_lacks_its_end_takes_the_newer_one_with_it() {
-    // The first cut is between two records: no checksum tells.
+    // The first case truncates between two records, which no checksum can detect.
     for more in [0, 3, 5000] {
         let log = two_logs(Durability::Buffered);
         cut(&log.older, log.last + more);
@@ -294,7 +299,7 @@ fn an_edit_of_the_manifest_that_is_torn_has_never_counted() {
         let name = fs::read_to_string(folder.path().join("CURRENT")).unwrap();
         let path = folder.path().join(name.trim_end());
         let mut manifest = fs::read(&path).unwrap();
-        // The head of an edit of 1,000 bytes, and of these none, or zeros.
+        // Append the header of a 1,000-byte edit, whose payload is either missing or zeroed.
         manifest.extend([1, 2, 3, 4, 0xe8, 3, 1]);
         manifest.resize(manifest.len() + lost, 0);
         fs::write(&path, manifest).unwrap();
@@ -306,7 +311,8 @@ fn an_edit_of_the_manifest_that_is_torn_has_never_counted() {
     }
 }
 
-/// The release before wrote no marks. So its log opens, and loses a torn end; but where more is wrong, it does not say why.
+/// The previous release wrote no sync marks. Its WAL still opens, and a torn tail is truncated, but
+/// the cause of any other fault is ambiguous.
 #[test]
 fn a_log_of_the_release_before_opens() {
     let shapes: &[(Shape, Start)] = &[

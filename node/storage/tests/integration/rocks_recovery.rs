@@ -1,7 +1,9 @@
-//! What a RocksDB folder says at the next start: after a crash, after damage, and when it is not ours.
+//! Tests of opening a RocksDB directory after a crash, after corruption, and when it is locked or
+//! belongs to another program.
 //!
-//! A crash is a copy of the files as they lie while the engine is open (what a killed process leaves), cut or damaged
-//! as a power failure or a bad disk would.
+//! A crash is simulated by copying the files while the engine is open, which gives the state that a
+//! killed process leaves. The copy is then truncated or damaged as by a power failure or a faulty
+//! disk.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -30,7 +32,7 @@ fn write(engine: &RocksEngine, at: u8, durability: Durability) {
     engine.write(&batch, durability).unwrap();
 }
 
-/// Ten batches, the first five synced; the engine stays open while its files are copied.
+/// Returns a copy of an open store with ten batches, of which the first five are synced.
 fn crashed() -> TempDir {
     let origin = tempfile::tempdir().unwrap();
     let engine = open(origin.path()).unwrap();
@@ -48,7 +50,8 @@ fn crashed() -> TempDir {
     copy_of(origin.path())
 }
 
-/// The files as they lie now; second names of theirs, in a folder of their own, are nothing more.
+/// Copies the current files of a store to a new directory. Subdirectories are skipped, because they
+/// contain only hard links to the store's files.
 fn copy_of(origin: &Path) -> TempDir {
     let copy = tempfile::tempdir().unwrap();
     for entry in fs::read_dir(origin).unwrap() {
@@ -61,7 +64,7 @@ fn copy_of(origin: &Path) -> TempDir {
     copy
 }
 
-/// Files with something in them, oldest first.
+/// Returns the non-empty files that match `predicate`, oldest first.
 fn files(folder: &Path, wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
     let mut found: Vec<PathBuf> = fs::read_dir(folder)
         .unwrap()
@@ -118,7 +121,7 @@ fn a_killed_process_loses_nothing_it_has_written() {
 #[test]
 fn a_damaged_block_on_disk_is_corruption_for_its_readers() {
     let folder = crashed();
-    // Opening writes the replayed log out to table files, which the damage then meets.
+    // Opening flushes the replayed WAL to SST files, which the test then damages.
     drop(open(folder.path()).unwrap());
     let tables = files(folder.path(), is_table);
     assert!(!tables.is_empty());
@@ -168,7 +171,8 @@ fn a_synced_log_file_that_is_missing_is_corruption() {
     };
     let engine = RocksEngine::open(origin.path(), &small).unwrap();
     write(&engine, 0, Durability::Synced);
-    // Filling the log family's buffers begins new log files; the first stays, for the record of the state family.
+    // Filling the log family's write buffers starts new WAL files. The first file stays, because it
+    // holds an unflushed record of the state family.
     for at in 0..40 {
         let mut batch = Batch::new();
         batch.put(vec![0x80, at], vec![at; 10_000]);

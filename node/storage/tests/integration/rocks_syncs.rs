@@ -1,4 +1,4 @@
-//! How many files a synced write of the RocksDB engine syncs: one.
+//! Tests that a synced write to the RocksDB engine fsyncs only one file.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +16,7 @@ fn write(engine: &RocksEngine, at: u32, value_bytes: usize) {
     engine.write(&batch, Durability::Synced).unwrap();
 }
 
-/// How many logs there are, and the bytes of all manifests.
+/// Returns the number of WAL files and the total size of all manifests.
 fn files(folder: &Path) -> (usize, u64) {
     let (mut logs, mut manifest_bytes) = (0, 0);
     for entry in fs::read_dir(folder).unwrap() {
@@ -30,8 +30,9 @@ fn files(folder: &Path) -> (usize, u64) {
     (logs, manifest_bytes)
 }
 
-/// RocksDB begins a new log with each write buffer. Two buffers of the log family are flushed as one, so the log before stays for
-/// long; it must not be synced with every write meanwhile, and entered into the manifest as synced each time.
+/// RocksDB starts a new WAL file with each write buffer. The log family flushes two buffers at a
+/// time, so the previous WAL file stays for a long time. Writes during that time must not each sync
+/// the previous file and record the sync in the manifest.
 #[test]
 fn a_log_that_is_full_is_synced_once_and_not_with_every_write() {
     let folder = tempfile::tempdir().unwrap();

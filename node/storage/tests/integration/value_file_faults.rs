@@ -1,4 +1,4 @@
-//! Value files that are missing, damaged, or on a disk that fails.
+//! Tests of value files that are missing, damaged, or on a failing disk.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
@@ -33,7 +33,7 @@ fn put_partial(engine: &ApartEngine, key: u8, record: PartialRecord) {
     engine.write(&batch, Durability::Synced).unwrap();
 }
 
-/// Overwrites a few keys many times, and collects all that is worth it after each write.
+/// Overwrites a few keys many times, and runs garbage collection to completion after each write.
 fn churn(engine: &ApartEngine) {
     for round in 0..40 {
         put(
@@ -116,7 +116,8 @@ fn the_collector_skips_and_reports_a_damaged_file_until_the_record_is_replaced()
     assert!(!file_numbers(&disk).contains(&0));
 }
 
-/// A store in which the first half of the record of key 1 is damaged.
+/// Returns a store in which the first half of the record of key 1 is damaged, together with that
+/// partial record.
 fn half_damaged() -> (Disk, ApartEngine, PartialRecord) {
     let disk = Disk::default();
     let engine = open(&disk);
@@ -169,7 +170,7 @@ fn a_value_that_is_restored_and_moved_before_it_is_written_back_is_kept() {
 
 type Hook = Mutex<Option<Box<dyn FnOnce() -> Result<(), StorageError> + Send>>>;
 
-/// Files that run a hook before the next call of a kind.
+/// In-memory value files that run a one-shot hook before the next `create`, `append` or `sync`.
 #[derive(Default)]
 struct HookedFiles {
     files: MemoryFiles,
@@ -219,7 +220,8 @@ fn a_write_that_overlaps_a_failed_fsync_is_not_acknowledged() {
     let engine = Arc::new(disk.open_over(files.clone()).unwrap());
     let (started, second) = std::sync::mpsc::channel();
     let (hooked, other) = (Arc::clone(&files), Arc::clone(&engine));
-    // As on Linux, only the first fsync reports the error. It does so when a second writer has appended to the same file.
+    // As on Linux, only the first fsync reports the error. It fails after a second writer has
+    // appended to the same file.
     set(&files.on_sync, move || {
         let (appending, appended) = std::sync::mpsc::channel();
         set(&hooked.on_append, move || {
@@ -229,7 +231,8 @@ fn a_write_that_overlaps_a_failed_fsync_is_not_acknowledged() {
         let writer = std::thread::spawn(move || try_put(&other, 2, b"bbbb"));
         started.send(writer).unwrap();
         appended.recv().unwrap();
-        // Gives an unsynchronized second fsync the chance to finish first.
+        // If the second fsync were not serialized with this one, this delay would let it finish
+        // first.
         (0..1000).for_each(|_| std::thread::yield_now());
         let detail = "writeback failed".to_owned();
         Err(StorageError::Io { detail })

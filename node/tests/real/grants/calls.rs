@@ -1,4 +1,4 @@
-//! Every call there is, and the right it needs.
+//! A table of every RPC with a sample request and the permission that it requires.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-/// Messages as they are.
+/// A codec that sends already encoded requests and discards responses.
 #[derive(Clone, Copy, Default)]
 struct Raw;
 
@@ -50,25 +50,25 @@ impl Decoder for Raw {
     }
 }
 
-/// What a call needs.
+/// The permission that an RPC requires from its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Needs {
     Nothing,
-    /// To be known.
+    /// Any authenticated identity.
     Name,
-    /// A right on anything.
+    /// At least one permission, on any resource.
     Something,
-    /// To read anything of the keyspace `orders`.
+    /// Permission to read at least some part of the keyspace `orders`.
     Part,
-    /// To read a key of it that begins with `eu/`, or a range of these.
+    /// Permission to read a key of `orders` with the prefix `eu/`, or a range of such keys.
     Read,
     Write,
     ReadAndWrite,
-    /// To read all of it.
+    /// Permission to read all of `orders`.
     ReadAll,
-    /// To change it, or the cluster.
+    /// Permission to administer `orders` or the cluster.
     Admin,
-    /// To be a node.
+    /// A node certificate.
     Node,
 }
 
@@ -132,10 +132,10 @@ pub(super) fn transact(stamp: Bytes) -> kv::TransactRequest {
     }
 }
 
-/// A call, what it is sent, and what it needs.
+/// An RPC's path, an encoded request, and the permission that the request requires.
 type Told = (&'static str, Vec<u8>, Needs);
 
-/// Calls about a lease of `orders`: its name counts as a key.
+/// Returns the lease RPCs on `orders`. A lease's name is authorized like a key.
 fn about_leases() -> Vec<Told> {
     let acquire = kv::LeaseAcquireRequest {
         keyspace: orders(),
@@ -167,7 +167,8 @@ fn about_leases() -> Vec<Told> {
     ]
 }
 
-/// Calls that change what is there, and tell the sum, or whether there is a key.
+/// Returns the RPCs that modify an existing value. They also require read permission, because they
+/// reveal a counter's sum or whether the key exists.
 fn about_what_is_there() -> Vec<Told> {
     let add = kv::AddRequest {
         keyspace: orders(),
@@ -209,7 +210,8 @@ fn about_what_is_there() -> Vec<Told> {
     ]
 }
 
-/// Calls about `orders`, each with what it needs. Others are sent empty.
+/// Returns the remaining key-value and admin RPCs on `orders`. RPCs that name no keyspace are in
+/// `EMPTY_CALLS`.
 fn told() -> Vec<Told> {
     let get = kv::Get {
         key: key(),
@@ -231,7 +233,8 @@ fn told() -> Vec<Told> {
         keyspace: orders(),
         deadline_ms: 0,
     };
-    // Of all messages that begin with the name of a keyspace, whatever else they have.
+    // These bytes decode as any request whose first field is a keyspace name, whatever its other
+    // fields are.
     let named = pb::LagRequest { keyspace: orders() }.encode_to_vec();
     vec![
         ("/kv.v1.Kv/Get", get.encode_to_vec(), Needs::Read),
@@ -281,7 +284,11 @@ fn told() -> Vec<Told> {
     ]
 }
 
-/// Calls that are sent empty. What is judged part by part, as batches are, asks nothing so.
+/// The RPCs that are sent with an empty request, as rows of service, methods and required
+/// permission.
+///
+/// Batches and similar RPCs are authorized per operation, so an empty one requires no permission on
+/// any key.
 const UNTOLD: [(&str, &str, Needs); 11] = [
     (
         "kv.v1.Kv",
@@ -325,7 +332,7 @@ const UNTOLD: [(&str, &str, Needs); 11] = [
         "ServerReflectionInfo",
         Needs::Something,
     ),
-    // The node leads nothing afterwards.
+    // This row must be last, because the node leads no shards after `Rest`.
     ("admin.v1.Nodes", "Rest", Needs::Admin),
 ];
 
@@ -378,7 +385,8 @@ pub(super) fn calls() -> Vec<(String, Bytes, Needs)> {
     told.chain(untold).collect()
 }
 
-/// Whether a call was refused for want of a right.
+/// Sends `message` to the RPC at `path` and returns whether it was rejected as unauthenticated or
+/// unauthorized.
 pub(super) async fn is_denied(channel: &Channel, path: &str, message: Bytes) -> bool {
     let mut grpc = Grpc::new(channel.clone());
     grpc.ready().await.unwrap();

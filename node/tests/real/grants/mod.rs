@@ -1,4 +1,5 @@
-//! Who may do what by their roles: every call, by whoever may come.
+//! Role-based access control: every RPC with every kind of user, and changes to permissions and
+//! passwords.
 
 mod calls;
 
@@ -41,7 +42,7 @@ fn grant(role: &str, rights: &[&str], on: pb::Scope) -> pb::RoleGrantRequest {
     }
 }
 
-/// Who comes, and as what.
+/// The test users and their roles.
 const CALLERS: [(&str, &[&str]); 10] = [
     ("nobody", &[]),
     ("other", &["other"]),
@@ -52,11 +53,11 @@ const CALLERS: [(&str, &[&str]); 10] = [
     ("monitor", &["monitor"]),
     ("revoked", &["operator"]),
     ("again", &["operator"]),
-    // It deletes the keyspace, and sends the node to rest.
+    // This user must be last: its calls delete the keyspace and make the node give up leadership.
     ("operator", &["operator"]),
 ];
 
-/// An operator, who goes by a certificate.
+/// Admin clients with operator permissions, which come from a certificate if the cluster uses TLS.
 pub(crate) struct Root {
     pub(crate) users: UsersClient<Channel>,
     admin: pb::admin_client::AdminClient<Channel>,
@@ -83,7 +84,7 @@ impl Root {
         self.users.role_create(create).await.unwrap();
     }
 
-    /// A role with these rights.
+    /// Creates a role with `permissions` on `scope`.
     async fn role(&mut self, role: &str, rights: &[&str], on: pb::Scope) {
         let role = role.to_owned();
         let create = pb::RoleCreateRequest { role: role.clone() };
@@ -92,7 +93,8 @@ impl Root {
         assert_eq!(granted.unwrap().into_inner().behind, Vec::<String>::new());
     }
 
-    /// Makes keyspaces, roles, and all who come.
+    /// Creates the keyspaces, the roles and all users in `CALLERS`. Then revokes the user
+    /// `revoked`, and deletes and recreates the user `again`.
     async fn invite(&mut self) {
         self.keyspace("orders").await;
         self.keyspace("other").await;
@@ -125,7 +127,7 @@ impl Root {
     }
 }
 
-/// Calls that somebody may make, by what they need.
+/// Returns the requirements that `caller` meets, which determine the RPCs that it may call.
 fn allowed(caller: &str) -> BTreeSet<Needs> {
     let mut needs = vec![Needs::Nothing, Needs::Name];
     if !matches!(caller, "nobody" | "revoked" | "again") {
@@ -175,7 +177,8 @@ async fn every_call_is_done_for_those_whose_roles_allow_it_and_nobody_else() {
     let mut root = Root::new(call(&clients, root));
     root.invite().await;
     for (name, _) in CALLERS {
-        // An operator's certificate: who has roles has nothing by it.
+        // The certificate has the operator role, but that grants nothing to a user whose roles are
+        // in the catalog.
         let files = certs.make(Role::Operator, name, Duration::ZERO);
         let (clients, peers) = (call(&clients, files.clone()), call(&peers, files));
         for (path, message, needs) in &calls {
@@ -192,7 +195,8 @@ async fn every_call_is_done_for_those_whose_roles_allow_it_and_nobody_else() {
             );
         }
     }
-    // In their present life both are operators.
+    // `revoked` and `again` still have the operator role. Only their certificates were outdated, so
+    // one with the current revocation number is accepted.
     let again = Identity::new("test", Role::User, "again")
         .unwrap()
         .of_life(1);
@@ -209,7 +213,10 @@ fn reason(status: &Status) -> String {
         .unwrap_or_default()
 }
 
-/// A cluster without TLS, in which this user has a password: on their own machine nobody listens.
+/// Creates the keyspace `orders` and the user `alice` with these roles and this password.
+///
+/// The cluster does not use TLS. Passwords are still accepted, because loopback traffic never
+/// leaves the machine.
 pub(crate) async fn with_user(cluster: &Cluster, roles: &[&str], password: &str) -> Root {
     let address = format!("http://{}:7400", cluster.nodes[0].ip);
     let channel = Channel::from_shared(address).unwrap().connect_lazy();
@@ -230,7 +237,7 @@ impl Root {
     }
 }
 
-/// A call in the name of the user.
+/// Wraps `message` in a request that authenticates as `alice` with `password`.
 fn by<T>(password: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     let named = format!("Basic {}", STANDARD.encode(format!("alice:{password}")));
@@ -252,12 +259,12 @@ async fn a_right_that_is_taken_away_ends_what_is_under_way() {
         remove: Vec::new(),
     };
     root.users.user_roles(roles).await.unwrap();
-    // Another node than the one that is told.
+    // Connect to a different node from the one that receives the permission changes.
     let mut alice: KvClient<Channel> = cluster.kv(2).await;
     for number in 1..=3 {
         let mut put = put(kv::Intent::Blind);
         put.put.as_mut().unwrap().key = format!("eu/{number}").into();
-        // The keyspace has just been made: its leaders are being elected.
+        // Retry, because the new keyspace may still be electing its leaders.
         let stored = eventually(async || {
             let mut alice = alice.clone();
             alice.put(by("secret", put.clone())).await
@@ -298,7 +305,7 @@ async fn a_right_that_is_taken_away_ends_what_is_under_way() {
         .await
         .unwrap_err();
     let watched = loop {
-        // What was on its way already.
+        // Skip the events that were already in flight.
         if let Err(ended) = changes.message().await {
             break ended;
         }
@@ -325,7 +332,7 @@ async fn a_node_that_was_away_is_named_and_goes_by_the_change_once_it_is_back() 
     cluster.spawn(2);
     cluster.wait_ready(2);
     let alice = cluster.kv(2).await;
-    // Until it has heard the others it goes by what it knew.
+    // The node enforces its old permissions until it has caught up with its peers.
     let refused = eventually(async || {
         let mut alice = alice.clone();
         match alice.put(by("secret", put(kv::Intent::Blind))).await {

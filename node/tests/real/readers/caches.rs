@@ -7,7 +7,8 @@ use meridian_client::{
 use super::{alter, create, open};
 use crate::cluster::{Cluster, eventually};
 
-/// Longer than any test: what changes was told.
+/// A staleness bound that is longer than any test, so a cached entry can change only through an
+/// invalidation.
 const HOUR: Duration = Duration::from_hours(1);
 
 async fn cached(keyspace: &Keyspace) -> Cache {
@@ -18,7 +19,7 @@ async fn cached(keyspace: &Keyspace) -> Cache {
     cache
 }
 
-/// Waits until memory has what is wanted of a key.
+/// Waits until the cache has an entry for `key` in memory that satisfies `matches`.
 async fn holds(cache: &Cache, key: &str, is_wanted: impl Fn(&Entry) -> bool) {
     let held = eventually(async || {
         drop(cache.get(key).await);

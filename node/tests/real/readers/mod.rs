@@ -1,4 +1,5 @@
-//! Whoever reads much of real nodes, by the Rust client: in parts, and through a cache.
+//! Read-heavy workloads through the Rust client: parallel reads of a keyspace in parts, and
+//! client-side caches.
 
 mod caches;
 mod parts;
@@ -10,7 +11,7 @@ use crate::cluster::{Cluster, TIMEOUT, eventually};
 
 const NAME: &str = "much";
 
-/// The keyspace, by a client of its own that stays in the zone of a node.
+/// Opens the test keyspace with a new client that uses only the zone of `node`.
 async fn open(cluster: &Cluster, node: usize) -> Keyspace {
     let endpoint = format!("{}:7400", cluster.nodes[node].ip);
     let builder = Client::builder()
@@ -30,7 +31,7 @@ fn policy(mode: &str) -> admin::Policy {
     }
 }
 
-/// Makes it, of four shards, and waits until every node knows it.
+/// Creates the test keyspace with four shards, waits until every node knows it, and opens it.
 async fn create(cluster: &Cluster, mode: &str) -> Keyspace {
     let request = admin::KeyspaceCreateRequest {
         name: NAME.into(),
@@ -56,7 +57,7 @@ async fn create(cluster: &Cluster, mode: &str) -> Keyspace {
     open(cluster, 0).await
 }
 
-/// Gives it another mode, and waits until every node has it so.
+/// Changes the test keyspace's mode and waits until every node reports the new mode.
 async fn alter(cluster: &Cluster, mode: &str) {
     let request = || admin::KeyspaceAlterRequest {
         name: NAME.into(),

@@ -21,7 +21,8 @@ async fn parts_of(keyspace: &Keyspace, moment: Moment) -> Parts {
     keyspace.parts(&query).await.unwrap()
 }
 
-/// How many keys hold each value, and whether all are of one time. No key comes twice.
+/// Reads all parts and asserts that no key appears twice. Returns the number of keys with each
+/// value, and whether all pages came from the same point in time.
 async fn read(keyspace: &Keyspace, parts: &Parts) -> Result<(Vec<(Bytes, usize)>, bool), Error> {
     let (mut all, mut is_of_moment) = (BTreeMap::new(), true);
     for part in parts.all() {

@@ -1,22 +1,23 @@
-//! Every way in which a file of a private key comes to be broken, and a look at what is said of it. Tests of all programs use it.
+//! Generates broken variants of a private key file, and checks that error messages do not leak
+//! their contents. The tests of all programs share this module.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
-/// Shortest run of a key's bytes that is not to be said.
+/// The length of the shortest sequence of key bytes that counts as a leak.
 const RUN_BYTES: usize = 8;
 
-/// A broken file.
+/// A private key file that is broken in one particular way.
 pub(crate) struct Broken {
-    /// In which way.
+    /// A short name for the defect.
     pub(crate) name: &'static str,
-    /// What it holds.
+    /// The contents of the file.
     pub(crate) bytes: Vec<u8>,
-    /// A word of what is said of it, where a key is wanted.
+    /// A phrase that the error message must contain when the file is loaded as a key.
     pub(crate) told: &'static str,
 }
 
-/// Of a good key, as text.
+/// Returns every broken variant of `key`, which is a valid private key in PEM format.
 pub(crate) fn kinds(key: &str) -> Vec<Broken> {
     let body: String = key.lines().filter(|line| !line.starts_with('-')).collect();
     let utf16: Vec<u8> = std::iter::once(0xFEFF)
@@ -77,7 +78,8 @@ pub(crate) fn kinds(key: &str) -> Vec<Broken> {
         .collect()
 }
 
-/// Nothing of a file is repeated, neither as text nor as numbers.
+/// Asserts that `output` contains no part of `file`, whether as text, as decimal bytes or in
+/// hexadecimal.
 pub(crate) fn expect_unsaid(said: &str, file: &[u8]) {
     for run in file.windows(RUN_BYTES) {
         let numbers = format!("{run:?}");

@@ -1,4 +1,5 @@
-//! The cluster that `make up` has started: its files, its zones and nodes, and the way to them.
+//! Finds the cluster started by `make up`: its files, its zones and nodes, and the addresses at
+//! which clients reach them.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,10 +10,10 @@ use serde::Deserialize;
 use super::engine::{self, Container};
 use super::{CALL_TIME_MAX, retried, text};
 
-/// A cluster on containers.
+/// A cluster that runs in Docker containers.
 #[derive(Clone, Debug)]
 pub(super) struct Cluster {
-    /// Its files, and the notes of experiments.
+    /// The directory with the cluster's files and the undo log of an experiment.
     pub(super) folder: PathBuf,
     pub(super) zones: Vec<Zone>,
     pub(super) containers: Vec<Container>,
@@ -42,7 +43,7 @@ struct Placed {
     zone: String,
 }
 
-/// Where `make up` keeps the files of its cluster.
+/// Returns the directory in which `make up` keeps the files of its cluster.
 pub(super) fn folder() -> Result<PathBuf, String> {
     let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let state = match (set("XDG_STATE_HOME"), set("HOME")) {
@@ -59,7 +60,7 @@ pub(super) fn folder() -> Result<PathBuf, String> {
 }
 
 impl Cluster {
-    /// The cluster, whatever state it is in.
+    /// Finds the cluster, whether or not its containers are healthy.
     pub(super) fn find() -> Result<Self, String> {
         let folder = folder()?;
         let none = "no container cluster is running; start one with `make up`";
@@ -81,13 +82,13 @@ impl Cluster {
         self.folder.join("compose.yaml")
     }
 
-    /// Names of the nodes of a zone.
+    /// Returns the names of the nodes in `zone`.
     pub(super) fn nodes_of(&self, zone: usize) -> Vec<String> {
         let zone = self.zones.get(zone);
         zone.map_or_else(Vec::new, |zone| zone.nodes.clone())
     }
 
-    /// Refuses a cluster that somebody else has disturbed.
+    /// Fails if any node is already stopped, paused or disconnected before the experiment starts.
     pub(super) fn check_whole(&self) -> Result<(), String> {
         let mut nodes = self.zones.iter().flat_map(|zone| &zone.nodes);
         let is_whole = |node: &String| {
@@ -102,7 +103,7 @@ impl Cluster {
         }
     }
 
-    /// A client of one zone, which never asks another for data.
+    /// Connects a client to `zone`. The client never sends data requests to another zone.
     pub(super) async fn client(&self, zone: usize, timeout: Duration) -> Result<Client, String> {
         let own = self.nodes_of(zone);
         let is_own = |one: &&Container| own.contains(&one.node);
@@ -124,7 +125,7 @@ impl Cluster {
             .timeout(timeout)
     }
 
-    /// Waits until the processes of these nodes answer.
+    /// Waits until the processes of `nodes` respond.
     pub(super) async fn wait_alive(&self, nodes: &[String]) -> Result<(), String> {
         let is_meant = |one: &&Container| nodes.contains(&one.node);
         for container in self.containers.iter().filter(is_meant) {
@@ -155,7 +156,7 @@ fn zones(cluster_file: &str) -> Result<Vec<Zone>, String> {
     Ok(file.zone.iter().map(zone).collect())
 }
 
-/// For tests: a cluster of so many zones and nodes.
+/// Creates a cluster description for tests, with `zones` zones of `nodes` nodes each.
 #[cfg(test)]
 pub(super) fn cluster_of(zones: usize, nodes: usize) -> Cluster {
     let zone = |zone: usize| Zone {

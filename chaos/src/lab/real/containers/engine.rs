@@ -1,6 +1,7 @@
-//! The containers of a cluster, as the Docker engine has them, and commands to it.
+//! Inspects and controls a cluster's containers through the `docker` command.
 //!
-//! Commands block: one that has begun is over before anything else happens, an interruption as well.
+//! Commands are blocking. Once a command has started, it finishes before anything else happens,
+//! including the handling of an interrupt.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt;
@@ -11,22 +12,22 @@ use serde::Deserialize;
 
 const PROJECT: &str = "com.docker.compose.project";
 const SERVICE: &str = "com.docker.compose.service";
-/// Where clients reach a node, inside its container.
+/// The node's client port inside its container.
 const CLIENT_PORT: &str = "7400/tcp";
 
-/// A container, and the node in it.
+/// A Docker container that runs one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Container {
     pub(super) name: String,
     pub(super) node: String,
-    /// Where this machine reaches the node.
+    /// The address at which this machine reaches the node.
     pub(super) addr: String,
-    /// The network that joins the zones.
+    /// The Docker network that connects the zones.
     pub(super) network: String,
     pub(super) is_joined: bool,
     pub(super) running: bool,
     pub(super) paused: bool,
-    /// How often the engine has started it again by itself.
+    /// The number of times that Docker has restarted the container automatically.
     pub(super) restarts: u64,
 }
 
@@ -35,7 +36,8 @@ impl Container {
         ["network", "disconnect", &self.network, &self.name]
     }
 
-    /// Others find it by the name of its node.
+    /// Returns the `docker` arguments that reconnect the container to the network between the
+    /// zones. The alias lets other nodes find it by its node name.
     pub(super) fn connect(&self) -> [&str; 6] {
         [
             "network",
@@ -108,7 +110,7 @@ impl Inspected {
     }
 }
 
-/// The containers that a compose file has made, running or not.
+/// Lists the containers created from `compose_file`, whether or not they are running.
 pub(super) fn containers(compose_file: &Path) -> Result<Vec<Container>, String> {
     let label = format!("label={PROJECT}.config_files={}", compose_file.display());
     let ids = docker(&["ps", "--all", "--quiet", "--filter", &label])?;
@@ -125,7 +127,7 @@ fn read(inspected: &str) -> Result<Vec<Container>, String> {
     Ok(inspected.iter().filter_map(Inspected::container).collect())
 }
 
-/// One command to the containers of these nodes, all at once.
+/// Runs one Docker command on the containers of all `nodes` together.
 pub(super) fn each(
     containers: &[Container],
     nodes: &[String],
@@ -139,7 +141,7 @@ pub(super) fn each(
     docker(&[[command].as_slice(), &names].concat()).map(drop)
 }
 
-/// What `docker` prints.
+/// Runs `docker` with `args` and returns its standard output.
 pub(super) fn docker(args: &[&str]) -> Result<String, String> {
     let output = run(args)?;
     if output.status.success() {
@@ -153,7 +155,7 @@ pub(super) fn docker(args: &[&str]) -> Result<String, String> {
     ))
 }
 
-/// What a container has logged since a time in seconds.
+/// Returns the log output of `container` since the Unix time `since_s`, in seconds.
 pub(super) fn log(container: &str, since_s: u64) -> String {
     let output = run(&["logs", "--since", &since_s.to_string(), container]);
     output.map_or_else(
@@ -162,7 +164,8 @@ pub(super) fn log(container: &str, since_s: u64) -> String {
     )
 }
 
-/// In a process group of its own: an interruption at the terminal is for this program alone.
+/// Runs `docker` in its own process group, so that an interrupt from the terminal reaches only this
+/// program.
 fn run(args: &[&str]) -> Result<Output, String> {
     let output = Command::new("docker").args(args).process_group(0).output();
     output.map_err(|error| format!("cannot run docker: {error}"))

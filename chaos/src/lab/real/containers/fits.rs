@@ -1,11 +1,12 @@
-//! What of an experiment can be made on a cluster that is there.
+//! Determines whether and how an experiment can run on an existing container cluster.
 
 use super::cluster::Cluster;
 use crate::lab::experiment::{Deed, Experiment};
 use crate::lab::file::with_nodes;
 use crate::lab::real::timeline::Step;
 
-/// The experiment on as many nodes as the zones of the cluster have. Refuses what cannot be made there.
+/// Returns `experiment` adapted to the number of nodes per zone in the container cluster. Fails if
+/// the experiment cannot run on that cluster.
 pub(in crate::lab) fn fitted(experiment: &Experiment) -> Result<Experiment, String> {
     fitted_to(&Cluster::find()?, experiment)
 }
@@ -41,7 +42,7 @@ fn fitted_to(cluster: &Cluster, experiment: &Experiment) -> Result<Experiment, S
     })
 }
 
-/// Whether something is to go wrong that only the nodes can do to their own links.
+/// Returns whether any step is a link fault that only the nodes' own fault injection can apply.
 pub(super) fn needs_faults(steps: &[(u64, Step)], zones: usize) -> bool {
     steps.iter().any(|(_, step)| match step {
         Step::Cut(links, _) => !whole_zones(links, zones).1.is_empty(),
@@ -55,7 +56,8 @@ pub(super) fn needs_faults(steps: &[(u64, Step)], zones: usize) -> bool {
     })
 }
 
-/// Of links that are cut, the zones that lose all of theirs, and the links that are left then.
+/// Splits the partitioned `links` into the zones that lose all their links, and the links that
+/// remain to be cut once those zones are isolated.
 pub(super) fn whole_zones(
     links: &[(usize, usize)],
     zones: usize,

@@ -1,11 +1,16 @@
-//! An experiment on the containers that `make up` has started: a cluster that is there before, and as it was afterwards.
+//! The backend that runs an experiment on the containers started by `make up`. The cluster exists
+//! before the experiment, and is restored afterward.
 //!
-//! Whole zones are cut by taking their containers off the network between zones; single links are the nodes' own faults.
+//! An entire zone is partitioned by disconnecting its containers from the network between the
+//! zones. Faults on individual links use the nodes' own fault injection.
 //!
-//! Invariant: nothing is touched but the containers of that cluster and a keyspace that the experiment has made. What is done to them
-//! is in the `notes` before it is done; `undo` goes by these alone.
+//! Invariant: an experiment modifies only that cluster's containers and a keyspace that the
+//! experiment created. Every change is recorded in the `undo_log` before it is made, and `undo`
+//! relies only on that log.
 //!
-//! Read `cluster` (what there is), `engine` (how containers are struck), `fits` (what can be tried there).
+//! * `cluster`: finds the cluster and connects to it;
+//! * `engine`: runs Docker commands on the containers;
+//! * `compatibility`: determines which experiments the cluster can run.
 
 mod cluster;
 mod engine;
@@ -28,11 +33,12 @@ use cluster::Cluster;
 pub(in crate::lab) use fits::fitted;
 use notes::Notes;
 
-/// Deadline of an operator's call, and of asking whether a node lives.
+/// Timeout of an admin call or a liveness probe.
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl Trial<'_> {
-    /// Runs it on the cluster that is there, and leaves that as it was.
+    /// Runs the trial on the existing container cluster, and then restores the cluster's previous
+    /// state.
     pub(in crate::lab) fn on_containers(&self) -> Result<Run, String> {
         let steps = steps(&self.experiment.faults)?;
         undo::undo_left()?;
@@ -71,7 +77,8 @@ impl Trial<'_> {
     }
 }
 
-/// Tries again for a while: after a cut it takes time until somebody leads, and until all nodes know the same.
+/// Retries `attempt` until it succeeds or `READY_TIMEOUT` elapses. After a partition, it takes time
+/// to elect leaders and for all nodes to agree.
 async fn retried<T, F>(attempt: impl Fn() -> F) -> Result<T, String>
 where
     F: Future<Output = Result<T, String>>,
@@ -86,7 +93,8 @@ where
     }
 }
 
-/// What has to be known to leave the cluster as it is; refuses what cannot be tried on it.
+/// Creates the undo log, which records the state needed to restore the cluster. Fails if the
+/// experiment cannot run on this cluster.
 async fn noted(cluster: &Cluster, needs_faults: bool) -> Result<Notes, String> {
     let admin = cluster.client(0, CALL_TIME_MAX).await?.admin();
     if retried(|| undo::has_keyspace(&admin)).await? {
@@ -112,20 +120,21 @@ async fn noted(cluster: &Cluster, needs_faults: bool) -> Result<Notes, String> {
     Ok(Notes::new(faults.as_deref()))
 }
 
-/// The cluster under an experiment.
+/// The container cluster on which an experiment is running.
 struct Containers {
     cluster: Cluster,
     notes: Notes,
-    /// So many of its zones take part.
+    /// The number of the cluster's zones that take part in the experiment.
     zones: usize,
     since_s: u64,
-    /// How many faults have cut off a zone.
+    /// The number of active faults that isolate each zone.
     apart: BTreeMap<usize, u32>,
     down: BTreeSet<String>,
 }
 
 impl Containers {
-    /// Whatever is struck is written down before.
+    /// Runs a Docker command on the containers of `nodes`, after recording these nodes in the undo
+    /// log.
     fn strike(&mut self, nodes: &[String], command: &str) -> Result<(), String> {
         self.notes.strike(nodes, &self.cluster.folder)?;
         engine::each(&self.cluster.containers, nodes, command)

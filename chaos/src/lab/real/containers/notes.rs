@@ -1,4 +1,5 @@
-//! What an experiment does to a cluster, written down before it is done.
+//! The undo log, which records each change that an experiment makes to the container cluster before
+//! the change is made.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -10,18 +11,20 @@ use super::text;
 
 const FILE: &str = "experiment.json";
 
-/// The notes. There are none while no experiment is made.
+/// The information needed to restore the cluster after an experiment. The file exists only from the
+/// start of an experiment until the cluster is restored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Notes {
-    /// The process that makes it.
+    /// The id of the process that runs the experiment.
     pub(super) owner: u32,
-    /// Nodes whose containers it has struck.
+    /// The nodes whose containers the experiment has modified.
     pub(super) struck: BTreeSet<String>,
-    /// How links were before, if nodes take faults.
+    /// The state of the links before the experiment, or `None` if the nodes do not allow fault
+    /// injection.
     pub(super) faults: Option<Vec<Link>>,
 }
 
-/// One direction between two zones, as it was.
+/// The state of the link from one zone to another before the experiment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Link {
     pub(super) from: String,
@@ -33,7 +36,8 @@ pub(super) struct Link {
 
 impl Notes {
     pub(super) fn new(faults: Option<&[admin::Fault]>) -> Self {
-        // What ends by itself is not made to stay.
+        // A fault with an expiry time is not recorded, because restoring it would make it
+        // permanent.
         let link = |fault: &admin::Fault| Link {
             from: fault.from.clone(),
             to: fault.to.clone(),
@@ -56,7 +60,7 @@ impl Notes {
         }
     }
 
-    /// Those that are there.
+    /// Reads the undo log in `dir`, or returns `None` if there is none.
     pub(super) fn read(folder: &Path) -> Result<Option<Self>, String> {
         let path = file(folder);
         let text = match std::fs::read_to_string(&path) {
@@ -70,7 +74,7 @@ impl Notes {
             .map_err(|error| format!("{}: {error}", path.display()))
     }
 
-    /// Writes them, whole or not at all.
+    /// Writes the undo log to `dir` atomically.
     pub(super) fn keep(&self, folder: &Path) -> Result<(), String> {
         let path = file(folder);
         let begun = path.with_extension("new");
@@ -78,7 +82,8 @@ impl Notes {
         std::fs::rename(&begun, &path).map_err(text)
     }
 
-    /// Notes nodes that are about to be struck.
+    /// Records that the containers of `nodes` are about to be modified, and saves the log if it
+    /// changed.
     pub(super) fn strike(&mut self, nodes: &[String], folder: &Path) -> Result<(), String> {
         let before = self.struck.len();
         self.struck.extend(nodes.iter().cloned());
@@ -88,7 +93,7 @@ impl Notes {
         self.keep(folder)
     }
 
-    /// Everything is undone.
+    /// Deletes the undo log. Call this once every change has been undone.
     pub(super) fn remove(folder: &Path) -> Result<(), String> {
         std::fs::remove_file(file(folder)).map_err(text)
     }

@@ -1,6 +1,6 @@
-//! Makes a cluster what it was before an experiment, by the notes that are left.
+//! Restores the container cluster to its state before an experiment, using the undo log.
 //!
-//! Every part may be done already: whoever is killed in the midst of it begins anew.
+//! Every step is idempotent, so a restore that is killed partway can simply start again.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,8 @@ use super::{CALL_TIME_MAX, KEYSPACE, retried, text, until_interrupted};
 use crate::lab::real::keyspace::OWNER_KEY;
 use crate::lab::real::left;
 
-/// Undoes what is left, unless its owner runs; whether there was anything.
+/// Restores the cluster if there is an undo log, and returns whether there was one. Fails if the
+/// log belongs to another process that is still running.
 pub(in crate::lab) fn undo_left() -> Result<bool, String> {
     let folder = folder()?;
     let Some(notes) = Notes::read(&folder)? else {
@@ -37,7 +38,7 @@ pub(in crate::lab) fn undo_left() -> Result<bool, String> {
     Ok(true)
 }
 
-/// What brings the containers back that were struck, as they are now.
+/// Returns the Docker commands that restore the modified containers from their current state.
 fn commands<'a>(notes: &Notes, containers: &'a [Container]) -> Vec<Vec<&'a str>> {
     let struck = containers
         .iter()
@@ -74,7 +75,7 @@ async fn undo_once(cluster: &Cluster, notes: &Notes) -> Result<(), String> {
     deleted.map_err(|why| format!("cannot delete keyspace {KEYSPACE}: {why}"))
 }
 
-/// All links between zones, as they were.
+/// Returns the state of every link between zones before the experiment.
 fn links(cluster: &Cluster, faults: &[Link]) -> Vec<Link> {
     let names = || cluster.zones.iter().map(|zone| &zone.name);
     let pairs = names().flat_map(|from| names().map(move |to| (from, to)));
@@ -120,7 +121,8 @@ async fn tell(node: NodeAdmin, links: &[Link]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Deletes the keyspace that the process has made; one of the same name that somebody else has made stays.
+/// Deletes the experiment's keyspace if the process `owner` created it. Any other keyspace of the
+/// same name is kept.
 async fn delete(cluster: &Cluster, admin: &Admin, owner: u32) -> Result<(), String> {
     if !has_keyspace(admin).await? || !is_made_by(cluster, owner).await? {
         return Ok(());
@@ -133,8 +135,10 @@ async fn delete(cluster: &Cluster, admin: &Admin, owner: u32) -> Result<(), Stri
     deleted.await.map(drop).map_err(text)
 }
 
-/// Whether the cluster has a keyspace of the name that experiments use. A node that was cut off may still know one that is gone, so all
-/// have to say the same.
+/// Returns whether the cluster has a keyspace with the name that experiments use.
+///
+/// Fails unless all nodes agree, because a node that was partitioned may still list a keyspace that
+/// has been deleted.
 pub(super) async fn has_keyspace(admin: &Admin) -> Result<bool, String> {
     let ask = |node: NodeAdmin| async move { node.topology(admin::TopologyRequest {}).await };
     let mut known = BTreeSet::new();
@@ -155,7 +159,8 @@ pub(super) async fn has_keyspace(admin: &Admin) -> Result<bool, String> {
     }
 }
 
-/// Whether the keyspace names this process, in any zone: mirrors may lack it yet.
+/// Returns whether the keyspace's owner key contains `owner` in any zone. Every zone is checked
+/// because a mirror may not have received the key yet.
 async fn is_made_by(cluster: &Cluster, owner: u32) -> Result<bool, String> {
     let owner = owner.to_string();
     let mut unread = None;

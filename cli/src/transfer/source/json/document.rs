@@ -1,4 +1,4 @@
-//! Documents of JSON, one element at a time, however large they are.
+//! Streams the elements of a JSON document one at a time, so that the document can be of any size.
 
 use std::cell::Cell;
 use std::io::{self, BufRead, Read};
@@ -11,20 +11,24 @@ use serde_json::value::RawValue;
 
 use crate::transfer::source::entry::RECORD_BYTES_MAX;
 
-/// Where in a document its records stand.
+/// The location of the records in a JSON document.
+///
+/// The variant names are part of the `Debug` form of `DetectedFormat`, which is stored in resume
+/// files that must keep working across releases. Do not rename them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::transfer) enum Layout {
-    /// Objects, in an array or one after the other.
+    /// The records are objects, either in an array or concatenated.
     Values,
-    /// In the array `kvs` of an answer of etcd.
+    /// The records are in the `kvs` array of an etcd response.
     Kvs,
-    /// Each field of an object is one.
+    /// Each member of an object is a record.
     Map,
-    /// In the array or object of this field. Other fields say nothing.
+    /// The records are in the array or object in the top-level field with this name. Other
+    /// top-level fields are ignored.
     Under(String),
 }
 
-/// A part of a document: a value, and its name where it is a field.
+/// One element of a JSON document: a value, with its name if it is a member of an object.
 pub(super) struct Element<'a> {
     pub(super) name: Option<&'a str>,
     pub(super) value: &'a RawValue,
@@ -32,7 +36,8 @@ pub(super) struct Element<'a> {
 
 type Take<'s> = dyn FnMut(Element<'_>) -> ControlFlow<()> + 's;
 
-/// Hands on what `layout` says, until `take` has enough.
+/// Passes each element that `layout` selects to `sink`, until the text ends or `sink` returns
+/// `Break`.
 pub(super) fn walk(text: impl BufRead, layout: &Layout, take: &mut Take<'_>) -> io::Result<()> {
     let left = Cell::new(RECORD_BYTES_MAX);
     let mut text = Bounded { text, left: &left };
@@ -77,14 +82,15 @@ fn broken(error: serde_json::Error) -> io::Error {
     io::Error::other(format!("invalid JSON: {error}"))
 }
 
-/// Ends a text in which one element goes on for too long.
+/// A reader that fails if a single element exceeds `RECORD_BYTES_MAX`.
 struct Bounded<'l, R> {
     text: R,
     left: &'l Cell<usize>,
 }
 
 impl<R: BufRead> Bounded<'_, R> {
-    /// How the next value begins, past blanks and commas.
+    /// Skips whitespace and commas, and returns the first byte of the next value without consuming
+    /// it. Returns `None` at the end of the text.
     fn next_value(&mut self) -> io::Result<Option<u8>> {
         loop {
             let available = self.text.fill_buf()?;
@@ -117,7 +123,7 @@ struct Walk<'s, 't> {
     take: &'s mut Take<'t>,
     left: &'s Cell<usize>,
     is_over: bool,
-    /// The field in which the records stand was found.
+    /// Whether the field that contains the records has been found.
     has_entered: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What the first line of a text tells, before the text is taken for JSON.
+//! Inspects the first line of a text to determine whether the text is JSON.
 
 use serde::de::IgnoredAny;
 
@@ -6,14 +6,18 @@ use super::object::Object;
 use crate::transfer::source::dialect::{Role, usual};
 use crate::transfer::source::rules::Rules;
 
-/// The first line that is not blank.
+/// Returns the first non-blank line of `sample`, trimmed.
 pub(super) fn first_line(sample: &[u8]) -> &[u8] {
     let text = sample.trim_ascii_start();
     let line = text.split(|byte| b"\r\n".contains(byte)).next();
     line.unwrap_or_default().trim_ascii()
 }
 
-/// Whether a text is JSON: its first line is, or is the beginning of some. `is_table`: its name says that it is not.
+/// Returns whether the text is JSON, that is, whether its first line is a JSON object or array, or
+/// the start of one.
+///
+/// A first line that starts like JSON but is malformed also counts, unless `is_table` indicates
+/// that the file has a CSV or TSV extension.
 pub(in crate::transfer::source) fn begins(sample: &[u8], is_table: bool) -> bool {
     let line = first_line(sample);
     if !line.starts_with(b"{") && !line.starts_with(b"[") {
@@ -26,7 +30,8 @@ pub(in crate::transfer::source) fn begins(sample: &[u8], is_table: bool) -> bool
     }
 }
 
-/// Whether the first line is a record of its own, so that a stream need not end before it is stored.
+/// Returns whether the first line is a complete record. If so, the import of a stream can start
+/// before the stream ends.
 pub(in crate::transfer::source) fn begins_with_record(sample: &[u8], rules: &Rules) -> bool {
     let line = std::str::from_utf8(first_line(sample)).unwrap_or_default();
     Object::parse(line).is_ok_and(|object| has_key(object.names(), rules))

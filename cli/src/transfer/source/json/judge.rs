@@ -1,4 +1,5 @@
-//! What a file of JSON is: told by its first object, or by the names of all fields where it has but one.
+//! Detects the layout of a JSON file from its first object or, if the file has only one object,
+//! from the names of all of its fields.
 
 use std::ops::ControlFlow;
 
@@ -36,7 +37,7 @@ pub(in crate::transfer::source) fn judge(
     }
     let is_laid_out = line.starts_with(b"[") || line == b"{";
     let is_lines = form == Some(Form::Jsonl) && !is_laid_out;
-    // An answer of etcd is one line, too.
+    // An etcd response also consists of a single line.
     if is_lines && !line.starts_with(b"{\"header\"") {
         return Ok(with(None));
     }
@@ -47,16 +48,17 @@ pub(in crate::transfer::source) fn judge(
     Ok(with(Some(outline.layout(&rules, opened)?)))
 }
 
-/// What the first object of a document has, or the only one.
+/// The structure of the first, or only, object of a JSON document.
 #[derive(Default)]
 struct Outline {
-    /// Its records stand somewhere, for certain.
+    /// The layout, if the document's structure determines it conclusively.
     found: Option<Layout>,
-    /// A name comes again: there are several objects, and each is a record.
+    /// Whether a field name occurs twice, which means that there are several objects and each is a
+    /// record.
     is_repeated: bool,
-    /// A field that holds an object or an array.
+    /// The name of the first field that contains an object or an array.
     nested: Option<String>,
-    /// The first that holds an array of objects.
+    /// The name of the first field that contains an array of objects.
     listed: Option<String>,
     has_header: bool,
 }
@@ -69,7 +71,8 @@ impl Outline {
         let walked = walk(text, &Layout::Kvs, &mut |element| {
             let name = element.name;
             outline.found = match name {
-                // The first element of an array: either of `kvs`, or of the document.
+                // An element without a name is the first element of an array: either of `kvs`, or
+                // of the top-level array.
                 None if outline.has_header => Some(Layout::Kvs),
                 None => Some(Layout::Values),
                 Some(name) if has_key(std::iter::once(name), rules) => Some(Layout::Values),
@@ -109,7 +112,7 @@ impl Outline {
             return Ok(found.clone());
         }
         if self.has_header {
-            // An answer without a single key.
+            // An etcd response that contains no keys.
             return Ok(Layout::Kvs);
         }
         if self.is_repeated {

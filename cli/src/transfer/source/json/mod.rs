@@ -1,4 +1,5 @@
-//! JSON: objects a line, or documents, as `kv export`, etcd, Consul and tools around Redis write them.
+//! Parses JSON Lines and JSON documents, as written by `kv export`, etcd, Consul and Redis dump
+//! tools.
 
 mod document;
 mod first;
@@ -23,10 +24,13 @@ use super::rules::Rules;
 use super::text::Text;
 use crate::transfer::records::Record;
 
-/// How a file of JSON is read.
+/// The settings for parsing a JSON file.
+///
+/// The names of this struct and its fields are part of the `Debug` form of `DetectedFormat`, which
+/// is stored in resume files that must keep working across releases. Do not rename them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::transfer) struct Json {
-    /// Of a document; none of objects that stand on a line each.
+    /// The layout of a JSON document, or `None` for JSON Lines (one object per line).
     layout: Option<Layout>,
     rules: Rules,
 }
@@ -34,7 +38,7 @@ pub(in crate::transfer) struct Json {
 type Found = Result<Option<Record>, Fault>;
 
 impl Json {
-    /// A word for places in it.
+    /// Returns the word that messages use for a position in the file: "line" or "record".
     pub(super) const fn place(&self) -> &'static str {
         if self.layout.is_some() {
             "record"
@@ -43,7 +47,7 @@ impl Json {
         }
     }
 
-    /// As `--format` takes it.
+    /// Returns the value of `--format` that selects this layout.
     pub(super) const fn form(&self) -> &'static str {
         match self.layout {
             None => "jsonl",
@@ -70,9 +74,9 @@ impl Json {
     fn read_lines(&self, mut lines: Lines<Text>, sink: &mut Sink<'_>) -> io::Result<()> {
         let mut line = Vec::new();
         while lines.read(&mut line)?.is_some() {
-            // Files that were joined have a mark in their middle.
+            // Concatenated files can have a byte order mark at the start of any line.
             let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line);
-            // Whoever cuts an array into lines leaves its commas.
+            // An array that was split into lines still has a comma after each element.
             let text = text.trim_ascii();
             let text = text.strip_suffix(b",").unwrap_or(text);
             let number = lines.number();
@@ -133,7 +137,8 @@ impl Json {
         object.record(&self.rules).map_err(Fault::File)
     }
 
-    /// What stands beside the records of an answer.
+    /// Checks a top-level field of an etcd response other than the array of records. Fails if the
+    /// field is unknown or indicates that the response is incomplete.
     fn around(&self, name: &str, element: &Element<'_>) -> Result<(), Doubt> {
         let role = self.rules.role(name, Dialect::Etcd);
         let role = role.filter(|role| matches!(role, Role::Nothing | Role::Zero));
@@ -152,7 +157,7 @@ impl Json {
         })
     }
 
-    /// A field whose name is the key.
+    /// Parses a member of a JSON object as a record whose key is the member's name.
     fn member(&self, name: &str, element: &Element<'_>) -> Found {
         let json = element.value.get();
         let of_redis = Object::parse(json).ok().filter(Object::is_of_redis);
@@ -171,7 +176,8 @@ impl Json {
         record.map_err(|doubt| Fault::File(doubt.at(format!("{name:?}"))))
     }
 
-    /// All fields of an object in an array.
+    /// Parses each member of an object that is an array element as a record, and passes it to
+    /// `emit`.
     fn members(
         &self,
         element: &Element<'_>,

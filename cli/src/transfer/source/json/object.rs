@@ -1,4 +1,5 @@
-//! One object as a record: its fields in their order, as they are written.
+//! Converts one JSON object into a record. The object's fields are kept in their original order and
+//! notation.
 
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
@@ -10,7 +11,7 @@ use crate::transfer::source::doubt::Doubt;
 use crate::transfer::source::fields::Fields;
 use crate::transfer::source::rules::Rules;
 
-/// Names and values. Unlike a map it keeps a name that comes twice.
+/// The names and raw values of a JSON object's fields. Unlike a map, it preserves duplicate names.
 pub(super) struct Object<'a>(pub(super) Vec<(String, &'a RawValue)>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Object<'a> {
@@ -46,12 +47,13 @@ impl<'a> Object<'a> {
         self.0.iter().map(|(name, _)| name.as_str())
     }
 
-    /// The record it says; nothing of one that is passed over.
+    /// Converts the object into a record. Returns `None` if the options exclude the record.
     pub(super) fn record(&self, rules: &Rules) -> Result<Option<Record>, Doubt> {
         self.with_key(None, rules)
     }
 
-    /// The same, where the key stands in front of it.
+    /// Like `to_record`, but accepts the key separately, for an object that is the value of a
+    /// member named after the key.
     pub(super) fn with_key(
         &self,
         key: Option<&'a str>,
@@ -102,7 +104,8 @@ impl<'a> Object<'a> {
         Doubt::new(why).pairs(&names).or(&["--format", "map"])
     }
 
-    /// A value of Redis, as tools write it behind its key: `{"type":"string","value":…,"ttl":…}`.
+    /// Returns whether the object is a Redis value in the form that dump tools write under its key:
+    /// `{"type":"string","value":…,"ttl":…}`.
     pub(super) fn is_of_redis(&self) -> bool {
         let is_known = |name: &str| ["type", "value", "ttl"].contains(&name);
         let kind = self.0.iter().find(|(name, _)| name == "type");
@@ -112,7 +115,7 @@ impl<'a> Object<'a> {
     }
 }
 
-/// What a value says.
+/// Converts a raw JSON value into `FieldContent`, decoding it if it is a string.
 pub(super) fn content(value: &RawValue) -> Result<Content<'_>, String> {
     let json = value.get();
     Ok(match json.as_bytes().first() {

@@ -1,4 +1,7 @@
-//! Which columns of a table are keys and values, and what the others say.
+//! Assigns a role to each column of a table: key, value, metadata or ignored.
+//!
+//! The names of `Column` and its fields are part of the `Debug` form of `DetectedFormat`, which is
+//! stored in resume files that must keep working across releases. Do not rename them.
 
 use std::borrow::Cow;
 
@@ -15,7 +18,8 @@ pub(super) struct Column {
     pub(super) role: Role,
 }
 
-/// The columns, and from where on all is the value.
+/// The columns of a table and, if the value extends to the end of the row, the index of its first
+/// column.
 pub(super) type Columns = (Vec<Column>, Option<usize>);
 
 pub(super) fn is_named(field: &Field, name: &str) -> bool {
@@ -25,7 +29,7 @@ pub(super) fn is_named(field: &Field, name: &str) -> bool {
         .eq_ignore_ascii_case(name.as_bytes())
 }
 
-/// Names that the caller gives to columns.
+/// Returns the arguments of `--key` and `--value` that are column names and not column numbers.
 pub(super) fn names(reading: &ReadingArgs) -> Vec<&str> {
     let given = [&reading.key, &reading.value].into_iter().flatten();
     let is_name = |name: &&str| name.trim_end_matches('-').parse::<usize>().is_err();
@@ -40,7 +44,7 @@ pub(super) fn of(
     let first = survey.first.first();
     let heading = Heading {
         row: first.filter(|_| has_header),
-        // Columns without a name and without a value are none.
+        // Trailing columns that have neither a name nor any values are not counted.
         width: width(survey, first),
     };
     let (key, value) = heading.pair(reading)?;
@@ -87,20 +91,21 @@ fn width(survey: &Survey, first: Option<&Row>) -> usize {
     last.map_or(0, |last| last + 1)
 }
 
-/// `2-`: the second column and all behind it.
+/// Returns whether `value` is an open-ended range such as `2-`, which selects the second column and
+/// all following ones.
 pub(super) fn is_rest(value: &str) -> bool {
     let column = value.strip_suffix('-');
     column.is_some_and(|column| column.parse::<usize>().is_ok())
 }
 
 struct Heading<'r> {
-    /// The row that names the columns, if one does.
+    /// The row with the column names, if the table has one.
     row: Option<&'r Row>,
     width: usize,
 }
 
 impl Heading<'_> {
-    /// The name of a column, or its number.
+    /// Returns the name of the column at `index`, or its 1-based number if it has no name.
     fn name(&self, at: usize) -> String {
         let field = self.row.and_then(|row| row.fields.get(at));
         let name = field.map(|field| String::from_utf8_lossy(field.text.trim_ascii()));
@@ -108,14 +113,14 @@ impl Heading<'_> {
         name.map_or_else(|| (at + 1).to_string(), Cow::into_owned)
     }
 
-    /// Where keys and values stand.
+    /// Returns the indexes of the key column and the value column.
     fn pair(&self, reading: &ReadingArgs) -> Result<(usize, usize), Doubt> {
         let key = self.find(reading.key.as_deref(), "key")?;
         let value = self.find(reading.value.as_deref(), "value")?;
         let (key, value) = match (key, value) {
             (Some(key), Some(value)) => (key, value),
             (None, None) if self.width <= 2 => (0, 1),
-            // The other one of two.
+            // If only one of two columns is identified, the other column has the remaining role.
             (Some(key), None) if self.width <= 2 => (key, 1 - key.min(1)),
             (None, Some(value)) if self.width <= 2 || value == 1 => (1 - value.min(1), value),
             _ => {

@@ -1,4 +1,5 @@
-//! How a table is written. What its rows leave open, the caller decides.
+//! Detects the settings for parsing a table. If the rows do not determine a setting, the user must
+//! specify it with an option.
 
 use super::Table;
 use super::columns::{self, is_rest};
@@ -55,7 +56,7 @@ pub(in crate::transfer::source) fn judge(
     Ok(Table {
         escapes: escapes(&look, reading).map_err(unclear)?,
         trims: trims(&look.survey, reading, has_header).map_err(unclear)?,
-        // Who says that backslashes are letters means that of `\N`, too.
+        // `--escapes no` makes all backslashes literal, including the one in `\N`.
         has_nulls: reading
             .nulls
             .map_or(reading.escapes != Some(false), |it| it != Nulls::Text),
@@ -69,7 +70,8 @@ pub(in crate::transfer::source) fn judge(
     })
 }
 
-/// What is no table may be JSON below a comment.
+/// Fails with a suggestion to use `--skip` if the text, which is not a table, appears to be JSON
+/// after some leading lines such as a comment.
 fn below(opened: &Opened, reading: &ReadingArgs) -> Result<(), Doubt> {
     let mut lines = opened.sample().split(|byte| *byte == b'\n').take(20);
     let is_json = |line: &[u8]| {
@@ -88,7 +90,8 @@ fn below(opened: &Opened, reading: &ReadingArgs) -> Result<(), Doubt> {
     }
 }
 
-/// What stands above the names is no part of the table, but may be worth something.
+/// Fails if there are rows above the header. They are not part of the table, but may contain data,
+/// so they are not dropped silently.
 fn above(survey: &Survey, named_at: Option<usize>, reading: &ReadingArgs) -> Result<(), Doubt> {
     let is_told = reading.header == Some(false) || reading.format == Some(Form::Tsv);
     let named = named_at.filter(|at| *at > 0 && !is_told);
@@ -125,7 +128,8 @@ fn even(look: &Look, opened: &Opened, reading: &ReadingArgs) -> Result<(), Refus
     ))
 }
 
-/// Either of two tables comes before all other ways.
+/// If the file appears to contain two tables, adds suggestions to import either one, ahead of all
+/// other suggestions.
 fn tables(doubt: Doubt, survey: &Survey) -> Doubt {
     let Some((gap, second)) = survey.second else {
         return doubt;
@@ -165,7 +169,8 @@ fn header(
         (Some(told), _) => Ok(told),
         (None, _) if is_proven && is_tsv && !by_name => Err(no_header(look)),
         (None, _) if is_proven => Ok(true),
-        // Which names there are is told by who looks for them.
+        // Columns were selected by name, so assume a header. If a name is missing, the column
+        // lookup reports the available names.
         (None, _) if by_name => Ok(true),
         (None, _) if is_tsv => Ok(false),
         (None, _) => {
@@ -180,7 +185,9 @@ fn header(
     }
 }
 
-/// Only of what `kv export` marks it is sure. What others write may hold `CORP\nora`.
+/// Determines whether backslashes start escape sequences. Without an option, that is certain only
+/// for files with the end marker of `kv export`. Files from other programs may contain literal text
+/// such as `CORP\nora`.
 fn escapes(look: &Look, reading: &ReadingArgs) -> Result<bool, Doubt> {
     let is_tsv = reading.format == Some(Form::Tsv);
     if let Some(told) = reading.escapes.or(is_tsv.then_some(true)) {
@@ -203,7 +210,8 @@ fn escapes(look: &Look, reading: &ReadingArgs) -> Result<bool, Doubt> {
     Ok(false)
 }
 
-/// Blanks behind every delimiter, that before the names as well, belong to it.
+/// Determines whether spaces around fields are removed. If a space follows every delimiter,
+/// including those in the header, it is considered part of the delimiter.
 fn trims(survey: &Survey, reading: &ReadingArgs, has_header: bool) -> Result<bool, Doubt> {
     if let Some(told) = reading.trim {
         return Ok(told);

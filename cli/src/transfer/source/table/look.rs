@@ -1,4 +1,5 @@
-//! What stands between the columns of a table, and whether quotes enclose its fields: each way that may be meant is tried on all rows.
+//! Detects a table's delimiter and whether it uses quoting, by parsing all rows with each plausible
+//! combination.
 
 use super::columns::{self, is_named, is_rest};
 use super::survey::Survey;
@@ -9,15 +10,16 @@ use crate::transfer::source::opened::Opened;
 use crate::transfer::source::rows::{OPEN, Writing};
 use crate::transfer::source::wanted::{Refusal, Wanted};
 
-/// One way to read it.
+/// One combination of delimiter and quoting, with the statistics from parsing the table with it.
 pub(super) struct Look {
     pub(super) writing: Writing,
     pub(super) survey: Survey,
-    /// Quotes may enclose fields, or be letters.
+    /// Whether it is undecided if quotes enclose fields or are literal characters.
     pub(super) is_open: bool,
 }
 
-/// What may stand between columns: half of Europe uses semicolons.
+/// Returns the delimiters to try. If neither an option nor a `sep=` line specifies one, these are
+/// the comma, the tab and the semicolon, which is common in Europe.
 pub(super) fn delimiters(opened: &mut Opened, reading: &ReadingArgs) -> Result<Vec<u8>, Refusal> {
     let told = separator(opened.sample());
     if told.is_some() {
@@ -30,7 +32,7 @@ pub(super) fn delimiters(opened: &mut Opened, reading: &ReadingArgs) -> Result<V
     })
 }
 
-/// A first line `sep=;` is for Excel.
+/// Returns the delimiter that a first line such as `sep=;` declares. This is an Excel convention.
 fn separator(sample: &[u8]) -> Option<u8> {
     let line = sample.split(|byte| b"\r\n".contains(byte)).next()?;
     let line = line.strip_prefix(b"\"").unwrap_or(line);
@@ -69,7 +71,7 @@ pub(super) fn look(opened: &Opened, delimiter: u8, wanted: &Wanted) -> Result<Lo
     let is_open = match (plain.survey.is_even(), quoted.survey.is_even()) {
         (true, false) if !is_cut => return Ok(plain),
         (true, false) => true,
-        // Names prove that quotes enclose them.
+        // Quoting is certain if the header is recognized only when the quotes are removed.
         (true, true) => {
             let is_named = |survey| named_at(survey, reading).is_some();
             let is_proven = !is_named(&plain.survey) && is_named(&quoted.survey);
@@ -90,7 +92,7 @@ pub(super) fn choose(
     if looks.len() == 1 {
         return looks.pop().ok_or_else(nothing);
     }
-    // Names prove what stands between them.
+    // A delimiter that yields the expected column names is certainly the right one.
     let is_proven = |look: &Look| named_at(&look.survey, &wanted.reading).is_some();
     if let Some(at) = looks.iter().position(is_proven) {
         return Ok(looks.swap_remove(at));
@@ -107,7 +109,8 @@ pub(super) fn choose(
         let why = format!(
             "the column delimiter could be {one} or {other}; use --delimiter {one} or --delimiter {other}"
         );
-        // A comma is the likeliest to be a letter.
+        // Suggest the delimiters in reverse order, because a comma is the most likely to be part of
+        // the data.
         let [one, other] = both.map(unquoted);
         return Err(Refusal::Unclear(
             Doubt::new(why).either("--delimiter", &[&other, &one]),
@@ -116,7 +119,8 @@ pub(super) fn choose(
     if let Some(even) = even.pop() {
         return Ok(even);
     }
-    // The one that comes closest tells what is wrong.
+    // No delimiter fits all rows. Return the closest match, so that the error describes its
+    // problem.
     let close = uneven.into_iter().filter(|look| look.survey.width() >= 2);
     let closest = close.max_by_key(|look| (is_named(look), look.survey.rows));
     closest.ok_or_else(nothing)
@@ -126,7 +130,8 @@ const NOTHING: &str = "cannot detect the file format because no line has two col
     the delimiter and whether there is a header line, for example `--delimiter '=' --header no` for KEY=VALUE \
     lines";
 
-/// The row that names the columns, among the first.
+/// Returns the index of the header among the first rows. The header is the row that contains the
+/// column names given with `--key` and `--value`, or by default `key` and `value`.
 pub(super) fn named_at(survey: &Survey, reading: &ReadingArgs) -> Option<usize> {
     let mut names = columns::names(reading);
     if names.is_empty() {

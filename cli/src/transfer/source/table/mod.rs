@@ -1,4 +1,4 @@
-//! Rows of columns, as spreadsheets and other stores save them.
+//! Parses delimited tables (CSV, TSV and similar), as saved by spreadsheets and other databases.
 
 mod columns;
 mod judge;
@@ -28,25 +28,29 @@ use words::{delimiter, quoted, uneven};
 
 const NULL: &[u8] = b"\\N";
 
-/// How a table is read.
+/// The settings for parsing a delimited table.
+///
+/// The names of this struct and its fields, including those of `Writing`, `Column` and `Rules`, are
+/// part of the `Debug` form of `DetectedFormat`. That form is stored in resume files that must keep
+/// working across releases. Do not rename any of them.
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::transfer) struct Table {
     writing: Writing,
-    /// `\t`, `\n`, `\r` and `\\` stand for single characters.
+    /// Whether `\t`, `\n`, `\r` and `\\` are decoded as escape sequences.
     escapes: bool,
-    /// Blanks around fields are no part of them.
+    /// Whether whitespace around unquoted fields is removed.
     trims: bool,
-    /// A value `\N` is null.
+    /// Whether the value `\N` means null.
     has_nulls: bool,
-    /// Whether `="007"` stands for 007, if that was said.
+    /// Whether `="007"` is read as `007`. `None` if `--formulas` was not given.
     formulas: Option<bool>,
-    /// Keys and values may be any bytes.
+    /// Whether keys and values may contain arbitrary bytes instead of only UTF-8.
     takes_bytes: bool,
-    /// The first row names the columns.
+    /// Whether the first row contains the column names.
     has_header: bool,
     columns: Vec<Column>,
-    /// The value goes on to the end of the row, from this column on.
+    /// If set, the value extends from the column with this index to the end of the row.
     rest: Option<usize>,
     rules: Rules,
 }
@@ -60,7 +64,7 @@ impl Table {
         }
     }
 
-    /// The options that have it read so.
+    /// Returns the command-line options that explicitly select these settings.
     pub(super) fn options(&self) -> Vec<String> {
         let yes_or_no = |is: bool| if is { "yes" } else { "no" };
         let mut options = vec![
@@ -82,7 +86,8 @@ impl Table {
         options
     }
 
-    /// As `--key` takes it.
+    /// Returns the argument of `--key` or `--value` that selects `column`: its name if it has a
+    /// usable one, and otherwise its 1-based number.
     fn name(&self, column: usize) -> String {
         let named = self.columns.get(column).filter(|_| self.has_header);
         let name = named.map(|column| column.name.as_str());
@@ -149,14 +154,16 @@ impl Table {
         Ok(Content::Text(self.text(self.plain(text, field)?)?))
     }
 
-    /// Without what keeps a spreadsheet from taking it for a number.
+    /// Removes the formula syntax (`="007"`) that stops a spreadsheet from converting text to a
+    /// number, if `--formulas yes` was given. Without that option, an unquoted formula in a CSV
+    /// file is ambiguous.
     fn plain<'f>(&self, text: &'f [u8], field: &Field) -> Result<&'f [u8], Doubt> {
         let inner = text
             .strip_prefix(b"=\"")
             .and_then(|rest| rest.strip_suffix(b"\""));
         match (inner.filter(|inner| !inner.contains(&b'"')), self.formulas) {
             (Some(inner), Some(true)) => Ok(inner),
-            // An export would have put it in quotes.
+            // `kv export` would have quoted such a field, so this file is not an export.
             (Some(_), None) if self.writing.quotes && !field.is_quoted => {
                 let why = "a field is written as a spreadsheet formula, such as =\"007\"; use --formulas yes to import only the \
                     quoted text (007), or --formulas no to import the field unchanged";
@@ -166,7 +173,8 @@ impl Table {
         }
     }
 
-    /// Whether it is a row of this table at all.
+    /// Checks that `row` belongs to this table: it has the expected number of fields, and is
+    /// neither a repeated header nor the start of another export.
     fn check(&self, row: &Row) -> Result<(), Doubt> {
         let (width, found) = (self.columns.len(), row.fields.len());
         let least = self.rest.map_or(width, |from| from + 1);
@@ -188,7 +196,7 @@ impl Table {
         Ok(())
     }
 
-    /// As when files are joined.
+    /// Returns whether `row` repeats the header, as happens when files are concatenated.
     fn repeats_header(&self, row: &Row) -> bool {
         let is_same = |(column, field): (&Column, &Field)| {
             let text = field.text.strip_prefix("\u{feff}".as_bytes());

@@ -1,4 +1,4 @@
-//! What all rows of a table have in common, if its fields are parted by one character.
+//! Collects statistics about the rows and columns of a table, for one candidate delimiter.
 
 use std::io;
 
@@ -8,22 +8,24 @@ use crate::transfer::source::input::is_beyond;
 use crate::transfer::source::opened::Opened;
 use crate::transfer::source::rows::{Field, Row, Rows, Writing};
 
-/// A heading is looked for in as many rows.
+/// Number of leading rows that are kept and searched for a header.
 const ROWS_KEPT: usize = 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     pub(super) first: Vec<Row>,
     pub(super) rows: u64,
-    /// The first row that has more or fewer fields than the first one: its line, and how many.
+    /// The line number and field count of the first row whose field count differs from that of the
+    /// first row.
     pub(super) uneven: Option<(u64, usize)>,
-    /// The first line whose quotes are out of place, and how.
+    /// The line number and error message of the first misplaced quote.
     pub(super) broken: Option<(u64, String)>,
-    /// Where blank lines begin below which there may be another table, and its first line.
+    /// If blank lines appear to separate two tables: the number of the first blank line, and the
+    /// number of the second table's first line.
     pub(super) second: Option<(u64, u64)>,
-    /// The first row names columns.
+    /// Whether the first row looks like a header.
     is_named: bool,
-    /// A field begins with a quote that was taken for a letter.
+    /// Whether a field starts with a quote that was parsed as a literal character.
     pub(super) has_quote: bool,
     pub(super) has_doubled: bool,
     pub(super) backslashes: Backslashes,
@@ -31,17 +33,17 @@ pub(super) struct Survey {
     pub(super) heading: Heading,
 }
 
-/// What the rows below the first one have in a column.
+/// Statistics about one column, excluding the first row.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Column {
     pub(super) filled: u64,
-    /// Of those, which begin with a blank.
+    /// The number of non-blank fields that start with a space.
     padded: u64,
-    /// Of those, which stand in quotes that CSV does not have.
+    /// The number of non-blank fields that are enclosed in quotes that CSV does not recognize.
     enclosed: u64,
 }
 
-/// What word processors and databases put around texts.
+/// The pairs of opening and closing quotes that word processors and databases put around text.
 const QUOTES: [(&str, &str); 6] = [
     ("'", "'"),
     ("\u{2018}", "\u{2019}"),
@@ -77,7 +79,8 @@ impl Column {
 }
 
 impl Survey {
-    /// `is_patient`: it goes on behind a row that does not fit.
+    /// Parses the available text with `syntax`, and collects the statistics. Stops at the first
+    /// malformed row unless `continue_on_error` is true.
     pub(super) fn of(opened: &Opened, writing: Writing, is_patient: bool) -> io::Result<Self> {
         let mut survey = Self::default();
         let mut rows = Rows::new(opened.text()?, writing);
@@ -99,12 +102,13 @@ impl Survey {
         self.uneven.is_some() || self.broken.is_some()
     }
 
-    /// It is a table of at least two columns.
+    /// Returns whether the text is a well-formed table with at least two columns.
     pub(super) const fn is_even(&self) -> bool {
         self.columns.len() >= 2 && !self.is_over()
     }
 
-    /// Fields of the widest row that was seen.
+    /// Returns the field count of the first row or of the first row that differs from it, whichever
+    /// is larger.
     pub(super) fn width(&self) -> usize {
         let uneven = self.uneven.map_or(0, |(_, fields)| fields);
         self.columns.len().max(uneven)

@@ -1,13 +1,13 @@
-//! Parts of a table in the words of the options.
+//! Formats option values, error messages and suggestions for tables.
 
 use std::borrow::Cow;
 
 use crate::transfer::source::doubt::Doubt;
 
-/// Has rows that cannot be read told, and the others stored.
+/// The option that reports malformed rows and imports the others.
 pub(super) const TOLERANT: &[&str] = &["--max-failures", "1000"];
 
-/// As `--delimiter` takes it.
+/// Returns the value of `--delimiter` that selects `delimiter`.
 pub(super) fn unquoted(delimiter: u8) -> String {
     match delimiter {
         b'\t' => "tab".to_owned(),
@@ -15,17 +15,18 @@ pub(super) fn unquoted(delimiter: u8) -> String {
     }
 }
 
-/// The same for a shell.
+/// Returns the value of `--delimiter` that selects `delimiter`, quoted for a shell.
 pub(super) fn delimiter(delimiter: u8) -> String {
     quoted(&unquoted(delimiter))
 }
 
-/// For a shell.
+/// Quotes `text` for a shell, if necessary.
 pub(super) fn quoted(text: &str) -> String {
     shlex::try_quote(text).map_or_else(|_| text.to_owned(), Cow::into_owned)
 }
 
-/// What to do about a row that has more or fewer fields than there are columns.
+/// Returns the error, with suggestions, for a row that has `found` fields in a table with `width`
+/// columns.
 pub(super) fn uneven(found: usize, width: usize, delimited_by: u8) -> Doubt {
     let what = format!("expected {width} fields as in the first line, but found {found}");
     let by = delimiter(delimited_by);
@@ -47,7 +48,8 @@ pub(super) fn uneven(found: usize, width: usize, delimited_by: u8) -> Doubt {
     .or(TOLERANT)
 }
 
-/// Ways to read lines in which nothing usual parts columns.
+/// Adds suggestions for a file in which none of the usual delimiters separates columns: other
+/// delimiters that occur in the first line, and `--format turns`.
 pub(super) fn unparted(doubt: Doubt, sample: &[u8]) -> Doubt {
     let line = sample
         .trim_ascii_start()

@@ -1,4 +1,4 @@
-//! What a read finds.
+//! The results of read queries.
 
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
@@ -13,77 +13,81 @@ use crate::api::returned::{ReturnedCounts, ReturnedWrite};
 use crate::api::touched::TouchedKeys;
 use crate::api::transaction::Stamp;
 
-/// What a read found.
+/// The result of a read. Each kind of `Query` returns its own variant.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Answer {
-    /// The sibling set of the key; empty when absent.
+    /// The sibling set of the key. Empty if the key is absent.
     Key(SiblingSet),
-    /// Sorted keys with their sets. With `keys_only` the values are empty.
+    /// One page of a scan, sorted by key. With `keys_only`, the values are empty.
     Page {
-        /// Keys and their sets.
+        /// The keys and their sibling sets.
         keys: Vec<(Bytes, SiblingSet)>,
-        /// More keys may follow the last one.
+        /// Whether more keys may follow the last one.
         more: bool,
     },
     /// The shard's digest.
     Digest(ShardDigest),
-    /// The sibling set of the key, and its stamp.
+    /// The sibling set of a key, with the stamp that a transaction can validate.
     Examined {
-        /// The set; empty when absent.
+        /// The sibling set. Empty if the key is absent.
         set: SiblingSet,
-        /// Its stamp.
+        /// The key's stamp.
         stamp: Stamp,
-        /// An index up to which the set did not change after its stamp: all keys of a shard whose stamps are not above
-        /// the smallest of these were so at one time. Zero proves nothing.
+        /// A log index up to which the key is known to be unchanged since its stamp. 0 gives no
+        /// guarantee.
+        ///
+        /// If no stamp of several keys of one shard exceeds the smallest of their indexes, all
+        /// those keys had the returned states at the same time.
         held_through: u64,
     },
-    /// Sorted live keys with their sets, and the stamp of `[from, end)`.
+    /// The live keys of a range in sorted order, with the stamp of `[from, end)`.
     Range {
-        /// Keys and their sets.
+        /// The keys and their sibling sets.
         keys: Vec<(Bytes, SiblingSet)>,
-        /// End of what was read, exclusive; empty: the end asked for was the end of the shard, and was reached.
+        /// The end of the range that was read (exclusive). Empty if the query extended to the end
+        /// of the shard and reached it.
         end: Bytes,
-        /// Hash over keys and stamps.
+        /// A hash of the keys and their stamps.
         stamp: u128,
-        /// More keys may follow before the end asked for.
+        /// Whether more keys may follow before the requested end.
         more: bool,
     },
     /// Whether all comparisons hold.
     Holds(bool),
-    /// Per name, the lease that stands.
+    /// For each requested name, the lease if it is held.
     Leases(Vec<Option<LeaseRecord>>),
-    /// Keys to which writes came back.
+    /// One page of the keys that have recovered writes.
     Returned {
-        /// Of the whole shard.
+        /// The totals for the entire shard.
         counts: ReturnedCounts,
-        /// Keys, sorted.
+        /// The keys with their recovered writes, sorted by key.
         rows: Vec<ReturnedRow>,
-        /// The key after the last one, if there are more.
+        /// The first key of the next page, if there is one.
         next: Option<Bytes>,
     },
-    /// An answer, with what is known of the state it was read from.
+    /// A result with metadata about the state from which it was read.
     Shown(Box<Shown>),
-    /// What a mirror shows.
+    /// A result that a mirror served, with the generation from which it was read.
     Mirrored(Box<Answer>, MirrorStamp),
-    /// What has changed.
+    /// One page of the changes to a shard, for a backup.
     Changed(Box<ChangedPage>),
-    /// How many there are.
+    /// The result of a count query.
     Count(Count),
-    /// Keys that may have changed.
+    /// The keys that may have changed, for a client-side cache.
     Touched(TouchedKeys),
 }
 
-/// A key to which writes of a deposed home zone came back.
+/// A key with the writes to it that were recovered from a deposed home zone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ReturnedRow {
     /// The key.
     pub key: Bytes,
-    /// The writes, oldest first.
+    /// The recovered writes, oldest first.
     pub writes: Vec<ReturnedWrite>,
 }
 
 impl Answer {
-    /// The answer itself, whoever gave it.
+    /// Returns the result without the `Mirrored` wrapper, if it has one.
     pub fn unwrapped(self) -> Self {
         match self {
             Self::Mirrored(answer, _) => *answer,
@@ -102,7 +106,8 @@ impl Answer {
         }
     }
 
-    /// Says of an examined key that the state it was read from had applied the log up to `index`, at least.
+    /// Records in a `StampedKey` result that the state that was read had applied the log at least
+    /// up to `index`. Other results are unchanged.
     pub(crate) fn held_through(mut self, index: u64) -> Self {
         if let Self::Examined { held_through, .. } = &mut self {
             *held_through = index;
@@ -111,19 +116,21 @@ impl Answer {
     }
 }
 
-/// A digest of a shard; shards add up to the keyspace by [`ShardDigest::add`].
+/// A digest of a shard's content. [`ShardDigest::add`] combines the digests of all shards into that
+/// of the keyspace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardDigest {
-    /// Sum, modulo 2^128, of a hash of each key with its live content: the same for the same content in any order.
+    /// The sum, modulo 2^128, of the hashes of each key with its live content. It does not depend
+    /// on the order of the keys.
     pub sum: u128,
-    /// Keys with a live version.
+    /// The number of keys with a live version.
     pub keys: u64,
-    /// Keys in conflict.
+    /// The number of keys in conflict.
     pub conflicts: u64,
 }
 
 impl ShardDigest {
-    /// The digest of both together.
+    /// Returns the combined digest of `self` and `other`.
     pub const fn add(self, other: Self) -> Self {
         Self {
             sum: self.sum.wrapping_add(other.sum),

@@ -1,4 +1,4 @@
-//! What is asked for a keyspace as a whole.
+//! Requests that create or alter a keyspace.
 
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
@@ -7,54 +7,55 @@ use crate::catalog::conflicts::Conflicts;
 use crate::catalog::level::Level;
 use crate::catalog::{Policy, PolicyChange};
 
-/// A keyspace that is to be.
+/// A request to create a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyspaceCreate {
-    /// Its name.
+    /// The keyspace's name.
     pub name: String,
-    /// Its shards; `None` for the default.
+    /// The number of shards, or `None` for the default.
     pub shards: Option<u16>,
-    /// How it is replicated.
+    /// The replication policy.
     pub policy: Policy,
-    /// The zone of the node that was asked.
+    /// The zone of the node that received the request.
     pub near: ZoneId,
 }
 
-/// A change of how a keyspace is replicated.
+/// A request to change how a keyspace is replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyspaceAlter {
-    /// Its name.
+    /// The keyspace's name.
     pub name: String,
-    /// What is asked for.
+    /// The requested change.
     pub ask: AlterAsk,
-    /// The zone of the node that was asked.
+    /// The zone of the node that received the request.
     pub near: ZoneId,
 }
 
-/// What is to be shown of conflicts in a keyspace, perhaps with something else that is asked for it: then both are done, or none.
+/// A request to set the conflict policy of a keyspace, optionally combined with another request for
+/// the keyspace. Either both take effect or neither does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyspaceConflicts {
-    /// Its name.
+    /// The keyspace's name.
     pub name: String,
-    /// What is to be shown.
+    /// The new conflict policy.
     pub conflicts: Conflicts,
-    /// Done first.
+    /// A request to apply before the conflict policy is set.
     pub with: Option<KeyspaceAsk>,
 }
 
-/// Something else that is asked for a keyspace.
+/// A request that can be combined with setting a keyspace's conflict policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyspaceAsk {
-    /// That it be.
+    /// Creates the keyspace.
     Create(KeyspaceCreate),
-    /// That it be different.
+    /// Alters the keyspace.
     Alter(KeyspaceAlter),
-    /// That it be filled from a backup, as `BackupAsk::RestoreBegin` asks.
+    /// Creates the keyspace for a restore, like `BackupRequest::RestoreBegin`.
     Restore(KeyspaceCreate),
 }
 
 impl KeyspaceConflicts {
-    /// How many shards a new keyspace has, where that is not said.
+    /// Sets the number of shards of the keyspace to be created, unless the request specifies it.
     pub(crate) fn fill_in(&mut self, shards: u16) {
         if let Some(KeyspaceAsk::Create(create) | KeyspaceAsk::Restore(create)) = &mut self.with {
             create.shards.get_or_insert(shards);
@@ -69,25 +70,30 @@ impl KeyspaceConflicts {
     }
 }
 
-/// What is asked for a keyspace.
+/// The change that a `KeyspaceAlter` requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AlterAsk {
-    /// That its policy be different.
+    /// Changes the replication policy.
     Change(PolicyChange),
-    /// That an alter or a promotion that has not come to its end be given up.
+    /// Cancels an alter or a promotion that is in progress.
     Cancel,
-    /// That the mirror in a zone become the home zone, without the old one.
+    /// Promotes the mirror in a zone to be the home zone, without the cooperation of the old home
+    /// zone.
     Promote {
-        /// The zone.
+        /// The mirror's zone.
         zone: ZoneId,
-        /// Though the old home zone is not known to have stopped.
+        /// Whether to promote even if the old home zone is not known to have stopped.
         force: bool,
     },
-    /// That the last writes of a deposed home zone be waited for no longer. What has not come of them is lost.
+    /// Stops waiting for the last writes of a deposed home zone. Writes that have not been
+    /// recovered yet are lost.
     GiveUpReturn,
-    /// That leases be granted again where some were forgotten: nobody holds one of them. Answered with [`Response::LeasesFreed`](super::Response::LeasesFreed).
+    /// Ends the grace period of groups that lost their lease records, so that they grant leases
+    /// again. The operator asserts that no client holds one of those leases. The response is
+    /// [`Response::LeasesFreed`](super::Response::LeasesFreed).
     FreeLeases {
-        /// Where that is so; not needed where a single zone waits.
+        /// The zone to which the assertion applies. Not needed if only one zone is in a grace
+        /// period.
         zone: Option<ZoneId>,
     },
 }

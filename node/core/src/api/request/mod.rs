@@ -1,6 +1,7 @@
-//! What the driver may ask of a core, and what it is answered.
+//! The requests that a driver sends to a core, and their responses.
 //!
-//! [`Request`] is flat: the place of a variant is its number between nodes, also of two releases. New ones go at the end.
+//! [`Request`] is a flat enum. The position of a variant is its tag on the wire, also between nodes
+//! of different releases, so new variants must be added at the end.
 
 mod answer;
 mod keyspace;
@@ -31,120 +32,130 @@ pub use read::{Filter, Query, Read, ReadLevel};
 pub use response::{Receipt, Response};
 pub use status::{GroupStatus, Refused, ShardCounts, ZoneLag};
 
-/// A request to a core. Any node takes any request; a core that is not the leader forwards it once.
+/// A request to a core. Any node accepts any request. A core that is not the leader forwards the
+/// request, at most once.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Request {
     /// A put or delete.
     Write(Write),
     /// A read of one shard.
     Read(Read),
-    /// Creates a keyspace (control group).
+    /// Creates a keyspace. Handled by the control group.
     KeyspaceCreate(Box<KeyspaceCreate>),
-    /// Alters how a keyspace is replicated (control group).
+    /// Changes how a keyspace is replicated. Handled by the control group.
     KeyspaceAlter(Box<KeyspaceAlter>),
-    /// What a group tells of its part in an alter (control group). From core to core, never from a driver.
+    /// A group's progress report to the control group, for example during an alter. Sent only
+    /// between cores, never by a driver.
     AlterReport {
-        /// The group.
+        /// The reporting group.
         group: GroupId,
-        /// What it tells.
+        /// The report.
         report: AlterReport,
-        /// A node that does not lead the control group has passed it on.
+        /// Whether a node that does not lead the control group has already forwarded the request.
         passed: bool,
     },
-    /// Deletes a keyspace and all its data (control group).
+    /// Deletes a keyspace and all its data. Handled by the control group.
     KeyspaceDelete {
-        /// Its name.
+        /// The keyspace's name.
         name: String,
     },
-    /// How far other zones are behind this one, for the shards this core leads or, forwarded, their leaders.
+    /// Returns the replication lag of the other zones behind this zone in one shard. Handled by the
+    /// shard's leader, to which the request is forwarded if necessary.
     Lag {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The shard.
         shard: ShardId,
     },
-    /// Groups this core holds. Answered at once, never forwarded.
+    /// Returns the status of the groups on this core. Handled immediately and never forwarded.
     Groups,
-    /// A new incarnation for a group in quarantine (control group). From core to core, never from a driver.
+    /// Requests a new incarnation for a quarantined group. Handled by the control group. Sent only
+    /// between cores, never by a driver.
     Reincarnate {
         /// The group.
         group: GroupId,
-        /// The one it is to replace; no effect if the catalog has another one by now.
+        /// The incarnation to replace. The request has no effect if the catalog already has a
+        /// different one.
         incarnation: Incarnation,
-        /// A node that does not lead the control group has passed it on.
+        /// Whether a node that does not lead the control group has already forwarded the request.
         passed: bool,
     },
-    /// A transaction, sent to the shard that decides ([`Transaction::anchor`]).
+    /// A transaction. It is routed to its anchor shard ([`Transaction::anchor`]).
     Transact(Box<Transaction>),
-    /// Opens a view of all shards of a keyspace at one point in time. Answered by the core that takes it, never
-    /// forwarded. Shards of this zone only.
+    /// Opens a view of all shards of a keyspace at one point in time. The view covers only the
+    /// shards of this zone. The receiving core handles the request and never forwards it.
     ViewOpen {
         /// The keyspace.
         keyspace: KeyspaceId,
     },
-    /// The view is no longer needed. Never fails; a view that is not closed is closed after its time.
+    /// Closes a view. This request never fails. A view that is not closed explicitly times out.
     ViewClose {
         /// The view.
         view: OpenView,
     },
-    /// From core to core, never from a driver.
+    /// A request that is sent only between cores, never by a driver.
     Inner(Box<InnerRequest>),
-    /// Takes a lease, or waits for it until shortly before the deadline.
+    /// Acquires a lease, optionally waiting for it until shortly before the deadline.
     LeaseAcquire(LeaseAcquire),
-    /// Gives a lease its full time again, from now on. Writes nothing.
+    /// Renews a lease for its full TTL, starting now. This writes nothing to the log.
     LeaseRenew {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The lease.
         lease: LeaseRef,
     },
-    /// Gives a lease up.
+    /// Releases a lease.
     LeaseEnd {
         /// The keyspace.
         keyspace: KeyspaceId,
         /// The lease.
         lease: LeaseRef,
     },
-    /// A put whose version vanishes with a lease.
+    /// A put whose version is deleted when a lease ends.
     LeasedWrite {
         /// The lease.
         lease: LeaseRef,
         /// The write.
         write: Write,
     },
-    /// A put or delete that is acknowledged when so many zones hold it durably, the one that takes it among them.
+    /// A put or delete that is acknowledged once `zones` zones store it durably, including the zone
+    /// that accepts it.
     WriteAt {
         /// The write.
         write: Write,
-        /// How many zones.
+        /// The required number of zones.
         zones: u16,
     },
-    /// Something that may be forwarded to the home zone of a keyspace, from a zone that has a mirror only. Without it such
-    /// a request is refused there with [`NotHomeZone`](crate::Error::NotHomeZone).
+    /// Wraps a request that a mirror zone may forward to the keyspace's home zone. Without this
+    /// wrapper, a mirror zone rejects such a request with
+    /// [`NotHomeZone`](crate::Error::NotHomeZone).
     AtHome(Box<Request>),
-    /// Something about a keyspace's mirrors.
+    /// A request about the mirrors of a keyspace.
     Mirrors {
         /// The keyspace.
         keyspace: KeyspaceId,
-        /// What.
+        /// The operation to perform.
         want: MirrorWant,
     },
-    /// Every node is of the new release and stays so: the cluster rises to its feature level (control group).
+    /// Raises the cluster's feature level to that of the new release, which every node must run
+    /// from now on. Handled by the control group.
     UpgradeFinish,
-    /// Nodes come, move, drain or go (control group).
+    /// Adds, changes, drains or removes a node or a zone. Handled by the control group.
     Nodes(Box<NodeAsk>),
-    /// Which copies of shards are there, as far as this core can say. Answered at once, never forwarded.
+    /// Returns this core's report on which replicas are present. Handled immediately and never
+    /// forwarded.
     Copies,
-    /// Something for a backup or a restore.
+    /// A request from a backup or a restore.
     Backup(BackupAsk),
-    /// Users and roles change (control group).
+    /// Changes users or roles. Handled by the control group.
     Users(Box<UsersAsk>),
-    /// Another way with conflicts (control group).
+    /// Changes the conflict policy of a keyspace. Handled by the control group.
     Conflicts(Box<KeyspaceConflicts>),
 }
 
 impl Request {
-    /// The feature level of the cluster from which on this may be asked: nodes of earlier releases would not understand it.
+    /// Returns the feature level that this request requires. Nodes of earlier releases would not
+    /// understand the request.
     pub(crate) fn level(&self) -> Level {
         if let Self::Nodes(ask) = self {
             return ask.level();
@@ -186,7 +197,8 @@ impl Request {
             if has_put_then_add(&transaction.then) || has_put_then_add(&transaction.otherwise))
     }
 
-    /// Whether it writes something that not every release understands.
+    /// Returns whether the request writes content that matches `is_new`, which selects content that
+    /// older releases do not understand.
     fn writes(&self, is_new: fn(&Content) -> bool) -> bool {
         let is_new_action = |action: &Action| match action {
             Action::Write { content, .. } => is_new(content),
@@ -225,7 +237,10 @@ impl Request {
         }
     }
 
-    /// The shard whose core takes it; those of the control group and of the node as a whole are on the first core.
+    /// Returns the shard whose core handles this request.
+    ///
+    /// Requests for the control group or for the entire node map to shard 0, which is on the first
+    /// core.
     pub fn shard(&self, catalog: &Catalog) -> ShardId {
         let of = |keyspace: KeyspaceId, key: &[u8]| {
             let keyspace = catalog.keyspaces.get(&keyspace);
@@ -273,10 +288,10 @@ pub struct Write {
     pub key: Bytes,
     /// The value, or a tombstone for a delete.
     pub content: Content,
-    /// What it replaces, and on which condition.
+    /// The versions to replace, and the condition for the write.
     pub intent: WriteIntent,
-    /// Makes retries take effect once.
+    /// The idempotency key, which makes retries take effect only once.
     pub op_id: OpId,
-    /// Absolute wall-clock milliseconds at which the version expires.
+    /// The wall-clock time at which the version expires, in milliseconds since 1970.
     pub expires_at_ms: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! What is read, and how fresh it must be.
+//! Read requests: the query to run, and the read level that specifies how fresh its result must be.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -17,50 +17,55 @@ use crate::ids::{KeyspaceId, NodeId, ShardId};
 pub struct Read {
     /// The keyspace.
     pub keyspace: KeyspaceId,
-    /// How fresh the answer must be.
+    /// The required freshness of the result.
     pub level: ReadLevel,
-    /// What is read.
+    /// The query to run.
     pub query: Query,
-    /// The session it belongs to: then the answer is [`Answer::Shown`](super::Answer::Shown).
+    /// The session to which the read belongs. With a session, the result is a
+    /// [`ReadResult::Annotated`](super::ReadResult::Annotated).
     pub session: Option<Box<Session>>,
 }
 
-/// How fresh a read must be.
+/// Specifies how fresh the result of a read must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadLevel {
-    /// Reflects every write of the zone acknowledged before the read began.
+    /// Reflects every write that the zone acknowledged before the read started.
     Linearizable,
-    /// Whatever the replica at hand holds; in a mirror zone, the generation that is shown.
+    /// Reads the current state of the local replica, however old it is. In a mirror zone, reads the
+    /// generation that the zone serves.
     Eventual,
-    /// In a mirror zone, this generation and no other.
+    /// Reads exactly the given generation of a mirror zone.
     Mirror {
-        /// Its number in the zone.
+        /// The number of the generation in that zone.
         generation: u64,
     },
-    /// The state of a view that was opened before.
+    /// Reads a view that was opened earlier.
     View {
-        /// The view.
+        /// The id of the view.
         id: u64,
-        /// The node that holds this shard's part of it.
+        /// The node that pinned this shard for the view.
         node: NodeId,
     },
-    /// From any replica that has received what [`Read::session`] names. Answered with [`Answer::Shown`](super::Answer::Shown).
+    /// Reads from any replica that has received the writes in [`Read::session`]. Returns
+    /// [`ReadResult::Annotated`](super::ReadResult::Annotated).
     Session,
-    /// From any replica that surely lacks nothing that was acknowledged longer ago than this, in whatever zone. Answered
-    /// with [`Answer::Shown`](super::Answer::Shown). In a mirror zone, from the mirror if its cut is no older.
+    /// Reads from any replica that is known to have every write that any zone acknowledged more
+    /// than `max_age_ms` ago. In a mirror zone, reads the mirror if its cut is not older than that.
+    /// Returns [`ReadResult::Annotated`](super::ReadResult::Annotated).
     Bounded {
-        /// Milliseconds.
+        /// The maximum staleness, in milliseconds.
         max_age_ms: u64,
     },
-    /// What so many zones hold, merged. Answered with [`Answer::Shown`](super::Answer::Shown).
+    /// Reads from `count` zones and merges their results. Returns
+    /// [`ReadResult::Annotated`](super::ReadResult::Annotated).
     Zones {
-        /// How many.
+        /// The number of zones.
         count: u16,
     },
 }
 
 impl DefaultLevel {
-    /// The level of a read.
+    /// Returns the corresponding `ReadLevel`.
     pub const fn level(self) -> ReadLevel {
         match self {
             Self::Linearizable => ReadLevel::Linearizable,
@@ -72,84 +77,92 @@ impl DefaultLevel {
     }
 }
 
-/// What is read from one shard.
+/// A query on one shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Query {
-    /// One key: answered with [`Answer::Key`](super::Answer::Key).
+    /// Reads one key. Returns [`ReadResult::Key`](super::ReadResult::Key).
     Get {
         /// The key.
         key: Bytes,
     },
-    /// Keys of one shard in order: answered with [`Answer::Page`](super::Answer::Page).
+    /// Scans the keys of one shard in order. Returns [`ReadResult::Page`](super::ReadResult::Page).
     Scan {
         /// The shard.
         shard: ShardId,
-        /// First key, inclusive.
+        /// The first key (inclusive).
         from: Bytes,
-        /// End, exclusive; `None`: to the end.
+        /// The end of the range (exclusive). `None` means the end of the shard.
         to: Option<Bytes>,
-        /// Most keys answered.
+        /// The maximum number of keys to return.
         limit: usize,
-        /// Which keys.
+        /// Selects the keys to return.
         filter: Filter,
-        /// Whether values are left out.
+        /// Whether to omit the values.
         keys_only: bool,
     },
-    /// Hash over live content of one shard: answered with [`Answer::Digest`](super::Answer::Digest).
+    /// Computes a hash of the live content of one shard. Returns
+    /// [`ReadResult::Digest`](super::ReadResult::Digest).
     Digest {
         /// The shard.
         shard: ShardId,
     },
-    /// One key, with the stamp by which a transaction may check that it did not change: answered with
-    /// [`Answer::Examined`](super::Answer::Examined).
+    /// Reads one key with its stamp, with which a transaction can check that the key has not
+    /// changed. Returns [`ReadResult::StampedKey`](super::ReadResult::StampedKey).
     Examine {
         /// The key.
         key: Bytes,
     },
-    /// Live keys of one shard in order, with a stamp over all of them: answered with [`Answer::Range`](super::Answer::Range).
+    /// Reads the live keys of a range of one shard in order, with one stamp for all of them.
+    /// Returns [`ReadResult::Range`](super::ReadResult::Range).
     Range {
         /// The shard.
         shard: ShardId,
-        /// First key, inclusive.
+        /// The first key (inclusive).
         from: Bytes,
-        /// End, exclusive; `None`: to the end.
+        /// The end of the range (exclusive). `None` means the end of the shard.
         to: Option<Bytes>,
-        /// Most keys answered.
+        /// The maximum number of keys to return.
         limit: usize,
     },
-    /// Whether comparisons of one shard hold now: answered with [`Answer::Holds`](super::Answer::Holds).
+    /// Checks whether comparisons in one shard currently hold. Returns
+    /// [`ReadResult::Validated`](super::ReadResult::Validated).
     Validate {
         /// The shard.
         shard: ShardId,
         /// The comparisons.
         compare: Vec<Compare>,
     },
-    /// What is known of leases of one shard: answered with [`Answer::Leases`](super::Answer::Leases).
+    /// Reads lease records of one shard. Returns [`ReadResult::Leases`](super::ReadResult::Leases).
     Leases {
-        /// The shard of the names.
+        /// The shard to which the names hash.
         shard: ShardId,
-        /// The names.
+        /// The names of the leases.
         names: Vec<Bytes>,
     },
-    /// Writes of a deposed home zone that have come back to one shard: answered with [`Answer::Returned`](super::Answer::Returned).
+    /// Lists the writes that one shard has recovered from a deposed home zone. Returns
+    /// [`ReadResult::RecoveredWrites`](super::ReadResult::RecoveredWrites).
     Returned {
         /// The shard.
         shard: ShardId,
-        /// First key.
+        /// The first key of the page.
         from: Bytes,
     },
-    /// What has changed in one shard since an earlier view: answered with [`Answer::Changed`](super::Answer::Changed). Of views alone.
+    /// Reads the changes to one shard since an earlier view. Valid only in a read of a view.
+    /// Returns [`ReadResult::BackupDelta`](super::ReadResult::BackupDelta).
     Changed(Changed),
-    /// How many there are in one shard: answered with [`Answer::Count`](super::Answer::Count). Not of mirrors, which keep no counts.
+    /// Counts the keys or the expiry times in one shard. Mirrors do not support this query, because
+    /// they keep no counts. Returns [`ReadResult::Count`](super::ReadResult::Count).
     Count {
         /// The shard.
         shard: ShardId,
-        /// Of what.
+        /// The kind of item to count.
         of: Counted,
     },
-    /// Which keys of one shard may have changed: answered with [`Answer::Touched`](super::Answer::Touched).
+    /// Lists the keys of one shard that may have changed. Returns
+    /// [`ReadResult::Invalidation`](super::ReadResult::Invalidation).
     Touched(Touched),
-    /// Like [`Query::Examine`], but long values and the fields of maps are omitted (see [`crate::reads::metadata`]).
+    /// Like [`Query::StampedGet`], but omits long values and the fields of maps (see
+    /// [`crate::reads::metadata`]).
     Metadata {
         /// The key.
         key: Bytes,
@@ -157,7 +170,7 @@ pub enum Query {
 }
 
 impl Query {
-    /// From which feature level on all nodes understand it.
+    /// Returns the lowest feature level at which all nodes understand this query.
     pub(super) const fn level(&self) -> Level {
         match self {
             Self::Count { .. }
@@ -179,7 +192,7 @@ impl Query {
         }
     }
 
-    /// The shard that it reads.
+    /// Returns the shard that the query reads. `shard_of` maps a key to its shard.
     pub fn shard(&self, of: impl FnOnce(&[u8]) -> ShardId) -> ShardId {
         match self {
             Self::Get { key } | Self::Examine { key } | Self::Metadata { key } => of(key),
@@ -196,16 +209,18 @@ impl Query {
     }
 }
 
-/// Which keys a scan answers.
+/// Selects the keys that a scan returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Filter {
     /// Keys with a live version.
     Live,
     /// Keys in conflict.
     Conflicts,
-    /// Keys with a live version; all of a folder stand as one, under its name ([`folder_of`](crate::reads::folder_of)).
+    /// Keys with a live version, grouped like a directory listing. All keys in one subdirectory are
+    /// returned as a single entry under its prefix, which ends at the next `/` or `:` (see
+    /// `reads::scan`).
     Folders {
-        /// Bytes of the folder that is looked into.
+        /// The length in bytes of the prefix of the directory that is listed.
         within: usize,
     },
 }

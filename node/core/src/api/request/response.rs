@@ -1,4 +1,4 @@
-//! What a request is answered.
+//! The responses that a core returns for successful requests.
 
 use meridian_causal::{CausalContext, Dot, OpId, ZoneId};
 use serde::{Deserialize, Serialize};
@@ -12,63 +12,66 @@ use crate::api::mirror::{MirrorStamp, MirrorStatus};
 use crate::api::transaction::{OpenView, Transacted};
 use crate::ids::{KeyspaceId, NodeId};
 
-/// What a request is answered.
+/// The response to a successful `Request`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Response {
-    /// The write stands.
+    /// The write is committed.
     Written(Receipt),
-    /// A read that the core served itself (it came forwarded). Reads of the driver come as
-    /// [`ReleasedRead`](crate::api::output::ReleasedRead) instead.
+    /// The result of a forwarded read, which the core served itself. For a read from its own
+    /// driver, the core outputs a [`ReleasedRead`](crate::api::output::ReleasedRead) instead.
     Read(Answer),
-    /// The keyspace now exists.
+    /// The keyspace was created.
     KeyspaceCreated(KeyspaceId),
-    /// The alter is logged: the keyspace, and the one that is to succeed it, if it needs one.
+    /// The alter is recorded in the log.
     KeyspaceAltered {
-        /// As it is now.
+        /// The id of the current keyspace.
         keyspace: KeyspaceId,
-        /// Takes over in the background.
+        /// The keyspace that takes over in the background, if the change needs a successor.
         successor: Option<KeyspaceId>,
     },
-    /// The keyspace is gone.
+    /// The keyspace was deleted.
     KeyspaceDeleted(KeyspaceId),
-    /// Lag of each other zone.
+    /// The replication lag of each other zone.
     Lag(Vec<ZoneLag>),
-    /// Groups of this core.
+    /// The status of each group on this core.
     Groups(Vec<GroupStatus>),
-    /// The transaction stands.
+    /// The transaction is committed.
     Transacted(Box<Transacted>),
     /// The view is open.
     ViewOpened(OpenView),
-    /// The view is closed, or never was.
+    /// The view is closed, or never existed.
     ViewClosed,
-    /// From core to core, never to a driver.
+    /// A response that is sent only between cores, never to a driver.
     Inner(Box<InnerResponse>),
-    /// The lease stands and has its full time from now on.
+    /// The lease is held, and is valid for its full TTL from now.
     LeaseHeld(Holding),
-    /// The lease is given up.
+    /// The lease was released.
     LeaseEnded,
-    /// The mirrors of a keyspace.
+    /// The status of a keyspace's mirrors.
     Mirror(Box<MirrorStatus>),
-    /// What a node shows of a mirrored keyspace; `None` where it serves the keyspace itself.
+    /// The generation that this node serves of a mirrored keyspace, or `None` if the node serves
+    /// the keyspace itself rather than a mirror.
     MirrorShown(Option<MirrorStamp>),
-    /// The node is as it was asked for, or on its way there.
+    /// The requested change to the node is complete or in progress.
     NodeChanged(NodeId),
-    /// The zone is there.
+    /// The zone exists.
     ZoneAdded(ZoneId),
-    /// Copies of shards.
+    /// The core's report on which replicas are present.
     Copies(Box<Copies>),
-    /// What was asked for a backup or a restore is noted.
+    /// The request from a backup or a restore was recorded.
     Backup(Received),
-    /// Users and roles are as they were asked for from this revision on.
+    /// The requested change to users or roles is in effect from this revision on.
     UsersChanged(u64),
-    /// A receipt and its number, between nodes alone.
+    /// The receipt of a counter increment, with the counter's new value. Used only between nodes.
     Counted(Receipt, i64),
-    /// In these zones leases are granted again; none: they were granted everywhere. [`ZoneId::GLOBAL`]: in all together.
+    /// The zones that now grant leases again. Empty if no zone was in a grace period.
+    /// [`ZoneId::GLOBAL`] denotes the groups that span all zones.
     LeasesFreed(Vec<ZoneId>),
 }
 
 impl Response {
-    /// As it travels to another node.
+    /// Converts the response to the form that is sent to another node. `Receipt::number` is not
+    /// serialized, so a receipt that has one becomes a `CounterWritten`.
     pub(crate) fn packed(self) -> Self {
         if let Self::Written(receipt) = &self
             && let Some(number) = receipt.number
@@ -78,7 +81,7 @@ impl Response {
         self
     }
 
-    /// As it arrived from another node.
+    /// Restores a response that was received from another node. This reverses `into_wire_form`.
     pub(crate) fn unpacked(self) -> Self {
         if let Self::Counted(receipt, number) = self {
             return Self::Written(Receipt {
@@ -90,22 +93,24 @@ impl Response {
     }
 }
 
-/// The acknowledgement of a write.
+/// The acknowledgment of a write.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The dot it got.
+    /// The dot that was assigned to the write.
     pub dot: Dot,
-    /// The context the client may go on with.
+    /// The causal context that the client can use for its next write.
     pub context: CausalContext,
-    /// The zones that hold it durably.
+    /// The zones that store the write durably.
     pub zones: Vec<ZoneId>,
-    /// The op id it was sent with.
+    /// The op id of the request.
     pub op_id: OpId,
-    /// An earlier attempt with the same op id had already taken effect.
+    /// Whether an earlier attempt with the same op id had already taken effect.
     pub repeated: bool,
-    /// `ack = all` was relaxed to a majority when this was said: zones are missing.
+    /// Whether `ack = all` was relaxed to a majority for this response, because zones were
+    /// unavailable.
     pub degraded: bool,
-    /// Of an add: the sum, as the zone knows it. Between nodes it travels beside the receipt ([`Response::Counted`]).
+    /// For a counter increment, the counter's new value in this zone. Between nodes it is sent next
+    /// to the receipt, in [`Response::CounterWritten`].
     #[serde(skip)]
     pub number: Option<i64>,
 }

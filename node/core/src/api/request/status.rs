@@ -1,4 +1,4 @@
-//! What a core tells of its groups.
+//! The status that a core reports for its groups.
 
 use meridian_causal::ZoneId;
 use serde::{Deserialize, Serialize};
@@ -6,24 +6,27 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::ids::NodeId;
 
-/// How far a zone is behind this one in one shard.
+/// The replication lag of another zone behind this zone, in one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneLag {
     /// The zone that is behind.
     pub to: ZoneId,
-    /// Age of the oldest effect of ours it has not acknowledged, in milliseconds; 0 when it has all.
+    /// The age in milliseconds of this zone's oldest effect that the other zone has not
+    /// acknowledged. 0 if it has acknowledged all.
     pub lag_ms: u64,
-    /// Effects of ours it has not acknowledged.
+    /// The number of this zone's effects that the other zone has not acknowledged.
     pub entries: u64,
-    /// Their bytes.
+    /// The total size of those effects.
     pub bytes: u64,
 }
 
 impl ZoneLag {
-    /// As bytes: no effect is that small, and nodes of earlier releases read it as what it is, a number.
+    /// The value of `bytes` that marks the lag as unreported. No effect is this small, and nodes of
+    /// earlier releases read the value as an ordinary size.
     const UNTOLD: u64 = 1;
 
-    /// The same where the zone has not told what it has since the group has its leader: that is the most that it may lack.
+    /// Marks the lag as an upper bound, because the other zone has not reported its progress since
+    /// the current leader was elected.
     #[must_use]
     pub const fn untold(self) -> Self {
         Self {
@@ -32,80 +35,87 @@ impl ZoneLag {
         }
     }
 
-    /// Whether the zone has told what it has.
+    /// Returns whether the other zone has reported its progress, so that the lag is more than an
+    /// upper bound.
     pub const fn is_told(&self) -> bool {
         self.bytes != Self::UNTOLD
     }
 }
 
-/// What a core tells about one of its groups.
+/// The status of one group, as reported by the core that runs a replica of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupStatus {
     /// The group.
     pub group: crate::ids::GroupId,
-    /// Its leader as known here.
+    /// The group's leader, as far as this replica knows.
     pub leader: Option<NodeId>,
-    /// This node leads it.
+    /// Whether this node leads the group.
     pub leads: bool,
-    /// Raft term.
+    /// The Raft term.
     pub term: u64,
-    /// Commit index.
+    /// The commit index.
     pub commit: u64,
-    /// Applied index.
+    /// The applied index.
     pub applied: u64,
-    /// Entries of log kept.
+    /// The number of retained log entries.
     pub log_entries: u64,
-    /// Bytes of log kept.
+    /// The total size of the retained log entries.
     pub log_bytes: u64,
-    /// Bytes of effects kept for other zones.
+    /// The total size of the effects in the outbox, which are kept for other zones.
     pub outbox_bytes: u64,
-    /// Op ids remembered.
+    /// The number of stored op ids.
     pub op_ids: u64,
-    /// The shard is catching up by comparing.
+    /// Whether the shard is catching up by anti-entropy.
     pub comparing: bool,
-    /// The shard has lost its disk, and does not have back what it had acknowledged.
+    /// Whether the shard has lost its disk and has not yet recovered the writes that it had
+    /// acknowledged.
     pub disk_lost: bool,
-    /// Zones without which `ack = all` does for now.
+    /// The zones for which `ack = all` currently does not wait.
     pub degraded: Vec<ZoneId>,
-    /// Age of the oldest effect that some zone lacks, while it is past the keyspace's bound and this node leads.
+    /// The age of the oldest effect that some zone is missing. Set only while the age exceeds the
+    /// keyspace's maximum lag and this node leads the group.
     pub breach_ms: Option<u64>,
-    /// What a client of this node would be refused. Never sent to another node.
+    /// The reasons for which this node would reject a client's writes or reads. Never sent to
+    /// another node.
     #[serde(skip)]
     pub refused: Refused,
-    /// When the cut of the last whole backup was taken, in milliseconds since 1970; 0: none is known. Never sent, either.
+    /// The time of the cut of the last complete backup, in milliseconds since 1970, or 0 if none is
+    /// known. Never sent to another node.
     #[serde(skip)]
     pub backup_ms: u64,
-    /// What the shard holds. Never sent, either.
+    /// The shard's key and write counts. Never sent to another node.
     #[serde(skip)]
     pub holds: ShardCounts,
-    /// Until when this leader grants no lease, as some may be held of which it knows nothing; in milliseconds since 1970. Never sent,
-    /// either.
+    /// The end of the lease grace period, in milliseconds since 1970. Until then this leader grants
+    /// no lease, because clients may hold leases of which it has no record. Never sent to another
+    /// node.
     #[serde(skip)]
     pub leases_from_ms: Option<u64>,
 }
 
-/// Counts of a shard.
+/// The key and write counts of a shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShardCounts {
-    /// Live keys.
+    /// The number of live keys.
     pub keys: u64,
-    /// Those of them in conflict.
+    /// The number of live keys that are in conflict.
     pub conflicts: u64,
-    /// Writes that the group has ever taken from clients.
+    /// The total number of client writes that the group has accepted.
     pub written: u64,
 }
 
-/// Why a group takes no writes or reads: reasons as [`Error::reason`](crate::Error::reason) names them.
+/// The reasons why a group currently rejects writes or reads, as returned by
+/// [`Error::reason`](crate::Error::reason).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Refused {
-    /// Of writes that put something.
+    /// The reason for rejecting writes that put a value.
     pub writes: Option<&'static str>,
-    /// Of linearizable reads.
+    /// The reason for rejecting linearizable reads.
     pub reads: Option<&'static str>,
 }
 
 impl Refused {
-    /// Both, for one reason.
+    /// Returns a value that rejects both writes and reads with the reason of `error`.
     pub const fn both(error: &Error) -> Self {
         let reason = Some(error.reason());
         Self {

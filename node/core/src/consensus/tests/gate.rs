@@ -1,4 +1,4 @@
-//! What is answered where several things are amiss at once.
+//! Tests which reason is reported when several preconditions fail at the same time.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ const TRANSACTION: Asked = Asked::Write {
 const FORETOLD: Asked = Asked::Foretold { held_back: true };
 
 impl Replica {
-    /// The only voter, which leads.
+    /// Creates a replica that is the only voter and the leader of its group.
     fn alone() -> Self {
         let mut replica = Self::new(1, voters(&[1]), &[]);
         replica.group.campaign(&mut replica.rng);
@@ -47,7 +47,7 @@ impl Replica {
         self.turns();
     }
 
-    /// Its own disk has room for deletes only.
+    /// Marks the replica's disk as having space for deletes only.
     fn runs_full(&mut self) {
         let unfit = BTreeMap::from([(self.group.replica.node(), Fitness::Low)]);
         self.group.unfit = Arc::new(unfit);
@@ -114,7 +114,8 @@ fn a_leader_that_gives_way_sends_writes_on_unless_no_leader_would_take_them() {
     );
 }
 
-/// What is answered to a write of a key at a core to this group, if it is refused.
+/// Returns the error with which a core rejects a write of `key` to `group`, or `None` if it accepts
+/// the write.
 fn said(group: &Group, key: &'static str) -> Option<Error> {
     let engine = Arc::new(MemoryEngine::new());
     let core = Core::open(config(), engine, Now::default()).unwrap();

@@ -1,4 +1,4 @@
-//! One replica of a group by itself, told what the others would say.
+//! Tests one replica of a group in isolation, with scripted messages from the other replicas.
 
 mod gate;
 
@@ -54,7 +54,8 @@ struct Replica {
 }
 
 impl Replica {
-    /// The replica of this id, in a group with these members, with these changes of them in its log and not committed.
+    /// Creates the replica `id` of a group with the members in `conf`. Its log contains the
+    /// uncommitted membership `changes`.
     fn new(id: u64, conf: ConfState, changes: &[Change]) -> Self {
         let engine = MemoryEngine::new();
         let mut log = GroupLog::create(GROUP, conf);
@@ -104,13 +105,13 @@ impl Replica {
         self.group.settle(&mut out);
     }
 
-    /// Another voter agrees, and the replica does what follows.
+    /// Delivers a positive response from the voter `from`, and runs a turn.
     fn hear(&mut self, from: u64, kind: MessageType) {
         self.receive(from, kind);
         self.turn();
     }
 
-    /// Another voter agrees.
+    /// Delivers a positive response from the voter `from`.
     fn receive(&mut self, from: u64, kind: MessageType) {
         let is_asked_first = kind == MessageType::MsgRequestPreVoteResponse;
         let mut message = Message {
@@ -132,7 +133,8 @@ fn voters(voters: &[u64]) -> ConfState {
     }
 }
 
-/// The first change makes it send to the new voter as leader, the second ends that it leads: both in one turn.
+/// The first change makes the leader send a message to the new voter, and the second ends its
+/// leadership. Both are applied in one turn.
 #[test]
 fn a_leader_that_its_log_takes_out_says_nothing_more_as_leader() {
     let joint = Change::EnterJoint {
@@ -154,7 +156,8 @@ fn a_leader_that_its_log_takes_out_says_nothing_more_as_leader() {
     replica.turn();
 }
 
-/// Else the other groups of its core would wait for it: turns that answer are theirs alone.
+/// Otherwise the other groups of the core would be blocked, because a response-only turn runs only
+/// the groups that claim to have responses.
 #[test]
 fn a_leader_answers_what_is_committed_unless_a_raft_snapshot_is_under_way() {
     for is_installing in [false, true] {

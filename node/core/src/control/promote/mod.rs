@@ -1,15 +1,23 @@
-//! Promotion: a mirror becomes the home zone while the old one is not there to agree (protocol rules 25 and 27).
+//! Promotion: makes a mirror the home zone without the cooperation of the old home zone (protocol
+//! rules 25 and 27).
 //!
-//! It makes a successor of the keyspace, as a planned failover does, in other stages: *stopping*, the mirror's zone says at
-//! which generation it stands still; *filling*, the successor's groups take that generation over; then the name moves, which
-//! fences the old home zone: whoever knows this catalog serves nothing of it as home, and its groups seal as soon as they
-//! know it. Last, whenever the old home zone is back, its groups say what they had written, and the successor's take over what
-//! they lack of it (`shard::returned` lists it). Until then the old keyspace stays on record as deposed.
+//! Like a planned failover, a promotion creates a successor keyspace, but its stages differ:
+//!
+//! 1. *Stopping.* The mirror's zone freezes the mirror and reports its generation.
+//! 2. *Filling.* The successor's groups load that generation.
+//! 3. The name is transferred, which fences the old home zone. A node with this catalog no longer
+//!    serves the old keyspace as its home, and the old groups seal as soon as they receive the
+//!    catalog.
+//! 4. When the old home zone returns, its groups report their last writes, and the successor's
+//!    groups fetch those that they are missing (`shard::recovered_writes` lists them). Until then
+//!    the old keyspace stays in the catalog, marked as deposed.
 //!
 //! Invariants:
-//! * the successor opens with one generation, whole, of the mirror's zone, and nothing beyond it;
-//! * a deposed keyspace is never given a name again: a returning home zone cannot be home by mistake;
-//! * its groups go only when the successor holds all that they ever wrote, or an operator has given that up.
+//! * the successor opens with exactly one complete generation of the mirror, and nothing newer;
+//! * a deposed keyspace never gets a name again, so a returning home zone cannot act as the home by
+//!   mistake;
+//! * the groups of a deposed keyspace are removed only when the successor has all writes that they
+//!   ever made, or an operator has abandoned those writes.
 
 use super::alter::{altered, end, refused, succeed};
 use crate::api::request::Response;
@@ -18,7 +26,7 @@ use crate::error::Error;
 use crate::ids::KeyspaceId;
 use meridian_causal::ZoneId;
 
-/// Begins a promotion.
+/// Starts promoting the mirror in `zone`.
 pub(super) fn promote(
     catalog: &mut Catalog,
     old: &Keyspace,
@@ -53,7 +61,8 @@ pub(super) fn promote(
     Ok(altered(old.id, Some(successor)))
 }
 
-/// The answer to one who was not answered the first time: the same promotion is under way or done.
+/// Returns the response for a retried request, if the same promotion is already in progress or
+/// finished.
 fn asked_again(old: &Keyspace, zone: ZoneId) -> Option<Response> {
     let under_way = old.alter.as_ref().filter(|alter| {
         let promotion = alter.promotion.as_ref();
@@ -96,7 +105,8 @@ fn check(catalog: &Catalog, old: &Keyspace, zone: ZoneId) -> Result<(), Error> {
     Ok(())
 }
 
-/// The deposed keyspaces before this one are waited for no longer: their groups go, with what they have not handed over.
+/// Stops waiting for the deposed predecessors of `current`. Their groups are removed, and the
+/// writes that they have not handed over are lost.
 pub(super) fn give_up_return(catalog: &mut Catalog, current: &Keyspace) -> Result<Response, Error> {
     let mut deposed: Vec<KeyspaceId> = Vec::new();
     let mut next = current.before;

@@ -56,7 +56,8 @@ fn groups(catalog: &Catalog, id: KeyspaceId) -> Vec<GroupId> {
     groups.map(|group| group.id).collect()
 }
 
-/// Stops the mirror and fills the successor.
+/// Reports that the mirror is frozen at `generation` and that all groups of the successor are
+/// filled, which opens the successor.
 fn open(catalog: &mut Catalog, new: KeyspaceId, generation: u64) {
     let after = groups(catalog, new);
     let shown = Shown {
@@ -69,7 +70,8 @@ fn open(catalog: &mut Catalog, new: KeyspaceId, generation: u64) {
     }
 }
 
-/// The old groups are back and have said their last; the new ones have it.
+/// Reports that the old groups have returned with their final writes, and that the new groups have
+/// received them.
 fn hand_over(catalog: &mut Catalog, old: KeyspaceId, new: KeyspaceId) {
     let round = catalog.keyspaces[&old].alter.as_ref().unwrap().sealing;
     for group in groups(catalog, old) {
@@ -153,7 +155,8 @@ fn the_old_home_stays_on_record_until_its_last_writes_are_handed_over() {
     );
 }
 
-/// A planned failover: what the old home has stays until it mirrors the new one, and reports go on coming meanwhile.
+/// In a planned failover, the old home zone's groups are kept until that zone mirrors the new home.
+/// Reports keep arriving during that time.
 #[test]
 fn a_name_that_has_moved_stays_where_it_is_when_a_report_is_repeated() {
     let mut catalog = catalog(Mode::Snapshot);
@@ -192,8 +195,9 @@ fn a_second_home_may_be_lost_before_the_first_is_back() {
     assert_eq!(last.divergence.as_ref().unwrap().returned, Returned::Whole);
 }
 
-/// The first home is back and has handed everything over, but does not mirror the second yet, when that is lost as well: nobody
-/// ever will.
+/// The first home zone has returned and handed over all writes, but does not mirror the second home
+/// yet. When the second home is also lost, no zone will ever mirror it, so the first home's groups
+/// are dropped.
 #[test]
 fn a_home_that_waits_to_mirror_one_that_is_lost_goes() {
     let mut catalog = catalog(Mode::Snapshot);

@@ -1,7 +1,9 @@
-//! The section of a packed page that is in the order of dots: what grows from one write to the next, as steps.
+//! The section of an encoded page that is sorted by dot. It delta-encodes the fields that increase
+//! from one write to the next.
 //!
-//! A byte for the entry of the log, where it is the same as before or the next one of its millisecond or shortly after; one
-//! each for the stamp and the number of an op id, where they are near those of the client's write before.
+//! The log entry takes one byte if it is the same as the previous write's, or if it is the next
+//! entry and is from the same millisecond or shortly after. An op id's stamp and number take one
+//! byte each if they are close to those of the same client's previous write.
 
 use std::collections::BTreeMap;
 
@@ -11,31 +13,34 @@ use super::bytes::{Reader, put_len, put_step, put_varint};
 use super::plain::Plain;
 use crate::store::record::{Header, RecordError};
 
-/// The first byte of a write: 0, the same entry; up to [`NEXT_MAX`], the next one, by so many milliseconds later and one; or
-/// [`APART`], with steps that follow.
+/// The bits of a write's first byte that encode its log entry:
+/// * 0: the same entry as the previous write;
+/// * 1 to [`NEXT_ENTRY_MAX`]: the next entry, and the value is the time delta in milliseconds plus
+///   one;
+/// * [`EXPLICIT_DELTAS`]: the deltas follow.
 const ENTRY: u8 = 0x7f;
 const NEXT_MAX: u8 = 0x7e;
 const APART: u8 = 0x7f;
 
-/// Set when the op id is of another client than the one before.
+/// Set in a write's first byte if its op id is from a different client than the previous one.
 const NEW_CLIENT: u8 = 0x80;
 
-/// Bits of an op id that a client counts in.
+/// The number of low bits of an op id that contain the client's sequence number.
 const NUMBER_BITS: u32 = 48;
 const NUMBER_MASK: u128 = (1 << NUMBER_BITS) - 1;
 
-/// Bytes of an op id that a client keeps.
+/// The number of high bytes of an op id that identify the client.
 const CLIENT_BYTES: usize = 10;
 
-/// What the write before had.
+/// The fields of the previous write, against which the next write is delta-encoded.
 #[derive(Default)]
 struct Before {
     header: Header,
-    /// 0: none; otherwise the place of the client, and one.
+    /// The client's index in `clients` plus one, or 0 for none.
     client: usize,
-    /// The stamp of the last op id of no known client.
+    /// The stamp of the last op id whose client is not in `clients`.
     stamp_ms: u64,
-    /// Per client, its last op id's stamp and number.
+    /// For each client, its id and the stamp and number of its last op id.
     clients: Vec<(u128, u64, u64)>,
     transaction: Option<TransactionTag>,
 }
@@ -48,14 +53,15 @@ fn number_of(op_id: OpId) -> u64 {
     u64::try_from(op_id.id & NUMBER_MASK).unwrap_or(u64::MAX)
 }
 
-/// Writes the section.
+/// Encodes the section of a page that is sorted by dot.
 pub(super) struct DotWriter {
     before: Before,
     places: BTreeMap<u128, usize>,
 }
 
 impl DotWriter {
-    /// Appends the clients of which the page has several writes.
+    /// Creates a writer, and appends the table of clients that have more than one write in the
+    /// page.
     pub(super) fn begin<'p>(plain: impl Iterator<Item = &'p Plain>, out: &mut Vec<u8>) -> Self {
         let mut uses: BTreeMap<u128, usize> = BTreeMap::new();
         for op_id in plain.filter_map(|record| record.op_id) {
@@ -80,7 +86,7 @@ impl DotWriter {
         }
     }
 
-    /// Appends a write.
+    /// Appends the log entry, op id and transaction tag of one write.
     pub(super) fn write(&mut self, plain: &Plain, out: &mut Vec<u8>) {
         let client = plain.op_id.map_or(self.before.client, |op_id| {
             let place = self.places.get(&client_of(op_id));
@@ -133,7 +139,7 @@ impl DotWriter {
     }
 }
 
-/// The first byte of a write, without the flag.
+/// Returns the log entry code for a write's first byte, without the `NEW_CLIENT` flag.
 fn entry(before: Header, now: Header) -> u8 {
     if now == before {
         return 0;
@@ -146,7 +152,7 @@ fn entry(before: Header, now: Header) -> u8 {
         .unwrap_or(APART)
 }
 
-/// Reads the section.
+/// Decodes the section of a page that is sorted by dot.
 pub(super) struct DotReader {
     before: Before,
 }
@@ -169,7 +175,7 @@ impl DotReader {
         })
     }
 
-    /// Fills in what this section says of the next write.
+    /// Decodes the next write, and fills in the record's header, op id and transaction tag.
     pub(super) fn read(
         &mut self,
         plain: &mut Plain,

@@ -1,5 +1,5 @@
-//! The section of a packed page that is in the order of keys: keys, values, and of each record what does not follow from
-//! the write before it.
+//! The section of an encoded page that is sorted by key. It contains the keys, the values, and the
+//! record fields that cannot be derived from the previous write.
 
 use ::bytes::Bytes;
 use meridian_causal::{Content, Dot, Hlc, Incarnation, OpId, TransactionTag};
@@ -10,27 +10,29 @@ use super::{Incarnations, Packed};
 use crate::limits::NAME_SIZE_BYTES_MAX;
 use crate::store::record::{Header, RecordError};
 
-/// The first byte of a record: how much of the key before it begins with too, and what else is new.
+/// The bits of a record's first byte that contain the length of the prefix shared with the previous
+/// key. The other two bits indicate that a new shape or new lengths follow.
 const SHARED: u8 = 0x3f;
 const NEW_SHAPE: u8 = 0x40;
 const NEW_LENGTHS: u8 = 0x80;
 
-/// What a record has. One that is `WHOLE` has nothing else.
+/// Flags that indicate which optional fields a record has. `VERBATIM` excludes all other flags.
 mod shape {
     pub(super) const TOMBSTONE: u8 = 1 << 0;
     pub(super) const EXPIRES: u8 = 1 << 1;
     pub(super) const OPERATION: u8 = 1 << 2;
     pub(super) const TRANSACTION: u8 = 1 << 3;
-    /// Written at another time than that of the entry which changed the record last.
+    /// The version's write time differs from the time of the log entry that last changed the
+    /// record.
     pub(super) const OTHER_TIME: u8 = 1 << 4;
-    /// The key has seen other incarnations.
+    /// The key's context contains other incarnations than the dot's.
     pub(super) const OTHERS: u8 = 1 << 5;
-    /// The dot is not of the page's first incarnation.
+    /// The dot's incarnation is not the first one in the page's table.
     pub(super) const OTHER_INCARNATION: u8 = 1 << 6;
     pub(super) const WHOLE: u8 = 1 << 7;
 }
 
-/// What the record before had.
+/// Encodes the section of a page that is sorted by key. The fields describe the previous record.
 #[derive(Default)]
 pub(super) struct KeyWriter {
     key: Vec<u8>,
@@ -39,7 +41,7 @@ pub(super) struct KeyWriter {
 }
 
 impl KeyWriter {
-    /// Appends a record.
+    /// Appends one key and its record.
     pub(super) fn write(
         &mut self,
         key: &[u8],
@@ -119,7 +121,7 @@ fn put_plain(plain: &Plain, shape: u8, incarnations: &Incarnations, out: &mut Ve
     }
 }
 
-/// What the record before had.
+/// Decodes the section of a page that is sorted by key. The fields describe the previous record.
 #[derive(Default)]
 pub(super) struct KeyReader {
     key: Vec<u8>,
@@ -128,7 +130,8 @@ pub(super) struct KeyReader {
 }
 
 impl KeyReader {
-    /// The next record. What the other section says of it is not filled in yet.
+    /// Decodes the next key and record. The fields that are in the by-dot section contain
+    /// placeholders.
     pub(super) fn read(
         &mut self,
         reader: &mut Reader<'_>,

@@ -1,8 +1,9 @@
-//! Numbers and bytes of a packed page: LEB128, and differences to the number before with the sign in the lowest bit.
+//! Integer and byte encodings for mirror pages: LEB128 varints, and zigzag-encoded deltas (the sign
+//! is in the lowest bit).
 
 use crate::store::record::RecordError;
 
-/// Appends `value`, seven bits to a byte.
+/// Appends `value` as a LEB128 varint, seven bits per byte.
 pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(low(value) | 0x80);
@@ -11,24 +12,25 @@ pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(low(value));
 }
 
-/// The lowest eight bits.
+/// Returns the lowest eight bits of `value`.
 pub(super) fn low(value: u64) -> u8 {
     let [.., low] = value.to_be_bytes();
     low
 }
 
-/// Appends a length.
+/// Appends a length as a varint.
 pub(super) fn put_len(out: &mut Vec<u8>, len: usize) {
     put_varint(out, u64::try_from(len).unwrap_or(u64::MAX));
 }
 
-/// Appends what leads from `before` to `value`: few bytes when they are near one another, in either direction.
+/// Appends the difference from `previous` to `value`. A small difference in either direction takes
+/// few bytes.
 pub(super) fn put_step(out: &mut Vec<u8>, before: u64, value: u64) {
     let step = value.wrapping_sub(before).cast_signed();
     put_varint(out, ((step << 1) ^ (step >> 63)).cast_unsigned());
 }
 
-/// Reads what the functions above wrote. Never takes more than is there.
+/// A bounds-checked reader for the encodings of this module.
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
     len: usize,
@@ -87,7 +89,8 @@ impl<'a> Reader<'a> {
         Ok(before.wrapping_add(step))
     }
 
-    /// A length of bytes that follow, or of items that take at least a byte each.
+    /// Reads the number of following bytes, or of following items that take at least one byte each.
+    /// Fails if it exceeds the remaining input.
     pub(super) fn len(&mut self) -> Result<usize, RecordError> {
         let len = usize::try_from(self.varint()?).unwrap_or(usize::MAX);
         if len > self.left() {

@@ -1,22 +1,25 @@
-//! How a page of a mirror travels: keys and records, packed.
+//! The compact wire encoding of the keys and records in a mirror page.
 //!
-//! Beside its value a stored record holds some fifty bytes: dot, context, times, op id. Most of it follows from the record
-//! before, once records are put in the right order, so a page is written in two sections:
+//! In addition to its value, a stored record has about fifty bytes of metadata: dot, context,
+//! timestamps and op id. Most of it can be derived from the previous record if the records are
+//! suitably ordered, so a page has a header and two sections:
 //!
 //! ```text
-//! [format u8][records]  incarnations, most used first, each with its least counter · parts of op ids that come again
-//! by key                what the key shares with the one before · lengths and shape, where they differ from it · the dot's
-//!                       counter above the least · rest of the key · value
-//! by dot                steps of log index, time, stamp and number of the op id, from one write to the next
+//! header  format byte, record count, incarnations (most used first, each with its minimum
+//!         counter), client ids that occur in more than one op id
+//! by key  per record: length of the prefix shared with the previous key, lengths and shape
+//!         flags if they changed, dot counter relative to the minimum, key suffix, value
+//! by dot  per write: deltas of the log index, the time, and the op id's stamp and number
 //! ```
 //!
-//! An op id that was numbered by its client (ten bytes of the client's, six of a count) costs two bytes or three, one of
-//! chance sixteen. A record that is not [`Plain`] travels as the bytes it is.
+//! An op id that its client numbered sequentially (a ten-byte client id and a six-byte number)
+//! costs two or three bytes. A random op id costs sixteen. A record that is not a [`SimpleRecord`]
+//! is sent verbatim.
 //!
-//! Invariant: what is unpacked is what was packed, byte for byte. Bytes that nobody packed are an error or some records,
-//! never a panic, and never more memory than a page may take.
+//! Invariant: decoding returns the encoded records byte for byte. Decoding arbitrary bytes returns
+//! an error or some records. It never panics, and never uses more memory than a page is allowed.
 //!
-//! What it is not: compression. Values travel as they are.
+//! Values are not compressed.
 
 mod by_dot;
 mod by_key;
@@ -39,17 +42,18 @@ use plain::Plain;
 
 const FORMAT: u8 = 1;
 
-/// Keys and records.
+/// Pairs of a key and its stored record.
 pub(super) type Records = Vec<(Bytes, Bytes)>;
 
-/// A record on its way.
+/// A record as it is represented in a page: either split into fields, or as its stored bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Packed {
     Plain(Box<Plain>),
     Whole(Bytes),
 }
 
-/// The incarnations of a page, most used first, and the least counter of a dot of each.
+/// The incarnations that occur in a page, most used first, each with the minimum counter of its
+/// dots.
 #[derive(Debug, Default)]
 struct Incarnations(Vec<(Incarnation, u64)>);
 
@@ -105,7 +109,7 @@ impl Incarnations {
     }
 }
 
-/// The places of plain records, by dot.
+/// Returns the indexes of the simple records, sorted by dot.
 fn by_dot(records: &[(Bytes, Packed)], incarnations: &Incarnations) -> Vec<usize> {
     let plain = records
         .iter()
@@ -124,7 +128,7 @@ fn by_dot(records: &[(Bytes, Packed)], incarnations: &Incarnations) -> Vec<usize
     order.into_iter().map(|(_, _, place)| place).collect()
 }
 
-/// Packs records, which are in the order of their keys.
+/// Encodes `records`, which must be sorted by key, as a page.
 pub(super) fn pack(records: &[(Bytes, Bytes)]) -> Bytes {
     let records: Vec<(Bytes, Packed)> = records
         .iter()
@@ -157,7 +161,7 @@ pub(super) fn pack(records: &[(Bytes, Bytes)]) -> Bytes {
     Bytes::from(out)
 }
 
-/// The records that were packed.
+/// Decodes a page that `encode_page` produced.
 pub(super) fn unpack(bytes: &[u8]) -> Result<Records, RecordError> {
     let mut reader = Reader::new(bytes);
     let found = reader.byte()?;

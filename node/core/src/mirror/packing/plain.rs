@@ -1,8 +1,10 @@
-//! A record of the ordinary kind, taken apart: one sibling, whose dot is the newest of its incarnation that the key has seen.
+//! Splits the most common kind of record into fields for compact encoding.
 //!
-//! What it is not: every record. Conflicts and contexts with gaps travel as the bytes they are.
+//! A record is *simple* if it has one sibling, and that sibling's dot is the newest of its
+//! incarnation in the key's context. Other records, such as conflicts and contexts with gaps, are
+//! sent verbatim.
 //!
-//! Invariant: [`Plain::record`] gives the bytes that [`Plain::of`] was given.
+//! Invariant: [`SimpleRecord::to_bytes`] returns the bytes that [`SimpleRecord::parse`] was given.
 
 use bytes::Bytes;
 use meridian_causal::{
@@ -13,14 +15,15 @@ use meridian_causal::{
 use crate::store::keys::VersionKey;
 use crate::store::record::Header;
 
-/// See the module.
+/// The fields of a record that has exactly one sibling and a context without gaps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Plain {
     pub(super) header: Header,
     pub(super) dot: Dot,
-    /// What the key has seen of other incarnations, ascending.
+    /// The context's entries for incarnations other than the dot's, in ascending order.
     pub(super) others: Vec<(Incarnation, u64)>,
-    /// Where it is not the time of the entry that changed the record last.
+    /// The version's write time, if it differs from the time of the log entry that last changed the
+    /// record.
     pub(super) written_at: Option<Hlc>,
     pub(super) expires_at_ms: Option<u64>,
     pub(super) op_id: Option<OpId>,
@@ -29,7 +32,7 @@ pub(super) struct Plain {
 }
 
 impl Plain {
-    /// Takes a record apart, if it is of this kind.
+    /// Splits a stored record into fields. Returns `None` if the record is not simple.
     pub(super) fn of(record: &Bytes) -> Option<Self> {
         let (header, set) = VersionKey::decode_record(&[], record).ok()?;
         let [sibling] = set.siblings() else {
@@ -54,14 +57,15 @@ impl Plain {
             transaction: sibling.transaction,
             content: sibling.content.clone(),
         };
-        // Records have one spelling each; should one come to have two, it travels as it is.
+        // Each record has exactly one encoding. If that ever changes, a record that does not
+        // round-trip is sent verbatim.
         (plain.record() == *record).then_some(plain)
     }
 
-    /// The record.
+    /// Encodes the fields as a stored record.
     ///
-    /// The dot's counter is not 0, and no other incarnation is the dot's or has seen nothing: whoever reads it from bytes
-    /// has made sure.
+    /// The dot's counter must not be 0, and `other_incarnations` must contain neither the dot's
+    /// incarnation nor a zero counter. The page decoder checks these conditions.
     pub(super) fn record(&self) -> Bytes {
         let mut others = VersionVector::new();
         for (incarnation, counter) in &self.others {

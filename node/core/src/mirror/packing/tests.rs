@@ -1,4 +1,5 @@
-//! Pages are packed and unpacked; damaged ones are refused; how much packing leaves is measured.
+//! Tests that pages round-trip, that corrupt pages are rejected, and that the encoding overhead
+//! stays small.
 
 use meridian_causal::{
     CausalContext, Content, Dot, Hlc, Incarnation, OpId, Sibling, SiblingSet, TransactionTag,
@@ -26,7 +27,7 @@ fn sibling(counter: u64, value: &[u8]) -> Sibling {
     }
 }
 
-/// A record that was written by one entry, on a key that has seen `others` too.
+/// Builds a record that one log entry wrote, for a key whose context also contains `others`.
 fn record(sibling: Sibling, others: &[(Incarnation, u64)]) -> Bytes {
     let (mut replaced, mut seen) = (VersionVector::new(), VersionVector::new());
     for (other, counter) in others {
@@ -209,10 +210,10 @@ fn a_page_whose_keys_would_unpack_to_more_than_a_page_is_refused() {
 
 const KEY_BYTES: usize = crate::limits::KEY_SIZE_BYTES_MAX;
 
-/// Keys of a shard in a page.
+/// The number of keys in the shard whose encoded size is measured.
 const MEASURED: u64 = 6_250;
 
-/// What chance would give, the same in every run.
+/// Returns `len` pseudo-random bytes that depend only on `seed`.
 fn noise(seed: u64, len: usize) -> Vec<u8> {
     let mut out = vec![0; len];
     blake3::Hasher::new()
@@ -222,7 +223,8 @@ fn noise(seed: u64, len: usize) -> Vec<u8> {
     out
 }
 
-/// Bytes packed per hundred bytes of keys and values: one put after another by one client, on keys without order.
+/// Returns the encoded size as a percentage of the size of the keys and values. The workload is
+/// sequential puts to random keys by one client.
 fn measured(value_bytes: usize, op_id: impl Fn(u64) -> u128) -> u64 {
     let mut records: Vec<(Bytes, Bytes)> = (1..=MEASURED)
         .map(|counter| {

@@ -1,4 +1,5 @@
-//! Pages are pulled, one at a time: from the node that the cut names, until the generation is whole.
+//! Fetches a shard's pages one at a time, from the home zone node that the cut names, until the
+//! generation is complete.
 
 use super::{Arrived, Part};
 use crate::api::inner::{InnerRequest, InnerResponse, MirrorFetch};
@@ -14,13 +15,14 @@ use crate::node::Node;
 use crate::replica::groups::Groups;
 use crate::time::Now;
 
-/// How long a page may take, in milliseconds.
+/// Timeout for a page request, in milliseconds.
 const FETCH_MS_MAX: u64 = 5_000;
 
-/// How long to wait where the source has not resolved what is prepared in it, in milliseconds.
+/// Delay before retrying while the source shard has unresolved prepared transactions, in
+/// milliseconds.
 const WAIT_MS: u64 = 50;
 
-/// How long to wait after a page that did not come, in milliseconds.
+/// Delay before retrying a failed page request, in milliseconds.
 const RETRY_MS: u64 = 200;
 
 impl Mirrors {
@@ -32,7 +34,7 @@ impl Mirrors {
             .collect()
     }
 
-    /// Asks for the next page of a shard, if one is wanted.
+    /// Returns the request for a shard's next page, if the shard needs one and may send it now.
     pub(super) fn next_page(
         &mut self,
         node: &Node,
@@ -62,7 +64,7 @@ impl Mirrors {
         let partial = part.state.partial.as_ref();
         let from = partial.map(|partial| partial.from.clone());
         let from = from.unwrap_or_default();
-        // What cannot be read here is not known to be the same.
+        // If the local data cannot be read, no hashes are sent, and the source sends all records.
         let known = base.as_ref().map(|base| base.ranges(&*node.engine, &from));
         let known = known
             .and_then(|known| node.reported(known))
@@ -84,7 +86,7 @@ impl Mirrors {
         Some(Question::new(To::Node(source), fetch, own))
     }
 
-    /// A page has come, or has not.
+    /// Handles the response to a page request, or its failure.
     pub(in crate::mirror) fn page_arrived(
         &mut self,
         node: &Node,
@@ -130,7 +132,8 @@ impl Part {
         }
     }
 
-    /// A page did not come: it is asked for again, but not for ever.
+    /// Records a failed page request and schedules a retry. After too many consecutive failures,
+    /// the cut is reported as lost.
     fn fail(&mut self, now: Now) {
         self.failures += 1;
         self.retry_ns = now.after_ms(RETRY_MS);

@@ -1,9 +1,12 @@
-//! A shard in a mirror zone: pages of a generation come in, are written, and count when the last one is durable.
+//! One shard of a mirror. It receives and stores the pages of a generation, which is complete once
+//! its last page is durable.
 //!
-//! A page and the place to go on from are one batch, so a node that dies goes on where it stood; a generation of another cut is
-//! taken back before a new one begins. `fetch`: how pages come; `write`: what they leave; `sweep`: what goes again.
+//! A page and the position of the next page are written in one batch, so a node resumes at the
+//! right position after a crash. A partial generation from a different cut is rolled back before a
+//! new one starts. `fetch` requests the pages, `write` stores them, and `gc` removes data that is
+//! no longer needed.
 //!
-//! Invariant: `state` is what the store holds: it changes when a batch is written, not before.
+//! Invariant: `state` equals the state in the store. It changes only after a batch is written.
 
 mod fetch;
 mod sweep;
@@ -31,46 +34,50 @@ use crate::store::record::RecordError;
 use crate::store::workspace::Workspace;
 use crate::time::Now;
 
-/// How long a part stays after other nodes have it, in milliseconds: who has yet to hear of that still reads it here.
+/// How long a node keeps a shard after it has moved to another node, in milliseconds. Nodes that
+/// have not yet learned of the move still read the shard here.
 const LEFT_MS: u64 = 5_000;
 
-/// A shard that this core mirrors.
+/// The state of one shard that this core mirrors.
 #[derive(Default)]
 pub(super) struct Part {
     state: MirrorPart,
-    /// What is to be received.
+    /// The generation and cut that the coordinator has ordered this shard to receive.
     order: Option<Order>,
-    /// The generation that the zone shows.
+    /// The generation that the zone currently serves.
     pointed: u64,
     asking: bool,
     retry_ns: u64,
     failures: u32,
-    /// A view that cannot be read any more.
+    /// The id of a view in the home zone that can no longer be read.
     lost: Option<u64>,
-    /// What the keyspace before has left on this node, and what was said of it with the last question.
+    /// This node's data from the predecessor keyspace. `sent_hashes` has the hashes of its ranges
+    /// that were sent with the last page request.
     base: Option<Base>,
     known: Ranges,
-    /// A page that has come and is not being written yet.
+    /// A received page that has not yet been added to a batch.
     page: Option<Arrived>,
-    /// What the store will hold after the batch that is being written.
+    /// The state that the store will have once the current batch is written.
     writing: Option<MirrorPart>,
-    /// A deposed home zone may still hand over writes that are ignorant of deletes here. Should this mirror become a keyspace, it
-    /// must know them: keys that hold nothing but tombstones are not swept.
+    /// Whether garbage collection must keep keys that have only tombstones. A deposed home zone may
+    /// still hand over writes that are concurrent with those deletes, and if this mirror is
+    /// promoted, the new keyspace must know of the deletes.
     pub(super) keeps_deletes: bool,
-    /// What is here is older than what the zone showed when this was ordered: home may have forgotten deletes since.
+    /// Whether this shard's newest generation was older than the zone's current one when the order
+    /// arrived. The home zone may have dropped tombstones since then, so a delta is not enough.
     lags: bool,
-    /// Since when other nodes have this part.
+    /// When this node noticed that the shard has moved to another node.
     left_at: Option<Now>,
 }
 
-/// A page that has come, and what was packed in it.
+/// A page received from the home zone, with its decoded records.
 pub(super) struct Arrived {
     page: MirrorPage,
     records: Page,
 }
 
 impl Arrived {
-    /// Unpacks a page.
+    /// Decodes the records of `page`.
     pub(super) fn open(page: MirrorPage) -> Result<Self, RecordError> {
         let records = packing::unpack(&page.records)?;
         Ok(Self { page, records })
@@ -87,7 +94,7 @@ impl Part {
         self.state.have.last()
     }
 
-    /// The order, while it is not fulfilled.
+    /// Returns the order if it is neither fulfilled nor for a lost view.
     fn open_order(&self) -> Option<&Order> {
         let newest = self.newest().map_or(0, |held| held.generation);
         self.order
@@ -95,15 +102,17 @@ impl Part {
             .filter(|order| order.generation > newest && self.lost != Some(order.cut.view))
     }
 
-    /// Whether the number of an order is not free here: another cut came to have it before the zone was told. Nothing more can
-    /// come of such an order; the next one gets a number above all that parts have.
+    /// Returns whether the order's generation number is unavailable on this shard, because a
+    /// different cut got it before the coordinator learned of that. Such an order can never
+    /// complete. The next order gets a number above those of all shards.
     fn is_taken(&self, order: &Order) -> bool {
         let newest = self.newest().map_or(0, |held| held.generation);
         let held = self.held(order.generation);
         order.generation <= newest && held.is_none_or(|held| held.view != order.cut.view)
     }
 
-    /// Whether what has come of the newest generation belongs to another cut than the one ordered.
+    /// Returns whether the partially received generation belongs to a different cut than the
+    /// ordered one.
     fn is_stray(&self) -> bool {
         match (&self.state.partial, self.open_order()) {
             (Some(partial), Some(order)) => {
@@ -130,7 +139,8 @@ impl Part {
         }
     }
 
-    /// The oldest generation that stays: the one before the one shown.
+    /// Returns the oldest generation that must be kept, which is the one before the current
+    /// generation.
     fn floor(&self) -> u64 {
         let mut shown = self.state.have.iter().rev();
         let mut shown = shown
@@ -147,7 +157,7 @@ impl Part {
         self.pointed = self.pointed.max(pointed);
     }
 
-    /// The store holds this now.
+    /// Records that `state` has been written to the store.
     pub(super) fn become_state(&mut self, state: MirrorPart) {
         self.state = state;
     }
@@ -187,7 +197,8 @@ impl Mirrors {
         Ok(())
     }
 
-    /// The holder of the zone says what to receive and what is shown, and hears how far this part is.
+    /// Handles the coordinator's `MirrorReceive` request, which contains the order and the current
+    /// generation. Returns the shard's progress.
     pub(crate) fn receive(
         &mut self,
         node: &Node,
@@ -211,7 +222,8 @@ impl Mirrors {
         Ok(InnerResponse::MirrorPart(part.report()))
     }
 
-    /// The keyspace of each shard that this core is to mirror and has no whole generation of.
+    /// Returns the keyspace id of each shard that this core should mirror but has no complete
+    /// generation of.
     pub(crate) fn unfilled(&self, node: &Node) -> Vec<KeyspaceId> {
         let (catalog, zone) = (&node.catalog, node.zone());
         let open = catalog.open_keyspaces();
@@ -230,7 +242,8 @@ impl Mirrors {
         unfilled.map(|(keyspace, _)| keyspace).collect()
     }
 
-    /// Parts that other nodes have taken over go, once nobody reads them any more: their records.
+    /// Removes the shards that have moved to other nodes, once their grace period for reads has
+    /// passed. Returns the storage ranges to delete.
     pub(super) fn drop_left(&mut self, node: &Node) -> Vec<Range> {
         let now = node.now;
         let (own_zone, own_node) = (node.zone(), node.config.node);
@@ -277,7 +290,8 @@ impl Mirrors {
         Ok(sync)
     }
 
-    /// What was to be written is: the next pages are asked for.
+    /// Updates the shards' state after the turn's batch is written. Returns the requests for their
+    /// next pages.
     pub(super) fn settle_parts(
         &mut self,
         node: &Node,

@@ -1,5 +1,7 @@
-//! What goes again: generations that are not wanted any more, and versions that none that is shown needs, by the list of keys that each
-//! generation has changed.
+//! Garbage collection for a mirrored shard. Removes abandoned partial generations, and versions
+//! that no retained generation needs.
+//!
+//! Both are found through the stored list of keys that each generation changed.
 
 use std::ops::ControlFlow;
 
@@ -14,7 +16,8 @@ use crate::store::keys::{MirrorChangeKey, MirrorPart, MirrorVersionKey, Place, V
 use crate::store::workspace::Workspace;
 
 impl Part {
-    /// Takes back what has come of a generation that is no longer wanted.
+    /// Deletes the received records of an abandoned generation, up to one turn's limit. Returns the
+    /// new shard state.
     pub(super) fn take_back(
         &self,
         place: Place,
@@ -33,8 +36,11 @@ impl Part {
         Ok(Some(state))
     }
 
-    /// Drops generations before the one before the one shown, and versions that only they needed. Deletes that are kept stand as
-    /// changes of generation 0, so that they are found once they may go.
+    /// Drops the generations older than the one before the current generation, and the versions
+    /// that only they needed.
+    ///
+    /// Tombstones that must be kept are listed as changes of generation 0, so that a later pass
+    /// finds them once they can be dropped.
     pub(super) fn sweep(
         &self,
         place: Place,
@@ -67,10 +73,12 @@ impl Part {
     }
 }
 
-/// A stored change, its generation, its key.
+/// An entry of a generation's list of changed keys: its storage key, the generation and the user
+/// key.
 type Change = (Vec<u8>, u64, Vec<u8>);
 
-/// The first changes of some generations; as many as one turn sweeps.
+/// Returns the first changed-key entries of the generations `first` to `last`, as many as one turn
+/// may process.
 fn changes_in(
     read: &dyn Read,
     place: Place,
@@ -91,7 +99,8 @@ fn changes_in(
     outcome.map(|()| changes)
 }
 
-/// Of the versions of a key up to `floor`, the newest stays. If it shows nothing, it need not: then it is the answer.
+/// Deletes all versions of a key up to generation `floor` except the newest. If the newest has no
+/// effect on reads, returns its storage key so that the caller can delete it too.
 fn sweep_key(
     place: Place,
     key: &[u8],
@@ -116,7 +125,8 @@ fn sweep_key(
     newest.unwrap_or(Ok(None))
 }
 
-/// Whether readers find something else by a record than without it. An end that has passed hides the fields of its map.
+/// Returns whether reads would give a different result without this record. Apart from live data,
+/// that is true of a map's expiry record whose time has passed, because it hides the map's fields.
 fn matters(name: &[u8], stored: &[u8], record: &[u8]) -> Result<bool, Error> {
     let (_, set) = VersionKey::decode_visited(stored, record)?;
     let hides = key_of(name) != name && set.over_before_ms() > 0;

@@ -1,4 +1,5 @@
-//! What a page leaves in the store: versions, and which keys its generation has changed.
+//! Writes a received page to the store: the versions, and the list of keys that the generation
+//! changed.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -21,7 +22,8 @@ use crate::store::record::Header;
 use crate::store::workspace::Workspace;
 
 impl Part {
-    /// What a turn writes, if anything, and the state that follows from it.
+    /// Adds this turn's writes for the shard to the batch: a page, a rollback or garbage
+    /// collection. Returns the resulting state, or `None` if there is nothing to write.
     pub(in crate::mirror) fn next_state(
         &self,
         place: Place,
@@ -35,7 +37,8 @@ impl Part {
         }
     }
 
-    /// Lays a page over what there is. Writing it twice is the same as once.
+    /// Writes a page on top of the earlier generations. Writing the same page twice has the same
+    /// effect as writing it once.
     fn write_page(
         &self,
         place: Place,
@@ -58,7 +61,8 @@ impl Part {
             return Ok(None);
         }
         let generation = partial.generation;
-        // Nothing is written before all of it is known to be right: of what is not, nobody would know to take it back.
+        // Validate the entire page before writing any of it. Nothing would track a partly written
+        // invalid page, so it would never be rolled back.
         let Some(same) = self.same(&page, work)? else {
             return Ok(None);
         };
@@ -91,7 +95,8 @@ impl Part {
         Ok(Some(state))
     }
 
-    /// What this node has in the ranges that a page says to be the same. `None`: it is not what was told any more.
+    /// Reads the local records of the ranges that the page lists as equal. Returns `None` if a
+    /// range no longer matches the hash that was sent.
     fn same(&self, page: &MirrorPage, work: &Workspace<'_>) -> Result<Option<Records>, Error> {
         let mut all = Records::new();
         for (from, to) in &page.same {
@@ -101,7 +106,8 @@ impl Part {
             };
             match base.same(work, (from, to), *hash) {
                 Ok(Some(records)) => all.extend(records),
-                // The next request omits the hash of a damaged range, so its records are sent in full.
+                // The next request omits the hash of a corrupt range, so its records are sent in
+                // full.
                 Ok(None) | Err(Error::Corruption { .. }) => return Ok(None),
                 Err(error) => return Err(error),
             }
@@ -109,7 +115,8 @@ impl Part {
         Ok(Some(all))
     }
 
-    /// A full page says of keys that it does not hold that they are not there.
+    /// Marks as absent every existing key in the range of a full page that the page does not
+    /// contain.
     fn lay_absent(
         &self,
         place: Place,

@@ -1,36 +1,42 @@
-//! How old the data of a replica is, measured by the replica (protocol rule 29).
+//! Schedules the probes with which a replica measures the age of its own data (protocol rule 29).
 //!
-//! The replica notes its own monotonic time t0 and asks a leader of each *origin*: the group it belongs to, and the
-//! groups of its shard in other zones. That leader confirms that it leads (read index) and answers what it has received.
-//! Once the replica has received the same, it lacks nothing that the origin had acknowledged by t0. A follower asks its
-//! own leader only, which passes its ages on as durations; an age of d, passed on to somebody who asked at t0, means
-//! that nothing acknowledged by t0 - d is missing.
+//! The replica records its monotonic time t0 and sends a probe to the leader of each *origin*. The
+//! origins are the replica's own group and the groups of the same shard in other zones. The leader
+//! confirms its leadership with a read index, and responds with the writes that it has received.
+//! Once the replica has received the same writes, it has everything that the origin had
+//! acknowledged by t0.
 //!
-//! A replica is as old as the oldest of its origins; an origin that was never measured makes the age unknown, and so it
-//! is after a restart.
+//! A follower probes only its own leader, which returns its ages as durations. If a probe sent at
+//! t0 returns an age d, no write that was acknowledged by t0 - d is missing.
+//!
+//! A replica's age is the maximum over its origins. The age is unknown if any origin has never been
+//! measured, which is also the case after a restart.
 
 use crate::core::Core;
 use crate::ids::GroupId;
 
-/// Between two questions of which nobody waits for the answer, in milliseconds: what a replica that is suddenly cut off
-/// may be wrong by about its age. A tenth of what idle replication sends anyway.
+/// Interval between probes while no read is waiting, in milliseconds. A replica that is suddenly
+/// partitioned can misjudge its age by this much. The probes amount to a tenth of the traffic of
+/// idle replication.
 const IDLE_MS: u64 = 1_000;
 
-/// Replicas that ask in a second while nobody waits, at most: of a core with more of them each asks less often, unless it is read
-/// with a bound.
+/// Maximum number of replicas per core that send idle probes in one second. On a core with more
+/// replicas, each one probes less often, unless it has received a `bounded` read.
 const IDLE_GROUPS: u64 = 128;
 
-/// Between two questions of a replica of which nobody waits for the answer, in a core with so many.
+/// Returns the interval between a replica's idle probes on a core with `groups` replicas.
 fn idle_ms(groups: usize) -> u64 {
     let groups = u64::try_from(groups).unwrap_or(u64::MAX);
     IDLE_MS.max(IDLE_MS.saturating_mul(groups) / IDLE_GROUPS)
 }
 
-/// Least time between two questions to one origin, in milliseconds, however many wait.
+/// Minimum interval between two probes to one origin, in milliseconds, regardless of how many reads
+/// are waiting.
 pub(super) const ASK_MS: u64 = 10;
 
 impl Core {
-    /// A replica asks every origin that is not being asked, and was not for so long.
+    /// Sends a probe from the replica of group `id` to every origin that has no probe in flight and
+    /// was not probed in the last `after_ms`.
     pub(super) fn measure(&mut self, id: GroupId, after_ms: u64) {
         let questions = self.in_group(id, |replica, node, _| {
             replica.ages.measure(&replica.group, node, after_ms)
@@ -38,7 +44,8 @@ impl Core {
         self.ask_all(questions);
     }
 
-    /// Asks again, for those who wait, and from time to time for those to come.
+    /// Sends the probes that are due: frequently for groups with waiting reads, and at the idle
+    /// interval for other awake groups, to prepare for future reads.
     pub(super) fn measure_due(&mut self, awake: &[GroupId]) {
         for group in self.awaited() {
             self.measure(group, ASK_MS);

@@ -1,4 +1,5 @@
-//! Looks at the lag of groups whose keyspace bounds it, and lets through what may go: see `lead::backpressure`.
+//! On each tick, measures the replication lag of groups whose keyspace has a lag bound, and
+//! dispatches the throttled writes that may proceed. The policy is in `leader::backpressure`.
 
 use crate::core::Core;
 use crate::ids::GroupId;
@@ -36,7 +37,7 @@ impl Core {
             if breached {
                 self.dispatch_now(routed, request);
             } else {
-                // Another node may lead by now.
+                // Another node may have become the leader while the request was waiting.
                 self.dispatch(routed, request);
             }
         }

@@ -1,7 +1,9 @@
-//! The level `bounded(max_age)`: a replica that surely lacks nothing that was acknowledged longer ago than that.
+//! The read level `bounded(max_age)`, which requires a replica that is known to have every write
+//! acknowledged more than `max_age` ago.
 //!
-//! A replica that is too old, or does not know its age, measures at once and lets the read wait for the outcome; many
-//! reads share one question. When that does not help within a short time, the read fails with the age that is known.
+//! If the replica's data is too old or its age is unknown, the replica sends a staleness probe
+//! immediately, and the read waits for the result. Concurrent reads share one probe. If the bound
+//! is still not met after a short time, the read fails and reports the known age.
 
 use super::ages::ASK_MS;
 use super::is_ready;
@@ -9,12 +11,13 @@ use crate::api::request::Read;
 use crate::core::Core;
 use crate::desk::Routed;
 
-/// Longest time that a read waits for its replica to be young enough, in milliseconds: a zone that is cut off says so
-/// at once, whatever the caller's deadline.
+/// Maximum time that a read waits for its replica to become fresh enough, in milliseconds. A
+/// partitioned zone therefore fails the read quickly, regardless of the caller's deadline.
 pub(super) const BOUNDED_WAIT_MS_MAX: u64 = 1_000;
 
 impl Core {
-    /// Where a whole replica is here.
+    /// Serves a `bounded` read if the local replica is fresh enough. Otherwise queues the read and
+    /// sends a staleness probe. This node must have a complete replica.
     pub(super) fn read_bounded(&mut self, routed: &Routed, read: Read) {
         let group = routed.group;
         let ready = self.in_group(group, |replica, node, desk| {

@@ -1,12 +1,15 @@
-//! What one zone holds of a key, where all zones go by one log: a replica of a group that spans zones, or a mirror.
+//! Returns one zone's state of a key for a `zones(n)` read, in keyspaces where all zones follow one
+//! log. The state comes from a replica of a multi-zone group, or from a mirror.
 //!
-//! A replica answers once it has applied everything that its log held when it was asked. So whatever was durable there is
-//! shown: a write that was acknowledged by w zones is seen by one of r replicas when w + r exceeds the number of zones,
-//! although followers hear of a commit later than the leader. What a replica holds and a majority does not, in a zone that
-//! is cut off, is never applied: that zone does not answer.
+//! A replica responds once it has applied every entry that was in its log when the request arrived,
+//! so the response includes every write that was durable there. A write that w zones acknowledged
+//! is therefore returned by one of r replicas if w + r exceeds the number of zones, even though
+//! followers learn of a commit later than the leader. If a partitioned replica has an entry that a
+//! majority does not have, the entry is never applied, and that zone does not respond.
 //!
-//! Invariant: of two answers, the one of greater rank comes from a later point of the log, and shows all that the other
-//! does or what superseded it. So answers need no merging, only a choice.
+//! Invariant: of two responses, the one with the higher rank comes from a later point in the log.
+//! It contains every version in the other response, or a version that superseded it. The reader can
+//! therefore choose one response instead of merging them.
 
 use bytes::Bytes;
 use meridian_causal::{SiblingSet, VersionVector};
@@ -27,7 +30,8 @@ use crate::shard::whole::Whole;
 use crate::store::keys::Place;
 
 impl Core {
-    /// Another zone asks what this node holds of a key.
+    /// Handles another zone's request for this node's state of a key. On a mirror, an empty key
+    /// requests only the current cut.
     pub(crate) fn held_asked(
         &mut self,
         Requester {
@@ -81,7 +85,7 @@ impl Core {
         });
     }
 
-    /// A mirror answers with the generation it shows.
+    /// Responds with the state of the key in the mirror's current generation.
     fn held_by_mirror(
         &mut self,
         Requester {
@@ -113,7 +117,8 @@ impl Core {
     }
 }
 
-/// What the replica is to answer to another zone, once it has applied enough.
+/// Returns the replica's response to another zone's request for the state of a key, or `None` if
+/// the replica has not yet applied enough entries.
 pub(super) fn held(
     group: &Group,
     node: &Node,
@@ -139,7 +144,8 @@ pub(super) fn held(
 }
 
 impl Held {
-    /// Of a mirror's answer.
+    /// Converts the result of a mirror read, ranked by the timestamp of its cut. Returns `None` for
+    /// any other kind of result.
     pub(crate) fn of_mirror(answer: Answer) -> Option<Self> {
         let Answer::Mirrored(answer, stamp) = answer else {
             return None;
@@ -155,7 +161,8 @@ impl Held {
         })
     }
 
-    /// Of the home's answer.
+    /// Wraps a state that was read through a group's leader. It has the highest rank, because the
+    /// home zone is never behind its mirrors.
     pub(crate) fn of_home(set: SiblingSet, seen: VersionVector) -> Self {
         Self {
             rank: u64::MAX,

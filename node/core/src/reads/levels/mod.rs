@@ -1,19 +1,26 @@
-//! Levels of reads and writes beyond "the leader" and "whatever is at hand", and the bound on lag.
+//! The read levels other than `linearizable` and `eventual`, and the bound on replication lag.
 //!
-//! * `session`: a read that waits until a replica has received what its session has seen (`session`, protocol rule 28), alone or
-//!   beside another level;
-//! * `bounded`: how old a replica's data is, measured by the replica itself (`bounded`, `ages`, protocol rule 29);
-//! * `zones(n)` of reads: what several zones hold, put together (`zones`, `held`);
-//! * a bound on how far other zones may be behind (`backpressure`).
+//! * `session`: the read waits until a replica has received every write that its session has seen.
+//!   The check applies on its own or in addition to another level (`session`, protocol rule 28).
+//! * `bounded`: the replica measures the age of its own data and compares it with the read's bound
+//!   (`bounded`, `staleness`, protocol rule 29).
+//! * `zones(n)`: the read combines the state of a key from several zones (`zones`, `zone_state`).
+//! * Bounded lag: writes are throttled or rejected while other zones are too far behind
+//!   (`backpressure`).
 //!
-//! What it is not: nothing here is durable, and nothing decides what is stored. All of it is found again from vectors.
+//! No state in this module is durable, and none of it affects the stored data. All of it can be
+//! derived again from version vectors.
 //!
 //! Invariants:
-//! * a level never answers with less than it says: what is not known counts as not reached;
-//! * whatever waits here has a ticket of [`Waiting`](crate::desk::waiting::Waiting), hence a deadline and a bound;
-//! * an age is a difference of two readings of one monotonic clock, never of two machines' clocks.
+//! * a response never has a weaker guarantee than its level specifies, and an unknown condition
+//!   counts as not met;
+//! * every request that waits here has a ticket in the
+//!   [`WaiterTable`](crate::tracker::waiters::WaiterTable), so it has a deadline and the number of
+//!   such requests is bounded;
+//! * an age is the difference between two readings of one monotonic clock, never between the clocks
+//!   of two machines.
 //!
-//! Read `docs/internals/read-levels.md`.
+//! See `docs/internals/read-levels.md`.
 
 mod ages;
 mod backpressure;
@@ -40,7 +47,8 @@ use crate::shard;
 pub(crate) use zones::ZoneReads;
 
 impl ReadLevel {
-    /// Whether this module serves it.
+    /// Returns whether the level is `session`, `bounded` or `zones(n)`, which this module
+    /// implements.
     pub(crate) const fn is_leveled(self) -> bool {
         match self {
             Self::Linearizable | Self::Eventual | Self::View { .. } | Self::Mirror { .. } => false,
@@ -50,7 +58,7 @@ impl ReadLevel {
 }
 
 impl Core {
-    /// A read at a level of this module.
+    /// Starts a read at level `session`, `bounded` or `zones(n)`.
     pub(crate) fn read_leveled(&mut self, mut routed: Routed, read: Read) {
         if matches!(read.level, ReadLevel::Bounded { .. }) {
             let latest_ns = self.node.now.after_ms(BOUNDED_WAIT_MS_MAX);
@@ -59,7 +67,8 @@ impl Core {
         let whole = self.groups.group(routed.group).and_then(Group::whole);
         match read.level {
             ReadLevel::Session | ReadLevel::Bounded { .. } if whole.is_none() => {
-                // The leader judges in the same way; what it answers is passed on.
+                // This node has no complete replica. The leader applies the same check, and its
+                // response is passed on to the client.
                 let what = What::Level(Box::new(LevelWait::Forwarded(routed.group)));
                 let read = Request::Read(read);
                 self.desk.forward_to_leader(&self.node, &routed, what, read);
@@ -74,14 +83,16 @@ impl Core {
         }
     }
 
-    /// A read of the whole replica here, once that has what the read's session has seen.
+    /// Serves a read from the complete local replica, once the replica has every write that the
+    /// read's session has seen.
     pub(crate) fn read_here(&mut self, routed: &Routed, read: Read) {
         if let Some(read) = self.heed_session(routed, read) {
             self.serve((routed.origin, read, (None, 0)));
         }
     }
 
-    /// A group's replica may be further than it was, or know more of its age: reads that waited for that are served.
+    /// Serves the waiting reads of group `id` whose condition is now met. Called when the replica
+    /// may have applied more entries or measured its age.
     pub(crate) fn level_reads(&mut self, id: GroupId) {
         let waiting = self.in_group(id, |replica, node, _| {
             replica.ages.settle_ages(&replica.group, node);
@@ -94,7 +105,8 @@ impl Core {
         }
     }
 
-    /// Looks whether somebody need not wait for the replica any longer. Another zone is answered, a read handed out to be served.
+    /// Ends the wait of `ticket` if its condition is met. A request from another zone gets its
+    /// response here. A client's read is returned for the caller to serve.
     fn let_go(&mut self, id: GroupId, ticket: RequestId) -> Option<(Waiter, Read)> {
         let replica = self.groups.get_mut(&id)?;
         let (node, desk) = (&self.node, &mut self.desk);
@@ -119,7 +131,8 @@ impl Core {
         Some((waiter, read?))
     }
 
-    /// A read's replica is far enough: it is served, or asks for the newest as if it came now.
+    /// Continues a read whose replica has caught up. A linearizable read is dispatched again as if
+    /// it had just arrived, and any other read is served directly.
     fn serve_ready(&mut self, waiter: Waiter, group: GroupId, read: Read) {
         if read.level != ReadLevel::Linearizable {
             self.serve((waiter.origin, read, (None, 0)));
@@ -134,7 +147,8 @@ impl Core {
         self.dispatch(routed, Request::Read(read));
     }
 
-    /// What the levels do with time.
+    /// Runs the periodic work of the read levels: measures ages, times out multi-zone reads, serves
+    /// waiting reads and updates backpressure.
     pub(crate) fn tick_levels(&mut self, awake: &[GroupId]) {
         for replica in self.groups.values_mut() {
             replica.readers.remove_answered(&self.desk);
@@ -147,21 +161,23 @@ impl Core {
         self.tick_backpressure();
     }
 
-    /// The groups for whose replica somebody waits.
+    /// Returns the groups whose local replica has waiting reads.
     fn awaited(&self) -> Vec<GroupId> {
         let groups = self.groups.values();
         let awaited = groups.filter(|replica| !replica.readers.is_empty());
         awaited.map(|replica| replica.group.id).collect()
     }
 
-    /// What is to be said beside the answer to a read, if anything.
+    /// Returns the metadata to attach to the result of `read`. Only reads with a session or with
+    /// one of this module's levels get metadata.
     pub(crate) fn shown(&self, read: &Read) -> Option<ShownOf> {
         if read.session.is_none() && !read.level.is_leveled() {
             return None;
         }
         let group = self.node.group_for_read(read).ok()?;
         let age_ms = match read.level {
-            // Of the zone: what the level promises is not more.
+            // The age is relative to this zone only, because the level guarantees no more than
+            // that.
             ReadLevel::Linearizable => Some(0),
             ReadLevel::View { .. } | ReadLevel::Mirror { .. } => None,
             ReadLevel::Eventual
@@ -180,7 +196,7 @@ impl Core {
         self.groups.get(&id)?.age_ms(&self.node)
     }
 
-    /// What somebody who waits is answered when what is waited for will not be seen.
+    /// Returns the error for a waiter whose awaited result will not arrive.
     pub(crate) fn unseen(&mut self, waiter: &Waiter) -> Error {
         if let What::Level(wait) = &waiter.what {
             Error::Stale {
@@ -193,7 +209,8 @@ impl Core {
                 None => reach.not_reached(reach.group.own_zone().collect(), reach.zones),
             }
         } else if matches!(waiter.what, What::Measure(_)) {
-            // Whoever measures counts a silent leader, whatever a client would be told.
+            // A staleness probe must detect an unresponsive leader, regardless of which error a
+            // client would get.
             waiter.what.unseen()
         } else {
             self.desk.late(&self.node, waiter)
@@ -209,7 +226,7 @@ impl Core {
     }
 }
 
-/// Whether the replica is as far as a read asks for.
+/// Returns whether the replica satisfies the read's session token and its staleness bound.
 fn is_ready(replica: &Replica, node: &Node, read: &Read) -> bool {
     let session = read.session.as_deref();
     let seen = replica
@@ -227,8 +244,8 @@ fn is_ready(replica: &Replica, node: &Node, read: &Read) -> bool {
 }
 
 impl ShownOf {
-    /// Says it of an answer that was read from `state` before this is called: what had been received by now includes
-    /// all that the answer shows.
+    /// Attaches this metadata and the replica's version vector to `result`. The result must have
+    /// been read from `state` before this call, so that the vector covers every write in it.
     pub(crate) fn around(
         &self,
         answer: Answer,

@@ -1,11 +1,14 @@
-//! The level `session`: any replica that has received what the session's token names for this shard. A read at the level of its
-//! keyspace heeds its token besides.
+//! The read level `session`, which any replica can serve once it has received the writes that the
+//! session token names for its shard. A read at the keyspace's default level is also checked
+//! against its token.
 //!
-//! A token holds counters per incarnation. V is gapless (protocol rule 9), so a write was received exactly when V has its
-//! counter. No replica at hand: the leader is asked, which judges in the same way.
+//! A token contains one counter per incarnation. The shard's version vector V has no gaps (protocol
+//! rule 9), so a write has been received exactly when V covers its counter. A node without a
+//! replica forwards the read to the leader, which applies the same check.
 //!
-//! Counters above the final vector of a retired incarnation will never come: `SESSION_LOST`. The marker of `shard::retired` is not such a
-//! counter: in a token it stands for the final one.
+//! A counter above the final counter of a retired incarnation will never arrive, so the read fails
+//! with `SESSION_LOST`. The marker defined in `shard::zone_fencing` is an exception: in a token, it
+//! represents the final counter.
 
 use meridian_causal::{Incarnation, VersionVector};
 
@@ -22,7 +25,9 @@ use crate::shard::Shard;
 use crate::store::meta::ShardMeta;
 
 impl Core {
-    /// Hands a read back unless the replica here lacks what its session has seen: then it waits, or fails as it asks to.
+    /// Returns the read unless the local replica is missing writes that the read's session has
+    /// seen. In that case, the read is queued or rejected according to its `OnBehind` option, and
+    /// the result is `None`.
     pub(crate) fn heed_session(&mut self, routed: &Routed, read: Read) -> Option<Read> {
         let replica = self.groups.get_mut(&routed.group)?;
         let (node, desk) = (&self.node, &mut self.desk);
@@ -57,8 +62,9 @@ impl Core {
     }
 }
 
-/// A node that is surely further than this one, if one is known: a replica of the zone's leader, or of a zone that
-/// has said that it has received everything, or of one that wrote what is missing.
+/// Returns a node that is certain to be ahead of this replica, if one is known. In order of
+/// preference, that is the leader of this group, the leader in a zone that has reported receiving
+/// all of `after`, or the leader in the zone that made a missing write.
 fn further(replica: &Replica, node: &Node, desk: &Desk, after: &VersionVector) -> Option<NodeId> {
     let leader = replica
         .group
@@ -86,7 +92,8 @@ fn further(replica: &Replica, node: &Node, desk: &Desk, after: &VersionVector) -
 }
 
 impl Node {
-    /// Whether a replica has received what a session has seen. Of a zone that is gone all counts as received, what nobody had too.
+    /// Returns whether `shard` has received every write that `session` has seen. For a retired
+    /// zone, all writes count as received, including those that no zone had.
     pub(super) fn has_seen(&self, shard: &Shard, session: Option<&Session>) -> bool {
         let ignores =
             self.config.planted.session_ignores_a_shard.is_on() && shard.group().shard.0 == 0;
@@ -95,7 +102,7 @@ impl Node {
     }
 }
 
-/// Whether a replica has every write that a token names.
+/// Returns whether the replica has every write that the token's vector `after` names.
 fn has_received(meta: &ShardMeta, after: &VersionVector) -> bool {
     if meta.finals.is_empty() {
         return meta.received.includes(after);
@@ -104,8 +111,8 @@ fn has_received(meta: &ShardMeta, after: &VersionVector) -> bool {
     meta.received.includes(&after) && !is_lost(meta, &after)
 }
 
-/// Whether a session has seen writes that no zone will ever have: they are above what was agreed to be the last of a
-/// retired incarnation (protocol rules 15 and 28).
+/// Returns whether a session has seen writes that no zone will ever have, because they are above
+/// the agreed final counter of a retired incarnation (protocol rules 15 and 28).
 fn is_lost(meta: &ShardMeta, after: &VersionVector) -> bool {
     let finals = meta.finals.iter();
     finals

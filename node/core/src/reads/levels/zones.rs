@@ -1,13 +1,17 @@
-//! The read level `zones(n)`: every zone of the keyspace is asked at once, and the first n answers are put together.
+//! The read level `zones(n)`, which queries all zones of the keyspace concurrently and combines the
+//! first n responses.
 //!
-//! * `async`: each zone answers with what is newest in it (a read index at its leader), and answers are merged by a join: what
-//!   some zone has seen superseded does not come back.
-//! * `sync`, `snapshot`: all zones go by one log. Each answers with what it holds (`held`; the home of mirrors: by a read
-//!   index), and the answer from the latest point of the log is shown. What an earlier one holds and that does not was
-//!   superseded, or dropped.
+//! * `async`: each zone returns its latest state, using a read index at its leader. The responses
+//!   are merged with a CRDT join, so a version that any of those zones knows to be superseded does
+//!   not reappear.
+//! * `sync` and `snapshot`: all zones follow one log. Each zone returns the state that it has
+//!   (`zone_state`), except that the home zone of a `snapshot` keyspace uses a read index. The
+//!   response from the latest point in the log is returned. A version that only an earlier response
+//!   contains has been superseded or dropped.
 //!
-//! Either way it is said of each sibling which zones hold it. Of a key that was written at the level `zones(w)`, a read of r
-//! zones shows the write, or what superseded it, when w + r exceeds the number of zones (`async`, `sync`).
+//! In both cases, the result lists the zones that have each sibling. In `async` and `sync`
+//! keyspaces, if a key was written at level `zones(w)` and w + r exceeds the number of zones, a
+//! read of r zones returns that write or one that superseded it.
 
 use std::collections::BTreeMap;
 
@@ -28,10 +32,11 @@ use crate::ids::{GroupId, NodeId};
 use crate::limits::ZONE_READS_MAX;
 use crate::node::Node;
 
-/// How often one zone is asked within one read: once more for each guess at its leader that was wrong.
+/// Maximum number of requests to one zone for one read. A request is repeated each time that it
+/// reaches a node that is not the leader.
 const ATTEMPTS_MAX: u32 = 3;
 
-/// Reads of several zones under way.
+/// The `zones(n)` reads that are in progress on this core.
 #[derive(Default)]
 pub(crate) struct ZoneReads {
     open: BTreeMap<u64, ZoneRead>,
@@ -40,32 +45,33 @@ pub(crate) struct ZoneReads {
 
 struct ZoneRead {
     origin: Origin,
-    /// By which it was routed.
+    /// The group to which the read was routed.
     group: GroupId,
     deadline_ns: u64,
     read: Read,
     key: Bytes,
     need: usize,
-    /// All zones go by one log.
+    /// Whether all zones follow one log, as in `sync` and `snapshot` keyspaces.
     one_log: bool,
-    /// Zones that may still answer.
+    /// The number of zones that may still respond.
     open: usize,
     found: Found,
 }
 
-/// Whom to ask, and about what.
+/// The zones to query for one read, each with the target of its request, and the key to read.
 struct Zones {
     asked: Vec<(ZoneId, Asked)>,
-    /// All zones go by one log.
+    /// Whether all zones follow one log, as in `sync` and `snapshot` keyspaces.
     one_log: bool,
     key: Bytes,
 }
 
-/// What zones have answered.
+/// The state of the key in each zone that has responded.
 type Found = BTreeMap<ZoneId, Held>;
 
 impl ZoneRead {
-    /// Whether enough zones have answered, and they have all that the read's session has seen.
+    /// Returns whether enough zones have responded, and their responses cover every write that the
+    /// read's session has seen.
     fn is_enough(&self) -> bool {
         let session = self.read.session.as_deref();
         let heeded = session.is_none_or(|session| {
@@ -102,13 +108,15 @@ impl ZoneRead {
 }
 
 impl ZoneReads {
-    /// A group ends here: who reads its shard in several zones.
+    /// Cancels the reads that were routed to `group`, which is being removed from this core.
+    /// Returns their origins so that the caller can respond.
     pub(crate) fn give_up(&mut self, group: GroupId) -> Vec<Origin> {
         let ended = self.open.extract_if(.., |_, one| one.group == group);
         ended.map(|(_, one)| one.origin).collect()
     }
 
-    /// Nobody is served any more: who waits.
+    /// Cancels all reads because the core has stopped serving requests. Returns their origins so
+    /// that the caller can respond.
     pub(crate) fn give_up_all(&mut self) -> impl Iterator<Item = Origin> {
         let ended = std::mem::take(&mut self.open);
         ended.into_values().map(|one| one.origin)
@@ -116,7 +124,7 @@ impl ZoneReads {
 }
 
 impl ZoneReads {
-    /// Begins a read: what is to be asked.
+    /// Starts a read of `count` zones. Returns one call for each zone of the keyspace.
     pub(super) fn begin(
         &mut self,
         node: &Node,
@@ -158,7 +166,8 @@ impl ZoneReads {
         Ok(questions)
     }
 
-    /// A zone has answered, or will not: whom to ask instead.
+    /// Handles one zone's response or failure, and completes the read if possible. Returns a retry
+    /// if the request reached a node that is not the leader.
     pub(crate) fn answered(
         &mut self,
         node: &Node,
@@ -207,7 +216,7 @@ impl ZoneReads {
         desk.answer(one.origin, result);
     }
 
-    /// Those whose time is over are answered with what there is.
+    /// Completes the reads whose deadline has passed, using the responses received so far.
     pub(super) fn expire(&mut self, node: &Node, desk: &mut Desk) {
         let late = self.open.iter();
         let late = late.filter(|(_, one)| one.deadline_ns <= node.now.mono_ns);
@@ -219,7 +228,8 @@ impl ZoneReads {
 }
 
 impl Node {
-    /// Whom to ask in the zones of a keyspace, and about what.
+    /// Validates a `zones(n)` read, and determines the target to query in each zone of the
+    /// keyspace.
     fn zones_to_ask(&self, group: GroupId, read: &Read, count: u16) -> Result<Zones, Error> {
         let keyspace = self.catalog.keyspaces.get(&read.keyspace);
         let policy = &keyspace.ok_or(Error::KeyspaceNotFound)?.policy;
@@ -247,7 +257,8 @@ impl Node {
         })
     }
 
-    /// The own zone's group first.
+    /// Returns the shard's group leader in each zone of an `async` keyspace, starting with this
+    /// zone.
     fn zones_of_groups(&self, own: GroupId) -> Vec<(ZoneId, Asked)> {
         let others = ends::others(&self.catalog, own).map(|other| other.id);
         std::iter::once(own)
@@ -283,7 +294,7 @@ impl Node {
     }
 }
 
-/// What a zone says that it holds.
+/// Extracts the state of the key from a zone's response.
 fn held_of(response: Response) -> Option<Held> {
     if let Response::Inner(inner) = response {
         let InnerResponse::Held(held) = *inner else {
@@ -307,7 +318,8 @@ fn latest(found: &Found) -> Option<&Held> {
     found.values().max_by_key(|held| held.rank)
 }
 
-/// What had been received by those whose answers are shown.
+/// Returns the version vector of the responses that make up the result: the latest one with a
+/// single log, and otherwise the join of all.
 fn seen_by(found: &Found, one_log: bool) -> VersionVector {
     if one_log {
         return latest(found).map_or_else(VersionVector::new, |held| held.seen.clone());
@@ -319,7 +331,8 @@ fn seen_by(found: &Found, one_log: bool) -> VersionVector {
     seen
 }
 
-/// One answer of those of several zones: of the latest point where they go by one log, else all of them joined.
+/// Combines the zones' responses into one result. With a single log, the latest response is used.
+/// Otherwise all responses are joined.
 fn put_together(found: Found, one_log: bool, by: NodeId) -> Shown {
     let seen = seen_by(&found, one_log);
     let mut set = SiblingSet::new();

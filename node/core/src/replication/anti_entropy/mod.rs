@@ -1,6 +1,8 @@
-//! Anti-entropy: catching up by comparing key ranges, when the sender no longer keeps the effects that are missing (rule 11).
+//! Anti-entropy: a group catches up by comparing key ranges with a peer, when the peer's outbox no
+//! longer has the missing effects (rule 11).
 //!
-//! Read `receiver`, which drives it, then `sender`, which answers from a view of its shard.
+//! `receiver` drives a round, `sender` responds from a view of its shard, and `completed` records
+//! the rounds that have finished.
 
 mod receiver;
 mod sender;

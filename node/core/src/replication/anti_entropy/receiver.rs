@@ -1,10 +1,17 @@
-//! Anti-entropy: catching up by comparing key ranges, when the sender no longer keeps the effects that are missing (rule 11).
+//! The receiving side of anti-entropy, by which a group catches up when the sender's outbox no
+//! longer has the missing effects (rule 11).
 //!
-//! The receiver drives: it opens a view at the sender (vector S), logs `CompareBegin(S)`, walks the key ranges of the
-//! view by hash, fetches and joins the states of those that differ, fetches the op ids that the view remembers of effects it
-//! lacks, and logs `CompareEnd(S)`, which makes its vector the
-//! maximum of both. Until then the shard takes no ordered effect of an incarnation that S is ahead of. A view that is
-//! lost, or a receiving leader that changes, starts over with another view; joins done are kept, being joins.
+//! The receiver drives a round:
+//!
+//! 1. It opens a view at the sender, with version vector S, and logs `CompareBegin(S)`.
+//! 2. It compares the hashes of the view's key ranges with its own, and fetches and joins the key
+//!    states of the ranges that differ.
+//! 3. It fetches the op ids that the view stores for the missing effects.
+//! 4. It logs `CompareEnd(S)`, which raises its vector to the maximum of both vectors.
+//!
+//! Until the round ends, the shard merges no ordered effects of an incarnation in which S is ahead.
+//! If the view is lost or the receiver's leader changes, the round restarts with a new view.
+//! Completed joins are kept, because joins are idempotent and commutative.
 
 use std::collections::VecDeque;
 
@@ -30,16 +37,17 @@ use crate::shard::anti_entropy;
 use crate::time::Now;
 use crate::time::clocks::APART_MS;
 
-/// A question not answered for this long is asked again.
+/// A request that has no response after this long is sent again.
 const RETRY_MS: u64 = 1_000;
 
-/// A step that waits for the log longer than this begins anew.
+/// If a proposed step has not been applied after this long, the round restarts.
 const LOG_MS: u64 = 10_000;
 
-/// Times a question is asked before anti-entropy starts over.
+/// The number of times that a request is sent before the round restarts.
 const ASKED_MAX: u32 = 10;
 
-/// The receiving side of anti-entropy for one shard: the round under way, the completed rounds, and the reasons to start one.
+/// The receiving side of anti-entropy for one shard: the current round, the completed rounds, and
+/// the reasons to start one.
 #[derive(Default)]
 pub(in crate::replication) struct AntiEntropy {
     comparing: Option<Comparing>,
@@ -48,18 +56,18 @@ pub(in crate::replication) struct AntiEntropy {
     ended: Ended,
 }
 
-/// A round of anti-entropy as the receiving leader drives it.
+/// The state of one anti-entropy round on the receiving leader.
 struct Comparing {
     side: Side,
     session: u64,
     phase: Phase,
-    /// Ranges told and not looked at: first key, end, hash.
+    /// The sender's ranges that have not been compared yet, each as start key, end key and hash.
     ranges: VecDeque<(Bytes, Bytes, u128)>,
     asked_at: Now,
     asked: u32,
 }
 
-/// Whole key states of `[from, to)`.
+/// The complete key states that the sender returned for the range `[from, to)`.
 struct Fetched {
     from: Bytes,
     to: Bytes,
@@ -67,7 +75,8 @@ struct Fetched {
 }
 
 impl Comparing {
-    /// Takes ranges to look at; where they end.
+    /// Queues consecutive ranges, starting at `from`, for comparison. Returns the end key of the
+    /// last range.
     fn look_at(&mut self, from: Bytes, ranges: Vec<(Bytes, u128)>) -> Bytes {
         self.asked = 0;
         let mut start = from;
@@ -81,32 +90,32 @@ impl Comparing {
 
 #[derive(Clone, Debug, PartialEq)]
 enum Phase {
-    /// Waits for the view.
+    /// Waiting for the sender to open a view.
     Opening,
-    /// `CompareBegin` is proposed; waits for it to be applied.
+    /// Waiting for the proposed `CompareBegin` to be applied.
     Beginning(VersionVector),
-    /// Waits for hashes from this key on.
+    /// Waiting for the hashes of the ranges that start at this key.
     Hashing(Bytes),
-    /// Waits for the states of this range.
+    /// Waiting for the key states of this range.
     Fetching(Bytes, Bytes),
-    /// Waits for operations that the view remembers, from this place on.
+    /// Waiting for the op ids that the view stores, starting at this position.
     Recalling(Bytes),
-    /// `CompareEnd` is proposed; waits for it to be applied.
+    /// Waiting for the proposed `CompareEnd` to be applied.
     Ending,
 }
 
 impl AntiEntropy {
-    /// Whether a round is under way.
+    /// Returns whether a round is in progress.
     pub(in crate::replication) const fn is_running(&self) -> bool {
         self.comparing.is_some()
     }
 
-    /// Drops the round under way. If it is logged, the next tick starts it again.
+    /// Drops the current round. If its `CompareBegin` is logged, the next tick starts it again.
     pub(in crate::replication) fn cancel_round(&mut self) {
         self.comparing = None;
     }
 
-    /// Starts the round that a group of a successor needs in order to be filled, if any.
+    /// Starts the round that a successor group needs for its initial data, if any.
     pub(in crate::replication) fn start_seeding(
         &mut self,
         group: &Group,
@@ -119,7 +128,8 @@ impl AntiEntropy {
         }
     }
 
-    /// Starts a round with a zone that may still have versions that expired here too early, if any.
+    /// Starts a round with a zone that may still have versions that expired here too early, if
+    /// there is one.
     pub(in crate::replication) fn start_expiry_repair(
         &mut self,
         group: &Group,
@@ -131,7 +141,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Starts to compare with `side`, unless anti-entropy is under way.
+    /// Starts a round with `side`, unless a round is in progress.
     pub(in crate::replication) fn compare_start(
         &mut self,
         group: &Group,
@@ -158,7 +168,7 @@ impl AntiEntropy {
         self.compare_ask(group, receiver, context);
     }
 
-    /// Asks what the phase waits for.
+    /// Sends the request whose response the current phase waits for.
     fn compare_ask(
         &mut self,
         group: &Group,
@@ -196,7 +206,7 @@ impl AntiEntropy {
         }
     }
 
-    /// An answer of the zone compared with.
+    /// Handles an anti-entropy response, or a `MustCompare`, from the peer `side`.
     pub(in crate::replication) fn compare_answered(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -263,18 +273,20 @@ impl AntiEntropy {
             (answer @ Replication::CompareRecalled { .. }, Phase::Recalling(asked)) => {
                 self.compare_recalled(proposer, receiver, &asked, answer, context);
             }
-            // There is no place for a view yet, or it is not needed any more.
+            // The sender has no capacity for a view yet, or the view is no longer needed.
             (Replication::CompareLost { .. }, Phase::Opening | Phase::Ending) => {}
             (Replication::CompareLost { session: of }, _) if of == session => {
-                // Taken up again by the next tick if it is logged, else by the next `MustCompare`.
+                // The next tick restarts the round if it is logged. Otherwise the next
+                // `MustCompare` does.
                 self.comparing = None;
             }
-            // Answers to questions that were answered before.
+            // Ignore duplicate and outdated responses.
             (_, _) => {}
         }
     }
 
-    /// An answer with which anti-entropy begins, or is found to be needless.
+    /// Handles the messages that start a round (`MustCompare`) or show that it is unnecessary (a
+    /// mirror's view that this group already holds). Returns whether the message was one of these.
     fn compare_turned(
         &mut self,
         group: &Group,
@@ -299,7 +311,8 @@ impl AntiEntropy {
         needless
     }
 
-    /// Joins the states fetched and goes on.
+    /// Proposes to join the fetched key states, and continues with the rest of the range or with
+    /// the next ranges.
     fn compare_joined(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -310,7 +323,7 @@ impl AntiEntropy {
     ) {
         let Fetched { from, to, states } = fetched;
         let Some(snapshot) = snapshot(proposer.group()) else {
-            // The log has ended this round.
+            // An applied entry has already ended this round.
             self.comparing = None;
             return;
         };
@@ -350,7 +363,9 @@ impl AntiEntropy {
         }
     }
 
-    /// Looks at ranges until some differ, one behind the other; at the last one told, asks for more or ends.
+    /// Compares the queued ranges with the local data, and requests the next run of consecutive
+    /// ranges that differ. If none differs, requests more hashes or, at the end of the shard, the
+    /// op ids.
     fn compare_next(
         &mut self,
         group: &Group,
@@ -394,7 +409,8 @@ impl AntiEntropy {
         self.compare_ask(group, receiver, context);
     }
 
-    /// Remembers what the view does, and asks for more or ends.
+    /// Proposes to store a page of the view's op ids. Then requests the next page, or proposes the
+    /// end of the round.
     fn compare_recalled(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -424,7 +440,7 @@ impl AntiEntropy {
         let side = comparing.side;
         let floor_ms = floor_of(proposer.group(), side, floor_ms);
         let Some(snapshot) = snapshot(proposer.group()) else {
-            // The log has ended this round.
+            // An applied entry has already ended this round.
             self.comparing = None;
             return;
         };
@@ -445,7 +461,8 @@ impl AntiEntropy {
         }
     }
 
-    /// After a turn: what was waited for may have been applied.
+    /// Advances the round after a turn, if the `CompareBegin` or `CompareEnd` that it waits for has
+    /// been applied.
     pub(in crate::replication) fn compare_proceed(
         &mut self,
         group: &Group,
@@ -483,7 +500,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Asks again what was not answered, and takes up the round that a former leader left open.
+    /// Resends a request that has timed out, and restarts a round that a former leader left open.
     pub(in crate::replication) fn compare_retry(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -496,7 +513,8 @@ impl AntiEntropy {
             .map(|compare| compare.source);
         self.compare_with_none(proposer.group(), context.catalog);
         let Some(comparing) = self.comparing.as_ref() else {
-            // The log names the zone only: any end that holds the shard is as good, as the view will be another one.
+            // The log records only the zone. Any peer that holds the shard is equally suitable,
+            // because the round uses a new view.
             let side = logged.and_then(|zone| {
                 if let Some((seed, _)) = seed_of(context.catalog, proposer.id())
                     && seed.zone == zone
@@ -521,14 +539,15 @@ impl AntiEntropy {
         let side = comparing.side;
         let waits_for_log = matches!(comparing.phase, Phase::Beginning(_) | Phase::Ending);
         if waits_for_log {
-            // Apply may have refused it: then nothing more will come of it.
+            // Apply may have rejected the entry, in which case the round would never advance.
             if context.now.mono_ns >= comparing.asked_at.after_ms(LOG_MS) {
                 self.comparing = None;
             }
         } else if comparing.asked < ASKED_MAX {
             self.compare_ask(proposer.group(), receiver, context);
         } else if comparing.asked >= ASKED_MAX {
-            // Another zone may be nearer to an answer; without a logged round any `MustCompare` starts a new one.
+            // Another zone may be more responsive. If no round is logged, the next `MustCompare`
+            // starts a new one.
             let next = others_in_turn(context, proposer.group(), side);
             self.comparing = None;
             if logged.is_some() {
@@ -537,7 +556,8 @@ impl AntiEntropy {
         }
     }
 
-    /// Ends anti-entropy with an end that is gone: the keyspace that was being taken over is.
+    /// Cancels the round if its peer no longer exists, because the predecessor keyspace has been
+    /// removed.
     fn compare_with_none(&mut self, group: &Group, catalog: &Catalog) {
         let comparing = self.comparing.as_ref();
         let gone = comparing.is_some_and(|comparing| {
@@ -551,7 +571,8 @@ impl AntiEntropy {
     }
 }
 
-/// Gives up on anti-entropy with `side` that has not been opened. False: it has, or is with another end.
+/// Cancels the round with `side` if its view has not been opened. Returns false if the view has
+/// been opened, or if the round is with another peer.
 fn gives_up_opening(comparing: &mut Option<Comparing>, group: &Group, side: Side) -> bool {
     let logged = snapshot(group).is_some();
     let opening = comparing
@@ -568,15 +589,19 @@ fn snapshot(group: &Group) -> Option<VersionVector> {
     Some(compare.snapshot.clone())
 }
 
-/// The floor of op ids to take over. A zone's own retries are its own affair; what takes over from another keyspace has all
-/// of them.
+/// Returns the op id floor to adopt from `side`, or 0 for none. Within one keyspace, each zone
+/// deduplicates only its own retries. A group that takes over from another keyspace must handle all
+/// retries of that keyspace.
 fn floor_of(group: &Group, side: Side, floor_ms: u64) -> u64 {
     let takes_over = side.keyspace != group.id.keyspace;
     if takes_over { floor_ms } else { 0 }
 }
 
-/// Nobody is left to compare with: the name has moved, which it does when everything is here, and a round had begun
-/// once more meanwhile. Another one, with a view that has nothing, ends at once.
+/// Ends a logged round for which no peer is left, by proposing a round with an empty vector that
+/// ends immediately.
+///
+/// This happens if another round had begun just as an alter moved the keyspace's name. The name
+/// moves only once this group has all the data, so nothing is missing.
 fn compare_abandon(proposer: &mut Proposer<'_>, source: ZoneId) {
     if proposer.queued() > 0 {
         return;
@@ -589,13 +614,14 @@ fn compare_abandon(proposer: &mut Proposer<'_>, source: ZoneId) {
     proposer.enqueue(Op::CompareEnd { snapshot });
 }
 
-/// Versions that end later are still to live, whatever clock of another zone goes by; none, while nobody knows what time it is.
+/// Returns the expiry time after which a version is certainly still live, whichever clock another
+/// zone uses. Returns `u64::MAX`, which revives no version, while the agreed clock is unknown.
 fn ends_after_ms(context: &ReplicationContext<'_>) -> u64 {
     let now_ms = context.now.wall_ms.saturating_add(APART_MS);
     if context.is_certain { now_ms } else { u64::MAX }
 }
 
-/// The end after `side` among those that hold the shard.
+/// Returns the peer after `side` in round-robin order.
 fn others_in_turn(context: &ReplicationContext<'_>, group: &Group, side: Side) -> Side {
     let sides: Vec<Side> = ends(context.catalog, group.id)
         .map(|other| other.id.into())

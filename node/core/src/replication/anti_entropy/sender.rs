@@ -1,7 +1,8 @@
-//! Anti-entropy, the side that is compared with: a view of the shard, and what it tells of it (rule 11).
+//! The sending side of anti-entropy: serves range hashes, key states and op ids from a view of the
+//! shard (rule 11).
 //!
-//! A view is held open for each round, and closed when nobody has asked for a while. What it is not: it decides nothing;
-//! the other end drives (`receiver`).
+//! One view is kept open for each round, and is closed when it has been idle for a while. The
+//! sender only responds to requests; `receiver` drives the round.
 
 use crate::api::message::Replication;
 use crate::consensus::Proposer;
@@ -18,7 +19,7 @@ use crate::shard::anti_entropy;
 use crate::time::Now;
 
 impl Sender {
-    /// A question of a zone that compares with this one.
+    /// Responds to an anti-entropy request from a peer.
     pub(in crate::replication) fn compare_asked(
         &mut self,
         proposer: &mut Proposer<'_>,
@@ -108,9 +109,9 @@ impl Sender {
         let Some(snapshot) = proposer.shard().map(|shard| shard.meta().received.clone()) else {
             return Ok(Replication::CompareLost { session });
         };
-        // A shard that compares itself is as good a source as any: each key holds at least what the vector says, and what
-        // it holds beyond that is in its context. (Were it none, two zones that compare with each other would wait for
-        // ever.)
+        // A shard that is running its own anti-entropy round is still a valid source. Each key
+        // holds at least the writes in the vector, and any further writes are in the key's context.
+        // If such a shard were rejected, two zones that repair from each other would wait forever.
         if context.views_left == 0 || !may_offer(proposer.group(), context) {
             return Ok(Replication::CompareLost { session });
         }
@@ -142,7 +143,8 @@ impl Sender {
         answer(id, view)
     }
 
-    /// Closes views that nobody has asked for a while: an open view keeps old files on disk.
+    /// Closes the views that have been idle for a while, because an open view keeps obsolete files
+    /// on disk.
     pub(in crate::replication) fn close_idle_views(&mut self, now: Now) {
         self.views.retain(|_, view| {
             let kept_ms = if view.told {

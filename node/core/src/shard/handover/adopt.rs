@@ -9,7 +9,7 @@ use crate::shard::step::Step;
 use crate::store::keys::{HandoverKey, LeaseKey, LeasedKey};
 
 impl Step<'_, '_, '_> {
-    /// Adopts a page, unless it does not start at the stored position.
+    /// Applies a handover page. Does nothing unless the page starts at the stored position.
     pub(in crate::shard) fn adopt(&mut self, op: &AdoptOp) -> Result<(), Error> {
         let (request, page) = (&op.request, &op.page);
         let mut progress = HandoverKey::load(self.work, self.place)?;
@@ -41,7 +41,8 @@ impl Step<'_, '_, '_> {
         self.adopt_leases(page, request.transfer)
     }
 
-    /// Removes the leases of an abandoned round. A successor has no others, because it has not opened yet.
+    /// Removes the leases of an abandoned round. A successor has no other leases, because it does
+    /// not serve clients yet.
     fn remove_adopted_leases(&mut self) {
         for (from, to) in [LeaseKey::all(self.place), LeasedKey::all(self.place)] {
             self.work.delete_range(from, to);
@@ -62,7 +63,8 @@ impl Step<'_, '_, '_> {
             let adopted = if transfer == LeaseTransfer::Keep && other.is_none() {
                 lease.clone()
             } else {
-                // No holder has this token or owner, so the lease blocks its name until the longest TTL has passed.
+                // No holder has this token or owner, so the lease blocks its name until the longest
+                // TTL has passed.
                 LeaseRecord {
                     token: self.next_token()?,
                     ttl_ms: lease.ttl_ms.max(other.map_or(0, |other| other.ttl_ms)),

@@ -84,7 +84,8 @@ fn read_leases(
                 Ok(())
             },
         )?;
-        // A group whose leases are not kept has deleted their keys when it was sealed.
+        // If the successor does not keep the leases, this group deleted their attached keys when it
+        // was sealed.
         *position = Some(match rest {
             Some(rest) => LeasePosition::Leases(rest),
             None if transfer == LeaseTransfer::Keep => LeasePosition::AttachedKeys(Bytes::new()),
@@ -112,7 +113,8 @@ fn read_leases(
     Ok(())
 }
 
-/// Visits the records of a range from the stored key `from` on, until the byte budget is used up. Returns the first key not visited.
+/// Visits the records of a range from the stored key `from` on, until the byte budget is used up.
+/// Returns the first key not visited.
 fn scan(
     read: &dyn Read,
     (start, end): (Vec<u8>, Vec<u8>),

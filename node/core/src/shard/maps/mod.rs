@@ -1,10 +1,15 @@
-//! Maps in apply (`docs/internals/maps.md`): whether a write of a key with parts may be done (`plan`), its effects (`write`), and what the key's
-//! own record knows of its parts (`summary`).
+//! Applies writes to maps, whose fields and expiry time are stored as subkeys
+//! (`docs/internals/maps.md`).
+//!
+//! `plan` checks whether a write to a key with subkeys is allowed, `write` produces its effects,
+//! and `summary` maintains the summary of the subkeys in the key's own record.
 //!
 //! Invariants:
-//! * an effect is of one part, or of the key itself; other zones apply it without knowing of maps, but for the summary;
-//! * changing a field reads and writes that field, the key's end and its record, however many fields there are;
-//! * the last effect of a write bears its op id, and no other.
+//! * each effect changes one subkey or the key itself, so other zones apply it without any map
+//!   logic except for updating the summary;
+//! * changing a field reads and writes only that field, the expiry subkey and the key's own record,
+//!   however many fields the map has;
+//! * only the last effect of a write carries its op id.
 
 mod plan;
 mod summary;
@@ -19,12 +24,12 @@ use super::whole::{VisitPart, Whole};
 use crate::error::Error;
 
 impl Step<'_, '_, '_> {
-    /// Reads keys as this entry has left them so far.
+    /// Returns a reader that sees the changes this entry has made so far.
     pub(super) fn whole(&self) -> Whole<'_> {
         Whole::logged(&*self.work, self.place)
     }
 
-    /// Visits all parts of a key, with stand-ins for damaged values.
+    /// Visits all subkeys of a key, with stand-ins for damaged values.
     fn visit_parts(&self, key: &[u8], visit: &mut VisitPart<'_>) -> Result<(), Error> {
         self.whole().tolerant(|whole| whole.parts(key, visit))
     }
@@ -33,7 +38,8 @@ impl Step<'_, '_, '_> {
         versions::load_tolerant(&*self.work, self.place, &Part { key, label }.name())
     }
 
-    /// The fields of a key that have a live version, shown or not.
+    /// Returns the fields of a key that have a live version, including those hidden because the map
+    /// has expired.
     fn live_fields(&self, key: &[u8]) -> Result<Vec<(Bytes, SiblingSet)>, Error> {
         let mut fields = Vec::new();
         self.visit_parts(key, &mut |label, set| {

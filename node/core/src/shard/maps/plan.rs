@@ -1,7 +1,9 @@
-//! Whether a write may be done where fields are asked for, or are there; and what it replaces.
+//! Checks a write that changes map fields or targets a key with subkeys, and determines which
+//! versions it replaces.
 //!
-//! A map is one version of its key. A value or a count that another zone wrote at the same time is another, and the keyspace says which
-//! shows. Every write that is not refused for that, and names no context, ends it.
+//! A map counts as one version of its key. A value or counter that another zone wrote concurrently
+//! is a second version, and the keyspace's conflict policy determines which of them is visible. A
+//! write without a context resolves this conflict, unless the write is rejected because of it.
 
 use bytes::Bytes;
 use meridian_causal::{
@@ -20,7 +22,8 @@ use crate::store::keys::Parts;
 type Planned = Result<CausalContext, Refusal>;
 
 impl Step<'_, '_, '_> {
-    /// What a write replaces of a key and its parts, if it may be done now.
+    /// Checks whether a write that involves subkeys can be applied now. Returns the context that it
+    /// replaces in the key and its subkeys, or the reason to reject it.
     pub(in crate::shard) fn planned_with_parts(
         &self,
         key: &Bytes,
@@ -84,7 +87,8 @@ impl Step<'_, '_, '_> {
         }
     }
 
-    /// All of a map, never one part; by a context, what that has seen.
+    /// Plans a write that replaces a map. It replaces the entire map, never a single subkey. A
+    /// write with a context replaces only the versions that the context covers.
     fn replacing(
         &self,
         own: &SiblingSet,
@@ -94,7 +98,8 @@ impl Step<'_, '_, '_> {
     ) -> Planned {
         let shown = self.meta.shows.shown(whole);
         let replaced = match intent {
-            // A map that has lost must not come back when what has won goes.
+            // The context is not used if the map is an LWW loser, because the map must not reappear
+            // when the winner is deleted.
             WriteIntent::Context(context) | WriteIntent::IfContext(context)
                 if shown.map().is_some() || whole.map().is_none() =>
             {
@@ -117,7 +122,8 @@ impl Step<'_, '_, '_> {
         left.map(|_| replaced).map_err(Refusal::NotCounted)
     }
 
-    /// Why fields cannot be changed so, once what is replaced has gone.
+    /// Returns the reason, if any, why `change` cannot be applied to the fields that remain after
+    /// the versions in `replaced` are removed.
     fn refusal_of(
         &self,
         key: &Bytes,
@@ -157,7 +163,8 @@ impl Step<'_, '_, '_> {
     }
 }
 
-/// Other zones may have brought a map past its limits: then whatever does not add to it is done.
+/// Returns the map limit that a change exceeds, if any. Writes from other zones may already have
+/// taken a map past its limits, and a change that does not grow it further is then allowed.
 fn crowding([had_fields, had_bytes]: [usize; 2], [fields, bytes]: [usize; 2]) -> Option<Crowding> {
     if fields > MAP_FIELDS_MAX.max(had_fields) {
         return Some(Crowding::Fields(fields));
@@ -165,7 +172,8 @@ fn crowding([had_fields, had_bytes]: [usize; 2], [fields, bytes]: [usize; 2]) ->
     (bytes > MAP_BYTES_MAX.max(had_bytes)).then_some(Crowding::FieldBytes(bytes))
 }
 
-/// Bytes of the value that a change leaves, if it leaves one.
+/// Returns the size in bytes of a field's value after `change`, or `None` if the change deletes the
+/// field.
 fn left_bytes(change: &FieldChange, found: Option<&Version<'_>>) -> Result<Option<usize>, Refusal> {
     match (change, found) {
         (FieldChange::PutIfAbsent(_), Some(_)) => Err(Refusal::Mismatch {
@@ -183,7 +191,7 @@ fn left_bytes(change: &FieldChange, found: Option<&Version<'_>>) -> Result<Optio
     }
 }
 
-/// A context that covers the siblings of a set, and no part.
+/// Returns a context that covers exactly the siblings of `set`, and therefore no subkey.
 fn dots_of(set: &SiblingSet) -> CausalContext {
     let mut context = CausalContext::new();
     for sibling in set.siblings() {

@@ -1,4 +1,5 @@
-//! What the record of a key says of its parts follows each of their changes, wherever that comes from.
+//! Maintains the summary of a key's subkeys, which is stored in the key's own record. It is updated
+//! on every change to a subkey, whatever the origin of the change.
 
 use meridian_causal::{Hlc, Label, Part, SiblingSet};
 
@@ -7,7 +8,7 @@ use crate::shard::step::Step;
 use crate::shard::versions::count;
 use crate::store::keys::{Parts, VersionKey};
 
-/// Bytes of a field's name and value, if it shows.
+/// Returns the combined size of a field's name and value, or `None` if the field is not visible.
 pub(super) fn shown_bytes(name: &[u8], set: &SiblingSet, over_before_ms: u64) -> Option<usize> {
     let value = set.field_version(over_before_ms)?.value()?;
     Some(name.len() + value.len())
@@ -26,7 +27,8 @@ impl Parts {
 }
 
 impl Step<'_, '_, '_> {
-    /// The record of a part was written, or dropped.
+    /// Updates the parent key's summary after the record of a subkey was written or dropped. `sets`
+    /// has the subkey's sibling set before and after the change.
     pub(in crate::shard) fn part_changed(
         &mut self,
         part: Part<'_>,
@@ -48,7 +50,8 @@ impl Step<'_, '_, '_> {
             Label::End => self.follow_end(part.key, &mut parts, after.over_before_ms())?,
         }
         held.parts = Some(parts).filter(|parts| parts.records > 0);
-        // Tombstones that come and go are no change of the key: whoever watches it is not to be disturbed.
+        // Adding or dropping a tombstone does not change the visible key. The record keeps its
+        // header in that case, so clients that watch the key see no change.
         let shows = before.has_live() || after.has_live() || parts.fields != was.fields;
         let header = match &held.record {
             Some(record) if !shows => VersionKey::header(&held.stored, record)?,
@@ -57,7 +60,8 @@ impl Step<'_, '_, '_> {
         self.store_as(part.key, held, header)
     }
 
-    /// Fields are counted anew when the end has passed, and when it is taken back.
+    /// Recounts the visible fields if the map's expiry cutoff has changed, because the map expired
+    /// or its expiry was revoked.
     fn follow_end(&self, key: &[u8], parts: &mut Parts, over_before_ms: u64) -> Result<(), Error> {
         if parts.over_before_ms == over_before_ms {
             return Ok(());

@@ -1,7 +1,8 @@
-//! The effects of a write that was planned, on a key whose fields are asked for or are there. In this order: what is over goes, what is
-//! replaced goes, the key's own set, its end, its fields.
+//! Produces the effects of a planned write that changes map fields or targets a key with subkeys.
 //!
-//! So a zone that has received some of them shows no field without the end that it was written with.
+//! The effects are in this order: deletes of expired subkeys, deletes of replaced subkeys, the
+//! key's own sibling set, the expiry subkey, and the fields. A zone that has received only some of
+//! them therefore never returns a field without the expiry time that it was written with.
 
 use bytes::Bytes;
 use meridian_causal::{
@@ -16,12 +17,12 @@ use crate::shard::write::{Done, number_added};
 use crate::store::keys::Parts;
 use crate::store::promises::IntentWrite;
 
-/// One effect that is to be.
+/// A pending change to a key or one of its subkeys, which becomes one effect.
 struct Edit {
-    /// Of the key, or of a part.
+    /// The name of the key or subkey.
     name: Bytes,
     content: Content,
-    /// `None`: all that is there.
+    /// The versions to replace. `None` replaces all current versions.
     replaced: Option<CausalContext>,
     expires_at_ms: Option<u64>,
 }
@@ -44,7 +45,7 @@ impl Edit {
     }
 }
 
-/// Who writes.
+/// The op id and the transaction tag to attach to an effect.
 #[derive(Clone, Copy)]
 struct By {
     op_id: Option<OpId>,
@@ -52,7 +53,8 @@ struct By {
 }
 
 impl Step<'_, '_, '_> {
-    /// Does a write. One that was planned before others came, and can do nothing now, does nothing.
+    /// Applies a planned write that involves subkeys. If the write was planned before other writes
+    /// arrived and can no longer be applied, it changes nothing.
     pub(in crate::shard) fn write_with_parts(
         &mut self,
         write: &IntentWrite,
@@ -84,7 +86,8 @@ impl Step<'_, '_, '_> {
         }
         self.edit_all(edits, by.transaction)?;
         let done = self.edit(own_edit(write, write.content.clone()), by)?;
-        // Its writer has not seen the fields that are left.
+        // The writer has not seen the remaining fields, so the returned context must not cover
+        // them.
         let exact = fields_left.then(|| put_context(&write.replaced, done.dot));
         Ok(Done {
             context: exact.unwrap_or(done.context),
@@ -92,7 +95,8 @@ impl Step<'_, '_, '_> {
         })
     }
 
-    /// Deletes the fields that are over, and then their end. Gives how many parts that were.
+    /// Deletes the expired fields of a map, and then its expiry subkey. Returns the number of
+    /// subkeys deleted.
     pub(in crate::shard) fn sweep(&mut self, key: &[u8]) -> Result<usize, Error> {
         let over_before_ms = self
             .hold(key)?
@@ -111,7 +115,8 @@ impl Step<'_, '_, '_> {
         self.edit_all(edits, None).map(|()| swept)
     }
 
-    /// Deletes of what a write replaces of the parts, and whether fields are left.
+    /// Returns the edits that delete the subkey versions that a write replaces, and whether any
+    /// field remains afterwards.
     fn replaced_parts(
         &self,
         write: &IntentWrite,
@@ -135,7 +140,7 @@ impl Step<'_, '_, '_> {
                 });
             }
         })?;
-        // The end is read first and goes last.
+        // The expiry subkey is scanned first, but must be deleted last.
         edits.reverse();
         Ok((edits, fields_left))
     }
@@ -165,7 +170,7 @@ impl Step<'_, '_, '_> {
             let stays = change.renews && has_end && had > 0;
             edits.insert(0, end_edit(key, write.expires_at_ms, stays));
         }
-        // A write has a dot, also where it finds nothing to delete.
+        // Every write needs a dot, so write a tombstone even if there is nothing to delete.
         let first = change.fields.first().map_or(&[][..], |(name, _)| name);
         let nothing = || Edit::of(key, Label::Field(first), Content::Tombstone);
         let last = edits.pop().unwrap_or_else(nothing);
@@ -182,7 +187,7 @@ impl Step<'_, '_, '_> {
         })
     }
 
-    /// What a field is worth; 0 where it is no number, or has gone.
+    /// Returns the integer value of a field, or 0 if the field is absent or not an integer.
     pub(in crate::shard) fn number_of_field(&self, key: &[u8], name: &[u8]) -> Result<i64, Error> {
         let over_before_ms = self.part(key, Label::End)?.over_before_ms();
         let set = self.part(key, Label::Field(name))?;
@@ -236,8 +241,12 @@ impl Step<'_, '_, '_> {
         })
     }
 
-    /// Times of parts decide what is over, so they go by the agreed clock: the log's stays ahead after one wrong clock. A field is written
-    /// after what it finds and before the end that is known, an end after all fields.
+    /// Returns the timestamp for a write to a subkey.
+    ///
+    /// These timestamps determine which fields have expired, so they use the agreed clock. The
+    /// log's own clock stays ahead after a single wrong clock has advanced it. A field's timestamp
+    /// is later than its existing versions and earlier than the known expiry time. The expiry
+    /// subkey's timestamp is later than all fields.
     fn written_at(&self, part: Part<'_>, found: &SiblingSet) -> Result<Hlc, Error> {
         let now_ms = self.agreed_ms.unwrap_or(self.header.hlc.wall_ms());
         let at_ms = match part.label {
@@ -269,7 +278,10 @@ fn own_edit(write: &IntentWrite, content: Content) -> Edit {
     }
 }
 
-/// An end that never comes is written only over one that would: it outlasts those that other zones give meanwhile.
+/// Returns the edit that sets or clears a map's expiry time.
+///
+/// A version that never expires is written only over an existing expiry (`persists`). It overrides
+/// any expiry time that other zones set concurrently.
 fn end_edit(key: &[u8], expires_at_ms: Option<u64>, stays: bool) -> Edit {
     if expires_at_ms.is_some() || stays {
         Edit::end(key, expires_at_ms)
@@ -286,7 +298,8 @@ fn field_edit(key: &[u8], name: &Bytes, change: &FieldChange, found: &SiblingSet
         }
         FieldChange::Delete => edit(Content::Tombstone),
         FieldChange::Add(by) => {
-            // A text that has lost to the number stays beside it.
+            // A non-integer value that is an LWW loser to the integer is not replaced, and remains
+            // a sibling.
             let numbers = Some(found.numbers()).filter(|numbers| !found.is_covered_by(numbers));
             Edit {
                 replaced: numbers,

@@ -1,4 +1,5 @@
-//! What a backup is told that has the shard as it was: with what it had, that makes the shard as it is.
+//! Tests of incremental backups. Applying a shard's reported changes to the previous backup must
+//! produce the shard's current contents.
 
 use proptest::prelude::*;
 
@@ -10,12 +11,13 @@ use crate::catalog::level::Level;
 use crate::limits::GONE_KEYS_BYTES_MAX;
 use crate::log::command::BackupNote;
 
-/// A backup of the shard: where it stood, and what its keys held.
+/// A backup of the shard: the log position at which it was taken, and the contents of each key.
 #[derive(Default)]
 struct Backup {
     place: Option<LogPlace>,
     keys: BTreeMap<Bytes, Vec<Content>>,
-    /// Keys that the last increment told of, and whether it was one.
+    /// The number of keys that the shard reported for the latest backup. `is_full` indicates
+    /// whether that backup was full or incremental.
     told: usize,
     full: bool,
 }
@@ -82,7 +84,7 @@ impl Zone {
         })]);
     }
 
-    /// Checks that a backup has what the shard holds.
+    /// Asserts that `backup` equals the shard's current contents.
     fn is_in(&self, backup: &Backup) {
         let mut held = BTreeMap::new();
         let all = self.pages(None, Want::Entries);

@@ -1,8 +1,9 @@
-//! Catching up by comparing equals receiving every effect in order.
+//! Tests that catching up by anti-entropy has the same result as receiving every effect in order.
 
 use super::*;
 
-/// A source whose outbox is gone, and a receiver that has seen its first part.
+/// Returns a receiver and a source. The receiver has only the source's first six writes, and the
+/// source has trimmed its entire outbox.
 fn behind() -> (Zone, Zone) {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     for n in 0..6 {
@@ -109,8 +110,8 @@ fn a_key_that_anti_entropy_empties_still_knows_what_was_replaced_and_is_to_come(
     a.check();
 }
 
-/// Who compared with a zone that has forgotten a delete forgot it too, and its mirrors, which had not passed it, showed the key
-/// for ever.
+/// Anti-entropy with a zone that has already dropped a tombstone must not remove the local
+/// tombstone. Otherwise, mirrors that have not passed the delete yet would serve the key forever.
 #[test]
 fn a_tombstone_that_the_other_side_has_forgotten_stays_until_a_round_drops_it() {
     let (mut home, mut other) = (Zone::new(1), Zone::new(2));
@@ -134,7 +135,8 @@ fn a_version_whose_delete_the_other_side_has_forgotten_leaves_a_tombstone() {
     other.pull_all(&home);
     other.written("k", Content::Tombstone, WriteIntent::Context(seen));
     other.trim_all();
-    // The other side took this zone's word of before for what it has now.
+    // Simulate that `other` mistook an earlier report for the current state of `home`, and so
+    // assumes that `home` has received the delete.
     let claimed = other.received().clone();
     other.known.insert(incarnation(1), claimed);
     assert_eq!((other.collect(&[1, 2]), other.collect(&[1, 2])), (0, 1));

@@ -1,4 +1,5 @@
-//! What a watcher is shown: every change once, in the order of the group's log, or that the past is gone.
+//! Tests of the changes that a watcher receives. A watcher gets every change exactly once, in the
+//! order of the group's log, or is notified that its position was compacted.
 
 use meridian_storage::Batch;
 use proptest::prelude::*;
@@ -33,7 +34,7 @@ impl Zone {
         changes::page(&self.engine, group, after, selection, limits).unwrap()
     }
 
-    /// All changes after a position, page by page.
+    /// Reads all changes after the change number `after`, page by page.
     fn watch(&self, after: u64, selection: &Selection, limits: PageLimits) -> Vec<Change> {
         let mut all = Vec::new();
         let mut at = after;
@@ -88,7 +89,8 @@ fn numbers(changes: &[Change]) -> Vec<u64> {
     changes.iter().map(|change| change.number).collect()
 }
 
-/// Own writes, those of two other zones, and ends, in turns.
+/// Returns a zone whose log interleaves its own writes, the writes of two other zones, and
+/// expiries.
 fn mixed() -> Zone {
     let [mut a, mut b, mut c] = [1, 2, 3].map(Zone::new);
     for round in 0..4 {
@@ -208,7 +210,8 @@ fn what_was_trimmed_is_compacted_and_what_came_after_is_not() {
     let mut a = mixed();
     let through = VersionVector::from_iter([(incarnation(1), 5)]);
     a.entry(vec![Op::Trim { through }]);
-    // The fifth own write was change 11; of the other zones more is kept, which is of no use before it.
+    // The fifth local write was change 11. The outbox still has earlier effects of the other zones,
+    // but watchers cannot use them.
     assert_eq!(a.meta().changes_floor, 11);
     assert!(a.is_compacted(0) && a.is_compacted(10));
     let shown = a.watch(11, &everything(), ALL);

@@ -1,5 +1,8 @@
-//! Three zones that write, delete, replicate, trim, compare and collect in any order hold the same in the end, and that
-//! is what their writes say: a write is a sibling exactly when no other write has replaced it.
+//! A property test of convergence between zones.
+//!
+//! Three zones write, delete, replicate, trim their outboxes, run anti-entropy and collect
+//! tombstones in any order. They must end with equal states that match a model of the writes: a
+//! write is a sibling exactly when no other write has replaced it.
 
 use proptest::prelude::*;
 
@@ -12,14 +15,16 @@ const KEYS: u8 = 2;
 
 #[derive(Clone, Debug)]
 enum Act {
-    /// A write of `key` in `zone`: with the context read in `reader`, or blind.
+    /// Writes `key` in `zone`, with the context read in the zone `reader`. If `reader` is `None`,
+    /// the write has no context.
     Write {
         zone: usize,
         key: u8,
         reader: Option<usize>,
         delete: bool,
     },
-    /// `to` asks `from` for effects of one zone, from its own position, one below or one above.
+    /// Sends effects of the zone `origin` from the outbox of `from` to `to`. They start at the
+    /// position of `to`, one below it or one above it.
     Ship {
         to: usize,
         from: usize,
@@ -27,15 +32,17 @@ enum Act {
         offset: u64,
         max_bytes: usize,
     },
-    /// `zone` drops part of its outbox.
+    /// Trims part of the outbox of `zone`.
     Trim { zone: usize, of: u16, through: u64 },
-    /// `to` compares with `from`, and writes meanwhile.
+    /// Runs anti-entropy in `to` with `from` as the source. If `write` is set, `to` writes that key
+    /// during the round.
     Compare {
         to: usize,
         from: usize,
         write: Option<u8>,
     },
-    /// `zone` hears what the others have, without their effects, and drops tombstones.
+    /// Gives `zone` the received vectors of the other zones, but not their effects, and runs
+    /// tombstone garbage collection.
     Collect { zone: usize },
 }
 
@@ -54,7 +61,7 @@ fn any_act() -> impl Strategy<Value = Act> {
     ]
 }
 
-/// Every write made, with what it replaced.
+/// The effect of every write that was made, including the context that it replaced.
 type History = BTreeMap<Dot, Effect>;
 
 struct World {
@@ -177,7 +184,8 @@ impl World {
         }
     }
 
-    /// Replicates until everybody has everything, comparing where effects are no longer kept.
+    /// Replicates until every zone has received all writes. Uses anti-entropy for effects that were
+    /// trimmed from the outboxes.
     fn settle(&mut self) {
         for _ in 0..4 {
             replicate(&mut self.zones);
@@ -195,7 +203,8 @@ impl World {
         }
     }
 
-    /// The live siblings and the tombstones beside them, as the writes say.
+    /// Returns the dots that the model expects for a key: those of all writes and deletes that were
+    /// not replaced, or none if the key has no live sibling.
     fn expected(&self, key: &str) -> Vec<Dot> {
         let of_key: Vec<_> = self
             .history
@@ -242,7 +251,8 @@ impl World {
             };
             assert_eq!(Answer::Digest(digest_here), digest(&self.zones[0]));
             assert_eq!(digest_here.keys, zone.meta().keys);
-            // The index holds what says the same too.
+            // The conflict index also contains keys whose siblings have equal content, which the
+            // digest does not count.
             assert!(digest_here.conflicts <= zone.meta().conflicts);
         }
     }

@@ -1,4 +1,4 @@
-//! Numbers that all zones add to.
+//! Tests of counters, which all zones can increment concurrently.
 
 use meridian_causal::NotCounted;
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::catalog::level::Level;
 
 impl Zone {
-    /// A zone that knows counts.
+    /// Creates a zone at a feature level that supports counters.
     pub(super) fn counting(zone: u16) -> Self {
         let mut zone = Self::new(zone);
         let level = Level::NEWEST;
@@ -14,7 +14,7 @@ impl Zone {
         zone
     }
 
-    /// The sum after an add.
+    /// Increments a counter and returns its new value.
     pub(super) fn add(&mut self, key: &str, by: i64) -> i64 {
         let outcome = self.write(key, Content::Add(by), WriteIntent::Blind);
         let WriteOutcome::Written {
@@ -26,7 +26,7 @@ impl Zone {
         sum
     }
 
-    /// What readers find.
+    /// Returns the values that a read of the key returns.
     pub(super) fn found(&self, key: &str) -> Vec<String> {
         let set = self.set(key);
         let values = set.versions().into_iter().filter_map(|found| found.value());
@@ -103,7 +103,8 @@ fn nothing_is_added_to_a_text_nor_beyond_64_bits() {
     assert_eq!(zone.add("full", -7), i64::MAX - 7);
 }
 
-/// The home that is gone may have added it, and the mirror may have that.
+/// The former home zone may already have applied the increment, and the promoted mirror may contain
+/// it.
 #[test]
 fn a_promoted_shard_does_no_add_from_before_it() {
     let base = VersionVector::new();
@@ -115,6 +116,8 @@ fn a_promoted_shard_does_no_add_from_before_it() {
     assert_eq!(refused, WriteOutcome::OutcomeUnknown);
     zone.index += 5_000;
     assert_eq!(zone.add("k", 2), 2);
-    // Where nobody adds yet nothing is kept of it: what a shard goes by is compared with its record after each entry.
+    // At a feature level without counters, the shard must not keep a floor for increments.
+    // `run_turn` verifies this by comparing the in-memory metadata with the stored record after
+    // each entry.
     Zone::new(2).entry(vec![Op::Found { base }]);
 }

@@ -1,4 +1,7 @@
-//! Damaged records are errors that name their key; and indexes say what records say.
+//! Tests that a damaged record causes an error that names its key.
+//!
+//! This module also has the checks, used by the other shard tests, that the indexes and totals
+//! match the records.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -15,7 +18,7 @@ use crate::store::keys::{
     TombstoneKey, VersionKey,
 };
 
-/// All records of a kind in the shard.
+/// Returns all of the shard's records of one kind, with their store keys.
 fn records(zone: &Zone, kind: Kind) -> Vec<(Vec<u8>, Bytes)> {
     let mut all = Vec::new();
     let from = [
@@ -154,7 +157,8 @@ fn check_outbox(zone: &Zone) {
     check_changes(zone);
 }
 
-/// Every change above the floor stands in one record, and none at or below it under its number.
+/// Asserts that each change number above the floor appears in exactly one record, and that no local
+/// change record remains at or below the floor.
 fn check_changes(zone: &Zone) {
     let numbered = |(stored, record): (Vec<u8>, Bytes)| {
         OutboxKey::decode_record(&stored, &record).unwrap().change
@@ -178,7 +182,7 @@ fn check_changes(zone: &Zone) {
     );
 }
 
-/// A zone with a record of every kind.
+/// Returns a zone that has version, conflict, tombstone, op id and outbox records.
 fn full() -> Zone {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     a.put("conflict", "a");
@@ -188,7 +192,7 @@ fn full() -> Zone {
     a
 }
 
-/// What reads every record in some way.
+/// Runs operations that together read every record of the shard.
 fn use_everything(zone: &mut Zone) -> Result<(), Error> {
     let group = zone.shard.group();
     let stable = zone.received().clone();
@@ -243,7 +247,8 @@ fn a_damaged_record_is_an_error_and_never_a_panic() {
                 bytes("\u{7f}junk"),
                 record.slice(..record.len() - 1),
             ] {
-                // A tombstone's record names a key; a shorter name is another key.
+                // A tombstone index record contains a user key, and a truncated key is just another
+                // valid key.
                 if kind == Kind::Tombstone && damaged.len() + 1 == record.len() {
                     continue;
                 }
@@ -318,7 +323,8 @@ fn an_effect_missing_from_the_outbox_is_corruption() {
     assert!(matches!(error, Error::Corruption { .. }), "{error:?}");
 }
 
-/// What a record says of its key's parts is what they say. Whether they make a map.
+/// Asserts that the subkey summary in a key's record matches the key's subkeys. Returns whether the
+/// subkeys form a map.
 fn check_parts(zone: &Zone, stored: &[u8], record: &[u8]) -> bool {
     let (key, mut records) = (VersionKey::user_key(stored).unwrap(), 0);
     let (whole, mut gathered) = (Whole::logged(&zone.engine, PLACE), Gathering::default());

@@ -1,4 +1,5 @@
-//! A replica whose value files are damaged applies entries exactly like an intact one, or fails where it needs the content of a value.
+//! Tests of a replica whose value files are damaged. It must apply entries exactly like an intact
+//! replica, and fail only when it needs the content of a damaged value.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -16,19 +17,20 @@ use crate::log::two_phase::TransactOp;
 use crate::log::values;
 use crate::store::keys::Kind;
 
-/// Longer than any other string in a record, so that only values are stored in files.
+/// The size of the test values. It exceeds that of every other byte string in a record, so only
+/// values are stored in value files.
 const VALUE_BYTES: usize = 200;
 
 fn large(fill: u8) -> Bytes {
     Bytes::from(vec![b'a' + fill; VALUE_BYTES])
 }
 
-/// A replica of zone 1 with value files.
+/// A replica in zone 1 that stores large values in value files.
 struct Replica {
     engine: ApartEngine,
     files: Arc<MemoryFiles>,
     shard: Shard,
-    /// The locations that are damaged already.
+    /// The file and offset of each value that is already damaged.
     damaged: Vec<(u32, u32)>,
 }
 
@@ -71,7 +73,7 @@ impl Replica {
         Ok(applied)
     }
 
-    /// Flips a byte in the value of every version.
+    /// Corrupts one byte in the value of every version.
     fn damage_all(&mut self) {
         let (from, to) = ([Kind::Version.number()], [Kind::Version.number() + 1]);
         let mut keys = Vec::new();
@@ -144,7 +146,8 @@ fn transact(number: u64, compare: Compare, action: Action) -> Op {
     }))
 }
 
-/// The next write of another zone, which has seen `replaced`.
+/// Returns an operation that merges the next write of another zone. That write replaces the
+/// versions that `replaced` covers.
 fn merge(intact: &Replica, zone: u16, fill: u8, op_id: OpId, replaced: CausalContext) -> Op {
     let first = intact.shard.meta().received.get(incarnation(zone)) + 1;
     let effect = Effect {
@@ -163,7 +166,10 @@ fn merge(intact: &Replica, zone: u16, fill: u8, op_id: OpId, replaced: CausalCon
     }
 }
 
-/// An operation that needs no value. There are few distinct values and op ids, so that siblings are often equal or retries.
+/// Returns an operation that does not need the content of an existing value.
+///
+/// It uses only a few distinct values and op ids, so that siblings are often equal or come from
+/// retries of one write.
 fn operation(intact: &Replica, number: u64, (kind, fill): (u8, u8)) -> Op {
     let (key, seen) = (bytes("k"), intact.get("k").unwrap().read_context());
     let plain = |content, intent| Op::Write(write(number, content, intent));

@@ -1,4 +1,5 @@
-//! Apply is a function of (state, entry): turns may end anywhere (invariant 10).
+//! Tests that apply is a function of (state, entry), however the entries are grouped into turns
+//! (invariant 10).
 
 use proptest::prelude::*;
 
@@ -12,7 +13,7 @@ fn lease(token: u64) -> LeaseRef {
     }
 }
 
-/// An operation on a lease, or an expiry.
+/// Returns a lease operation or an expiry, as selected by `kind`.
 fn lease_or_expiry(what: u8, key: Bytes, n: u64, more: u8) -> Op {
     match what % 12 {
         8 => Op::LeaseAcquire(AcquireOp {
@@ -46,7 +47,7 @@ fn lease_or_expiry(what: u8, key: Bytes, n: u64, more: u8) -> Op {
     }
 }
 
-/// Commands that touch every table, from numbers.
+/// Generates one command from each seed. Together, the commands write to every table of the shard.
 fn commands(seeds: &[(u8, u8, u8)]) -> Vec<Command> {
     let mut other = Zone::new(2);
     let mut sent = 0;
@@ -103,7 +104,8 @@ fn commands(seeds: &[(u8, u8, u8)]) -> Vec<Command> {
     commands
 }
 
-/// Applies commands in turns of the given lengths; the hash of what each entry wrote, and all that is stored.
+/// Applies `commands` in turns of the given lengths. Returns a hash of each entry's writes, and the
+/// final contents of the store.
 fn run(commands: &[Command], turns: &[usize]) -> (Vec<u64>, Vec<(Bytes, Bytes)>) {
     let mut zone = Zone::new(1);
     let mut hashes = Vec::new();

@@ -1,4 +1,5 @@
-//! When versions expire, and that the expired one wins wherever zones meet.
+//! Tests of TTLs: when a version expires, and how zones converge if only some of them have logged
+//! the expiry. The expired version wins, unless it expired too early.
 
 use super::*;
 
@@ -20,7 +21,8 @@ impl Zone {
         dot
     }
 
-    /// What a leader whose clock shows `now_ms` does.
+    /// Logs the expiry of the versions that are due, as a leader does when its clock reads
+    /// `now_ms`. Returns the number of keys affected.
     fn expire_at(&mut self, now_ms: u64) -> usize {
         let keys = self.shard.due(&self.engine, now_ms, 100).unwrap();
         let count = keys.len();
@@ -143,8 +145,11 @@ fn zones_with_other_clocks_end_the_same_and_keep_the_expired_key_until_it_is_wri
     zones.iter().for_each(Zone::check);
 }
 
-/// Simulated history 1179: the zone that had expired the version dropped the key with the tombstone beside it; the other
-/// kept both, and had a `deleted` sibling beside the next write for ever.
+/// Reproduces simulator history 1179.
+///
+/// If the zone that has expired a version dropped the key together with its sibling tombstone, the
+/// other zone would keep both. After the next write, only that zone would have a `deleted` sibling,
+/// and the difference would be permanent.
 #[test]
 fn a_tombstone_is_not_dropped_with_a_version_that_another_zone_has_live() {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
@@ -170,8 +175,10 @@ fn a_tombstone_is_not_dropped_with_a_version_that_another_zone_has_live() {
     zones.iter().for_each(Zone::check);
 }
 
-/// Two zones hold a version that ends at 5,000; the first has expired it, by a clock that was ahead. Both compare by a clock that shows
-/// less than `now_ms`.
+/// Returns two zones with a version that expires at 5,000 ms. The first zone has already expired
+/// it, because its clock was ahead.
+///
+/// In both zones, anti-entropy revives only versions that expire after `now_ms`.
 fn expired_in_one(now_ms: u64) -> [Zone; 2] {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     b.put_until("k", "1", 5_000);
@@ -221,7 +228,7 @@ fn a_version_whose_time_has_come_does_not_come_back_and_stays_where_it_lives_unt
     }
 }
 
-/// It may have been replaced by what the other zone has not seen.
+/// The version may have been replaced by a write that the source zone has not seen.
 #[test]
 fn a_version_does_not_come_back_from_a_zone_that_has_seen_less_of_the_key() {
     let [mut a, mut b] = expired_in_one(4_999);

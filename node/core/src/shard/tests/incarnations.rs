@@ -1,4 +1,5 @@
-//! A group that came back on an old copy of its store goes on under another incarnation, and nothing is lost.
+//! Tests that a group restored from an old copy of its store continues under a new incarnation
+//! without losing writes.
 
 use super::*;
 use crate::store::keys::{OutboxKey, OutboxRecord};
@@ -9,7 +10,8 @@ fn new_incarnation() -> Incarnation {
     Incarnation::new(ZoneId(1), NEW)
 }
 
-/// A zone as it was when `copy` was taken, with what it has counted since forgotten.
+/// A copy of a zone's store and log index. Restoring it discards the writes and sequence numbers
+/// that the zone has used since.
 struct Copy {
     engine: MemoryEngine,
     index: u64,
@@ -42,8 +44,10 @@ fn take(zone: &mut Zone, new: Incarnation) -> Applied {
     zone.entry(vec![Op::TakeIncarnation { old, new }])
 }
 
-/// Zone 1 makes two writes that both others have, is copied, makes two more that only zone 3 gets, and comes back as
-/// the copy.
+/// Returns three zones, of which zone 1 was restored from an old copy.
+///
+/// Zone 1 makes two writes that both other zones receive, and is then copied. It makes two more
+/// writes that only zone 3 receives, and is then restored from the copy.
 fn restored() -> [Zone; 3] {
     let (mut a, mut b, mut c) = (Zone::new(1), Zone::new(2), Zone::new(3));
     a.put("both", "1");
@@ -74,7 +78,8 @@ fn converged(mut zones: [Zone; 3], keys: &[&str]) -> [Zone; 3] {
     zones
 }
 
-/// The outbox holds what it should, and its bytes add up.
+/// Asserts that the outbox contains exactly the effects above its floor, and that its byte totals
+/// are consistent.
 fn check_outbox(zone: &Zone) {
     let meta = zone.meta();
     let mut bytes = 0;

@@ -1,4 +1,5 @@
-//! Who gets a lease, under which token, and what vanishes with it.
+//! Tests of lease operations: grants, fencing tokens, and the deletion of attached keys when a
+//! lease ends.
 
 use super::*;
 use crate::api::lease::{AcquireOp, LeaseChange, LeaseOutcome, LeaseRef};
@@ -179,7 +180,7 @@ fn a_key_attached_to_a_lease_of_another_shard_vanishes_when_that_is_said_to_be_g
         (zone.values("old"), zone.values("new")),
         (vec!["-".to_owned()], vec!["1".to_owned()])
     );
-    // A second word of it, and one of a lease that still stands here, change nothing.
+    // `LeaseGone` has no effect if it is repeated, or if it names an active lease of this shard.
     let own = zone.granted("a", 1);
     zone.put_leased(&own, true, "own", "1");
     zone.entry(vec![

@@ -1,11 +1,12 @@
-//! Ends of counts: what one zone gives holds for what others add.
+//! Tests of counter TTLs. An expiry time that one zone sets also applies to the increments of other
+//! zones.
 
 use super::*;
 use crate::catalog::conflicts::Conflicts;
 use crate::catalog::level::Level;
 
 impl Zone {
-    /// What is there gets this end.
+    /// Sets the expiry time of a key without changing its value.
     pub(super) fn end_at(&mut self, key: &str, expires_at_ms: u64) {
         let op_id = self.new_op_id();
         let op = WriteOp {
@@ -19,7 +20,8 @@ impl Zone {
         self.entry(vec![Op::Write(op)]);
     }
 
-    /// Rounds of expiries, as leaders whose clocks show this have them.
+    /// Runs expiry rounds, as a leader does when its clock reads `now_ms`, and asserts that no
+    /// version remains due.
     pub(super) fn pass(&mut self, now_ms: u64) {
         self.clock_ms = self.clock_ms.max(now_ms);
         for _ in 0..4 {
@@ -31,7 +33,10 @@ impl Zone {
     }
 }
 
-/// Both have a count of 1. Then they are cut off from each other; the first ends it at 5,000, and the second adds before and after that.
+/// Returns two zones that were partitioned from each other while a counter had the value 1.
+///
+/// The first zone has expired the counter at 5,000 ms. The second zone has incremented it both
+/// before and after that time.
 fn ended_in_one(level: Level) -> [Zone; 2] {
     let mut zones = [Zone::new(1), Zone::new(2)];
     for zone in &mut zones {
@@ -85,7 +90,8 @@ fn a_client_that_adds_first_begins_another_window() {
     zones[0].check();
 }
 
-/// It may have lost, and its end is nobody's write.
+/// The counter may be an LWW loser. Its expiry is not a client write, so it must not change which
+/// version wins.
 #[test]
 fn a_count_that_ends_takes_nothing_from_what_a_key_shows() {
     let mut zones = ended_in_one(Level::AGREED_TIME);

@@ -1,4 +1,4 @@
-//! What effects of other zones do.
+//! Tests of merging the effects that are received from other zones.
 
 use super::*;
 

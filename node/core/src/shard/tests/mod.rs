@@ -1,4 +1,7 @@
-//! Shards of several zones over memory engines, driven entry by entry.
+//! Tests of the shard state machine, and their shared harness.
+//!
+//! Each `Zone` holds one zone's copy of a shard in an in-memory storage engine. A test applies log
+//! entries to it directly, one at a time, without Raft or a network.
 
 mod backups;
 mod catching_up;
@@ -57,7 +60,7 @@ fn value(text: &str) -> Content {
     Content::Value(bytes(text))
 }
 
-/// The shard of one zone, with its log entries counted.
+/// One zone's copy of the shard under test, with the index of its last log entry.
 struct Zone {
     engine: MemoryEngine,
     shard: Shard,
@@ -65,12 +68,14 @@ struct Zone {
     clock_ms: u64,
     ops: u128,
     known: BTreeMap<Incarnation, VersionVector>,
-    /// Up to what time nothing is live in other zones, as they have said with what is known of them.
+    /// For each other zone, the time up to which that zone has reported that no live version
+    /// expires. The report accompanies the zone's vector in `peer_received`.
     endings: BTreeMap<Incarnation, u64>,
     stability: Stability,
-    /// Anti-entropy goes by the agreed clock: what ends later than this was to live on.
+    /// If set, anti-entropy uses the agreed clock: an expired version whose expiry time is later
+    /// than this expired too early, and is revived.
     ends_after_ms: Option<u64>,
-    /// What its entries say of the time; nothing if that isn't certain.
+    /// The agreed time that new log entries carry, or `None` if that time is uncertain.
     agreed_ms: Option<u64>,
 }
 
@@ -110,14 +115,17 @@ impl Zone {
         &self.shard.meta().received
     }
 
-    /// Reopens the shard from what is stored.
+    /// Simulates a restart by loading the shard from the store again.
     fn restart(&mut self, planted: PlantedBugs) {
         self.shard = Shard::load(self.shard.group(), &self.engine, planted)
             .unwrap()
             .unwrap();
     }
 
-    /// What a restart finds is what was there: all that the shard goes by is in its record, at whatever level.
+    /// Runs `action` as one turn and writes its batch.
+    ///
+    /// Then asserts that the stored metadata equals the in-memory metadata. At every feature level,
+    /// a restart must recover all metadata that the shard depends on.
     fn turn<T>(&mut self, act: impl FnOnce(&mut Shard, &mut Workspace<'_>) -> T) -> T {
         let mut work = Workspace::new(&self.engine, false);
         let result = act(&mut self.shard, &mut work);
@@ -215,7 +223,7 @@ impl Zone {
         versions::load(&self.engine, PLACE, key.as_bytes()).unwrap()
     }
 
-    /// Values of the siblings in order of their dots; a tombstone is `-`.
+    /// Returns the values of a key's siblings, ordered by dot. A tombstone is returned as `-`.
     fn values(&self, key: &str) -> Vec<String> {
         let text = |content: &Content| match content {
             Content::Value(value) => String::from_utf8(value.to_vec()).unwrap(),
@@ -238,7 +246,8 @@ impl Zone {
             .collect()
     }
 
-    /// Effects of `incarnation` after `after` that this zone keeps.
+    /// Returns the effects of `incarnation` in this zone's outbox, starting after sequence number
+    /// `after`.
     fn outbox(&self, incarnation: Incarnation, after: u64) -> Vec<Effect> {
         outbox::read(
             &self.engine,
@@ -250,7 +259,8 @@ impl Zone {
         .unwrap()
     }
 
-    /// Takes what `from` keeps of `incarnation` and this zone lacks.
+    /// Merges the effects of `incarnation` that are in the outbox of `from` and that this zone has
+    /// not received.
     fn pull(&mut self, from: &Self, incarnation: Incarnation) -> Applied {
         let after = self.received().get(incarnation);
         let effects = from.outbox(incarnation, after);
@@ -263,7 +273,7 @@ impl Zone {
         }])
     }
 
-    /// Takes everything that `from` keeps and this zone lacks.
+    /// Merges all effects that are in the outbox of `from` and that this zone has not received.
     fn pull_all(&mut self, from: &Self) {
         let incarnations: Vec<_> = from
             .received()
@@ -280,7 +290,8 @@ impl Zone {
         self.entry(vec![Op::Trim { through }]);
     }
 
-    /// Compares with `source` in ranges of two keys. `between` runs after each range, with its number.
+    /// Runs an anti-entropy round that fetches from `source`, in ranges of two keys. Calls
+    /// `after_range` after each range, with the number of that range.
     fn compare(&mut self, source: &Self, mut between: impl FnMut(&mut Self, usize)) {
         let (view, group) = (source.engine.view().unwrap(), source.shard.group());
         let snapshot = load_meta(&*view, group).unwrap().unwrap().received;
@@ -327,7 +338,7 @@ impl Zone {
         self.entry(vec![Op::CompareEnd { snapshot }]);
     }
 
-    /// Takes the operations that a view remembers, three looked at in a page.
+    /// Imports the op id records of another zone's view, in pages that each scan three records.
     fn remember_all(
         &mut self,
         view: &dyn meridian_storage::Read,
@@ -351,7 +362,8 @@ impl Zone {
         }
     }
 
-    /// Drops the tombstones that are known to be of no use, given what other zones have told.
+    /// Runs one round of tombstone garbage collection, using the latest reports from the other
+    /// `zones`. Returns the number of keys dropped.
     fn collect(&mut self, zones: &[u16]) -> usize {
         let own = self.meta().incarnation;
         let peers = zones
@@ -377,13 +389,13 @@ impl Zone {
         count
     }
 
-    /// Checks indexes and counts against the records.
+    /// Asserts that the shard's indexes and totals match its records.
     fn check(&self) {
         damage::check_indexes(self);
     }
 }
 
-/// Lets `zones` send each other all effects that they keep.
+/// Replicates the outbox of every zone to all other zones.
 fn replicate(zones: &mut [Zone]) {
     for _ in 0..2 {
         for to in 0..zones.len() {

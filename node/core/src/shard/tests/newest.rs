@@ -1,4 +1,5 @@
-//! A keyspace that shows the newest version: what loses stands aside until it is resolved, its time is over, or its place is needed.
+//! Tests of last-writer-wins (LWW) keyspaces. A losing version is hidden, but is kept until the
+//! conflict is resolved, its retention time ends, or a write needs its space.
 
 use super::*;
 use crate::catalog::conflicts::Conflicts;
@@ -15,7 +16,7 @@ impl Zone {
         self.entry(vec![Op::Rise { level }, Op::Conflicts(shows)]);
     }
 
-    /// Values that readers are shown.
+    /// Returns the values that are visible to readers.
     fn shown(&self, key: &str) -> Vec<String> {
         let set = self.set(key);
         let shown = self.meta().shows.shown(&set);
@@ -26,7 +27,8 @@ impl Zone {
             .collect()
     }
 
-    /// What a leader does at that time about versions that have lost, where every zone has `stable`.
+    /// Starts the retention time of new losers and drops overdue ones, as a leader does at `now_ms`
+    /// if every zone has received `stable`.
     fn tend_lost(&mut self, now_ms: u64, stable: &VersionVector) {
         let asked = Asked {
             from: b"",
@@ -45,7 +47,8 @@ impl Zone {
     }
 }
 
-/// Two zones that wrote a key at once, the second later, and have told each other.
+/// Returns two zones that wrote one key concurrently and then replicated. The write of the second
+/// zone has the later timestamp.
 fn in_conflict() -> [Zone; 2] {
     let mut zones = [Zone::new(1), Zone::new(2)];
     zones.iter_mut().for_each(Zone::show_newest);
@@ -56,7 +59,8 @@ fn in_conflict() -> [Zone; 2] {
     zones
 }
 
-/// A delete beside a newer value is not for readers; who replaces what they read replaces it, too.
+/// Readers do not see a delete that lost to a newer value. The context of the read still covers the
+/// delete, so a write with that context replaces it too.
 #[test]
 fn a_delete_that_has_lost_is_no_conflict_for_readers() {
     let mut zones = [Zone::new(1), Zone::new(2)];
@@ -77,7 +81,7 @@ fn a_delete_that_has_lost_is_no_conflict_for_readers() {
     );
 }
 
-/// A delete by one zone that lost to a later put of another one.
+/// Returns two zones in which a delete by the first zone has lost to a later put by the second.
 fn deleted_and_put() -> [Zone; 2] {
     let mut zones = [Zone::new(1), Zone::new(2)];
     zones.iter_mut().for_each(Zone::show_newest);
@@ -157,7 +161,8 @@ fn a_write_is_younger_than_what_it_replaces_whatever_the_clock_says() {
 fn what_lost_goes_once_its_time_is_over_and_every_zone_has_it() {
     let [mut zone, _] = in_conflict();
     let everywhere = zone.received().clone();
-    // It was written long ago, and a zone may lack the newest.
+    // The loser was written long ago, but its retention time does not start while a zone may be
+    // missing the winner.
     zone.tend_lost(800_000, &VersionVector::new());
     zone.tend_lost(900_000, &everywhere);
     zone.tend_lost(900_999, &everywhere);

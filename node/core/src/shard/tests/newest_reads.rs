@@ -1,4 +1,5 @@
-//! With `--conflicts newest`, every read path returns at most one version, whatever the zones have written concurrently.
+//! Tests that with `--conflicts newest` (last-writer-wins), every read path returns at most one
+//! version, regardless of concurrent writes.
 
 use meridian_causal::{FieldChange, MapChange, NotCounted, Sameness, Version};
 use proptest::prelude::*;
@@ -16,9 +17,9 @@ const NEWEST: Conflicts = Conflicts::Newest { keep_ms: 1_000_000 };
 
 #[derive(Clone, Debug)]
 enum Action {
-    /// A write with an optional TTL in milliseconds.
+    /// Writes the content, with an optional TTL in milliseconds.
     Write(Content, Option<u64>),
-    /// Receives the effects of this zone.
+    /// Merges the effects in the outbox of the zone with this index.
     Pull(usize),
     /// Logs the expiry of every version that is due.
     Expire,
@@ -85,7 +86,8 @@ fn query(zone: &Zone, query: &Query, now_ms: Option<u64>) -> Answer {
     serve_at(&zone.engine, PLACE.keyspace, 1, query, now_ms).unwrap()
 }
 
-/// Returns the stored set of the key as a get, a transaction's read and the Redis commands receive it.
+/// Returns the key's stored sibling set, as a get, a transaction's read and the Redis commands
+/// receive it.
 fn get(zone: &Zone, now_ms: Option<u64>) -> SiblingSet {
     let Answer::Key(set) = query(zone, &Query::Get { key: bytes("k") }, now_ms) else {
         panic!("a get returns a key");
@@ -93,7 +95,7 @@ fn get(zone: &Zone, now_ms: Option<u64>) -> SiblingSet {
     set
 }
 
-/// Returns the stored set of the key as scans, parts and exports receive it.
+/// Returns the key's stored sibling set, as scans, parallel reads and exports receive it.
 fn scan(zone: &Zone, keys_only: bool, now_ms: Option<u64>) -> SiblingSet {
     let scan = Query::Scan {
         shard: PLACE.shard,
@@ -109,7 +111,8 @@ fn scan(zone: &Zone, keys_only: bool, now_ms: Option<u64>) -> SiblingSet {
     keys.pop().map(|(_, set)| set).unwrap_or_default()
 }
 
-/// Returns the value and the expiry time that a client receives, after checking that there is no second version.
+/// Returns the value and the expiry time that a client receives, after checking that there is no
+/// second version.
 fn visible(stored: &SiblingSet) -> Option<(Bytes, Option<u64>)> {
     let read = NEWEST.read(stored);
     assert!(
@@ -129,7 +132,7 @@ fn check_reads(zone: &Zone, now_ms: Option<u64>) {
     assert_eq!(bare.has_live(), found.is_some());
 }
 
-/// A comparison with the value that a read returns must hold.
+/// Asserts that a transaction's comparison with the result of a read holds.
 fn check_comparison(zone: &Zone) {
     let key = bytes("k");
     let compare = match visible(&get(zone, None)) {
@@ -143,7 +146,7 @@ fn check_comparison(zone: &Zone) {
     assert_eq!(query(zone, &validate, None), Answer::Holds(true));
 }
 
-/// Returns for each watch event of the key whether it reports a value.
+/// Returns, for each watch event of the key, whether the event reports a value.
 fn watch(zone: &Zone) -> Vec<bool> {
     let group = zone.shard.group();
     let present = changes::present(&zone.engine, group).unwrap().unwrap();
@@ -203,7 +206,8 @@ proptest! {
     }
 }
 
-/// Returns the zone of the later one of two concurrent writes, after it has received the earlier one.
+/// Makes two concurrent writes in two zones. Returns the zone of the later write, after it has
+/// received the earlier one.
 fn concurrent(level: Level, writes: [(Content, Option<u64>); 2]) -> Zone {
     let mut zones = zones::<2>(level);
     for ((zone, clock_ms), (content, expires_at_ms)) in

@@ -1,10 +1,10 @@
-//! How retries take effect once.
+//! Tests that op ids make a retried operation take effect at most once.
 
 use super::*;
 use crate::shard::anti_entropy::{recall, recalled};
 use crate::shard::op_ids::{Forgettable, eviction};
 
-/// All that is beyond a number, however new.
+/// Returns limits that evict all but the newest `op_ids` op ids, however recent the others are.
 const fn beyond(op_ids: u64) -> Forgettable {
     Forgettable {
         beyond: op_ids,
@@ -351,7 +351,8 @@ fn a_retry_is_known_by_its_id_whatever_stamp_it_bears() {
     assert!(repeated, "{retry:?}");
 }
 
-/// The index takes some ids for others: what an entry enters itself is not to be looked for in the store.
+/// The op id index has false positives. If one points to the entry that is being applied, the
+/// lookup must not read that entry's record, which is not stored yet.
 #[test]
 fn an_id_that_looks_like_one_of_its_own_entry_is_new() {
     let write = |id: u128| {

@@ -1,4 +1,5 @@
-//! When deleted keys are forgotten, and that they stay deleted.
+//! Tests of tombstone garbage collection: when a deleted key may be dropped, and that it stays
+//! deleted afterwards.
 
 use super::*;
 
@@ -55,7 +56,7 @@ fn a_write_on_its_way_keeps_the_tombstone_it_does_not_know() {
     let in_flight = b.outbox(incarnation(2), 0);
     b.pull_all(&a);
     assert!(!before.includes(a.received()));
-    // The news of what b has arrives before b's write does.
+    // The received vector of `b` reaches `a` before the write of `b` does.
     a.known.insert(incarnation(2), b.received().clone());
     assert_eq!(
         (a.collect(&[1, 2]), a.collect(&[1, 2]), a.collect(&[1, 2])),

@@ -1,4 +1,4 @@
-//! What a client's write does.
+//! Tests of applying a client's puts and deletes.
 
 use super::*;
 use crate::api::write::Crowding;
@@ -238,7 +238,7 @@ fn effects_read_from_the_outbox_stay_within_the_bytes_asked_for_but_are_at_least
     assert_eq!((read(0), read(400), read(usize::MAX)), (1, 2, 3));
 }
 
-/// A key with two siblings of 1 MiB each, at a feature level.
+/// Returns a zone at the feature level `level` in which one key has two siblings of 1 MiB each.
 fn with_large_siblings(level: Level) -> Zone {
     let mut zone = Zone::new(1);
     zone.entry(vec![Op::Rise { level }]);
@@ -272,7 +272,8 @@ fn below_its_level_siblings_of_any_size_are_taken() {
     }
 }
 
-/// A key that two zones have given the same value, seen by the first of them.
+/// Returns the first of two zones that concurrently wrote the same value to a key, after it has
+/// received the other zone's write.
 fn settled_alike(level: Level) -> Zone {
     let (mut a, mut b) = (Zone::new(1), Zone::new(2));
     a.entry(vec![Op::Rise { level }]);

@@ -1,4 +1,4 @@
-//! The control group's state: one record.
+//! The storage key and record formats of the catalog, which the control group stores in one record.
 
 use std::collections::BTreeMap;
 
@@ -15,31 +15,32 @@ use crate::error::Error;
 use crate::ids::KeyspaceId;
 use crate::store::record::{self, Header};
 
-/// The catalog, the feature level, who comes and goes, what is shown of conflicts, leases that nobody remembers, then what is known of zones beside their names.
+/// The format from feature level 10 on. It contains the catalog, the feature level, the membership
+/// changes, the conflict policies, the lease grace state and the zone states.
 const FORMAT: u8 = 8;
 
-/// The format of the levels before [`Level::AGREED_TIME`], without the last two.
+/// The format of feature level 9, which lacks the lease grace state and the zone states.
 const FORMAT_OF_COUNTS: u8 = 7;
 
-/// The format of the levels before [`Level::COUNTS`], and without what is shown of conflicts.
+/// The format of feature levels 3 to 8, which also lacks the conflict policies.
 const FORMAT_OF_MEMBERS: u8 = 6;
 
-/// The format of the levels before [`Level::MEMBERS`], and without who comes and goes.
+/// The format of feature levels 1 and 2, which also lacks the membership changes.
 const FORMAT_OF_LEVELS: u8 = 5;
 
-/// The format of the first level, without it.
+/// The format of feature level 0, which contains only the catalog.
 const FORMAT_BEFORE: u8 = 4;
 
-/// `[Catalog][0][0]` to a [`Catalog`].
+/// Maps `[Catalog][0][0]` to the [`Catalog`].
 pub struct CatalogKey;
 
 impl CatalogKey {
-    /// The stored key.
+    /// Returns the storage key of the catalog.
     pub fn encode() -> Vec<u8> {
         prefix(Kind::Catalog, Place::NODE, 0)
     }
 
-    /// The record, in the format of the catalog's own feature level.
+    /// Encodes the catalog in the format of its own feature level.
     pub fn encode_record(header: Header, catalog: &Catalog) -> Bytes {
         if catalog.level == Level::FIRST {
             return record::encode(FORMAT_BEFORE, header, catalog, 1024);
@@ -59,7 +60,7 @@ impl CatalogKey {
         record::encode(FORMAT, header, &newest, 1024)
     }
 
-    /// Reads a record.
+    /// Decodes a catalog record in any supported format.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<(Header, Catalog), Error> {
         if record.first() == Some(&FORMAT_BEFORE) {
             return record::decode(record, FORMAT_BEFORE).map_err(at(stored));

@@ -1,4 +1,5 @@
-//! Changes of a shard that no effect tells of, by their number: what a watcher is shown beside the outbox.
+//! The log of a shard's local changes, indexed by sequence number. These changes have no effect in
+//! the outbox, so a watch reads both.
 
 use bytes::Bytes;
 use meridian_causal::Dot;
@@ -10,27 +11,27 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// `[Change][keyspace][shard][change u64 BE]` to a [`LocalChange`].
+/// Maps `[Change][keyspace][shard][change u64 BE]` to a [`LocalChange`].
 pub struct ChangeKey;
 
-/// A version that came to its end here, by itself.
+/// A version that this shard turned into a tombstone without a client write, for example on expiry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalChange {
-    /// The key.
+    /// The user key of the version.
     pub key: Bytes,
-    /// The dot of the tombstone that stands for the version now.
+    /// The dot of the tombstone that now represents the version.
     pub dot: Dot,
 }
 
 impl ChangeKey {
-    /// The stored key.
+    /// Returns the storage key of the change with sequence number `change`.
     pub fn encode(place: Place, change: u64) -> Vec<u8> {
         let mut key = prefix(Kind::Change, place, 8);
         key.extend_from_slice(&change.to_be_bytes());
         key
     }
 
-    /// The change's number.
+    /// Extracts the sequence number from a storage key.
     pub fn number(stored: &[u8]) -> Result<u64, Error> {
         rest(stored)?
             .try_into()
@@ -39,18 +40,18 @@ impl ChangeKey {
              number"))
     }
 
-    /// Changes with numbers from `first` to `last`, both included.
+    /// Returns the key range of the changes from `first` to `last`, inclusive.
     pub fn range(place: Place, first: u64, last: u64) -> (Vec<u8>, Vec<u8>) {
         let to = super::successor(&Self::encode(place, last));
         (Self::encode(place, first), to)
     }
 
-    /// The record.
+    /// Encodes the record of a local change.
     pub fn encode_record(header: Header, change: &LocalChange) -> Bytes {
         record::encode(FORMAT, header, change, 32 + change.key.len())
     }
 
-    /// Reads a record.
+    /// Decodes the record of a local change.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<(Header, LocalChange), Error> {
         record::decode(record, FORMAT).map_err(at(stored))
     }

@@ -1,5 +1,6 @@
-//! Transactions over several shards that were decided here and whose parts elsewhere may not know it yet. Only those
-//! that took effect: of any other there is no record (presumed abort).
+//! The decisions of multi-shard transactions that this shard anchors and that other participants
+//! may not have received yet. Only commits are stored. A transaction without a record was aborted
+//! (presumed abort).
 
 use bytes::Bytes;
 
@@ -12,31 +13,32 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// `[Decision][keyspace][shard][transaction u128 BE]` to a [`Decided`]. The record's header names the entry that decided.
+/// Maps `[Decision][keyspace][shard][transaction u128 BE]` to a [`CommitDecision`]. The record's
+/// header identifies the log entry that made the decision.
 pub struct DecisionKey;
 
 impl DecisionKey {
-    /// The stored key.
+    /// Returns the storage key of the decision for transaction `id`.
     pub fn encode(place: Place, id: TransactionId) -> Vec<u8> {
         key(Kind::Decision, place, &id.0.to_be_bytes())
     }
 
-    /// All decisions of a shard.
+    /// Returns the key range of all decisions of a shard.
     pub fn all(place: Place) -> (Vec<u8>, Vec<u8>) {
         range(Kind::Decision, place)
     }
 
-    /// The transaction.
+    /// Extracts the transaction id from a storage key.
     pub fn id(stored: &[u8]) -> Result<TransactionId, Error> {
         read_sixteen(stored).map(|id| TransactionId(u128::from_be_bytes(id)))
     }
 
-    /// The record.
+    /// Encodes the record of a decision.
     pub fn encode_record(header: Header, decided: &Decided) -> Bytes {
         record::encode(FORMAT, header, decided, 64)
     }
 
-    /// Reads a record.
+    /// Decodes the record of a decision.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<(Header, Decided), Error> {
         record::decode(record, FORMAT).map_err(at(stored))
     }

@@ -1,4 +1,5 @@
-//! Why this store is served from no more: a node that starts with it again, and hears nobody, knows it all the same.
+//! The reason why this store may no longer be served from. It is persisted so that a node that
+//! restarts with the store knows it even if no peer is reachable.
 
 use bytes::Bytes;
 
@@ -9,21 +10,21 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// `[Denial][0][0]` to a [`Denial`].
+/// Maps `[StoreRejection][0][0]` to a [`StoreRejection`].
 pub struct DenialKey;
 
 impl DenialKey {
-    /// The stored key.
+    /// Returns the storage key of the rejection.
     pub fn encode() -> Vec<u8> {
         prefix(Kind::Denial, Place::NODE, 0)
     }
 
-    /// The record.
+    /// Encodes the record of a rejection.
     pub fn encode_record(denial: Denial) -> Bytes {
         record::encode(FORMAT, Header::default(), &denial, 1)
     }
 
-    /// Reads a record.
+    /// Decodes the record of a rejection.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<Denial, Error> {
         record::decode(record, FORMAT)
             .map(|(_, denial)| denial)

@@ -1,4 +1,5 @@
-//! Which keys hold versions that expire, by time: what a leader walks to find those that are due.
+//! The index of keys with expiring versions, ordered by expiry time. The leader scans it to find
+//! the versions that are due.
 
 use bytes::Bytes;
 
@@ -8,12 +9,12 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// `[Expiry][keyspace][shard][milliseconds u64 BE][key]` to an empty body, present while the key has a live version that
-/// expires then.
+/// Maps `[Expiry][keyspace][shard][milliseconds u64 BE][key]` to an empty body. The record exists
+/// while the key has a live version that expires at that time.
 pub struct ExpiryKey;
 
 impl ExpiryKey {
-    /// The stored key.
+    /// Returns the storage key of the index entry for `user_key` at `expires_at_ms`.
     pub fn encode(place: Place, expires_at_ms: u64, user_key: &[u8]) -> Vec<u8> {
         let mut stored = prefix(Kind::Expiry, place, user_key.len().saturating_add(8));
         stored.extend_from_slice(&expires_at_ms.to_be_bytes());
@@ -21,7 +22,7 @@ impl ExpiryKey {
         stored
     }
 
-    /// The time and the key.
+    /// Extracts the expiry time and the user key from a storage key.
     pub fn parts(stored: &[u8]) -> Result<(u64, &[u8]), Error> {
         rest(stored)?
             .split_first_chunk()
@@ -29,14 +30,14 @@ impl ExpiryKey {
             .ok_or_else(|| corrupt(stored, "the key is truncated"))
     }
 
-    /// Everything that expires up to `now_ms`.
+    /// Returns the key range of all entries that expire at or before `now_ms`.
     pub fn due(place: Place, now_ms: u64) -> (Vec<u8>, Vec<u8>) {
         let from = Self::encode(place, 0, &[]);
         let to = Self::encode(place, now_ms.saturating_add(1), &[]);
         (from, to)
     }
 
-    /// The record.
+    /// Encodes an index entry, which has no body.
     pub fn encode_record(header: Header) -> Bytes {
         Bytes::from(record::begin(FORMAT, header, 0))
     }

@@ -1,4 +1,5 @@
-//! Keys whose records have gone, in the order in which they went: what a backup that knows the others asks for.
+//! The deletion log: the keys whose records were removed, in the order of removal. An incremental
+//! backup reads it to find the keys that were deleted since the previous backup.
 
 use bytes::Bytes;
 
@@ -8,11 +9,12 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// `[Gone][keyspace][shard][log index u64 BE][key]` to the bytes of such keys that were ever noted in the shard, this one included.
+/// Maps `[DeletionLog][keyspace][shard][log index u64 BE][key]` to the total bytes of keys that the
+/// shard has ever logged, including this key.
 pub struct GoneKey;
 
 impl GoneKey {
-    /// The stored key.
+    /// Returns the storage key for `user_key`, which was removed at log index `index`.
     pub fn encode(place: Place, index: u64, user_key: &[u8]) -> Vec<u8> {
         let mut key = prefix(Kind::Gone, place, 8 + user_key.len());
         key.extend_from_slice(&index.to_be_bytes());
@@ -20,7 +22,7 @@ impl GoneKey {
         key
     }
 
-    /// The key a client knows.
+    /// Extracts the user key from a storage key.
     pub fn user_key(stored: &[u8]) -> Result<&[u8], Error> {
         rest(stored)?.get(8..).ok_or_else(|| {
             corrupt(
@@ -30,35 +32,35 @@ impl GoneKey {
         })
     }
 
-    /// What follows kind, keyspace and shard: where a page begins.
+    /// Returns the suffix of a storage key, which serves as the cursor at which a page starts.
     pub fn place_in_order(stored: &[u8]) -> Result<&[u8], Error> {
         rest(stored)
     }
 
-    /// All that went after the log index `since`.
+    /// Returns the key range of the keys that were removed after log index `since`.
     pub fn after(place: Place, since: u64) -> (Vec<u8>, Vec<u8>) {
         let (_, to) = range(Kind::Gone, place);
         (Self::encode(place, since.saturating_add(1), &[]), to)
     }
 
-    /// From a place in the order on.
+    /// Returns the key range from `cursor` to the end of the deletion log.
     pub fn from(place: Place, place_in_order: &[u8]) -> (Vec<u8>, Vec<u8>) {
         let (_, to) = range(Kind::Gone, place);
         (super::key(Kind::Gone, place, place_in_order), to)
     }
 
-    /// All that went by the log index `through`.
+    /// Returns the key range of the keys that were removed at or before log index `through`.
     pub fn through(place: Place, through: u64) -> (Vec<u8>, Vec<u8>) {
         let (from, _) = range(Kind::Gone, place);
         (from, Self::encode(place, through.saturating_add(1), &[]))
     }
 
-    /// The record.
+    /// Encodes an entry of the deletion log.
     pub fn encode_record(header: Header, entered_bytes: u64) -> Bytes {
         record::encode(FORMAT, header, &entered_bytes, 10)
     }
 
-    /// Reads a record.
+    /// Decodes an entry and returns the total bytes of keys logged up to and including it.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<u64, Error> {
         let (_, entered_bytes) = record::decode(record, FORMAT).map_err(at(stored))?;
         Ok(entered_bytes)

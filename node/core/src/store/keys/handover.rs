@@ -14,16 +14,16 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// `[Handover][keyspace][shard]` to a [`HandoverProgress`].
+/// Maps `[Handover][keyspace][shard]` to a [`HandoverProgress`].
 pub struct HandoverKey;
 
 impl HandoverKey {
-    /// The stored key.
+    /// Returns the storage key of a shard's handover progress.
     pub fn encode(place: Place) -> Vec<u8> {
         prefix(Kind::Handover, place, 0)
     }
 
-    /// The record.
+    /// Encodes the record of the handover progress.
     pub fn encode_record(header: Header, progress: &HandoverProgress) -> Bytes {
         record::encode(FORMAT, header, progress, 256)
     }
@@ -51,7 +51,8 @@ pub struct HandoverProgress {
 }
 
 impl HandoverProgress {
-    /// Where the next page of `source` must start in `round`; round 0 is the filling stage.
+    /// Returns the position at which the next page of `source` must start in `round`. Round 0 is
+    /// the filling stage.
     pub(crate) fn position(&self, source: GroupId, round: u64) -> HandoverPosition {
         let stored = self.sources.get(&source).cloned().unwrap_or_default();
         let leases = if round > self.round {
@@ -62,7 +63,7 @@ impl HandoverProgress {
         HandoverPosition { leases, ..stored }
     }
 
-    /// Whether everything that `source` held when it was sealed in `round` has been adopted.
+    /// Returns whether all state that `source` had when it was sealed in `round` has been adopted.
     pub(crate) fn is_complete(&self, source: GroupId, round: u64) -> bool {
         self.position(source, round).leases == Some(LeasePosition::End)
     }

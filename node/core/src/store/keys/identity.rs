@@ -1,4 +1,5 @@
-//! Who this node is: what a store must agree on with the configuration it is opened with.
+//! The identity of the node that owns a store. It must match the configuration with which the store
+//! is opened.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -10,34 +11,34 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// `[NodeIdentity][0][0]` to a [`NodeIdentity`].
+/// Maps `[NodeIdentity][0][0]` to a [`NodeIdentity`].
 pub struct NodeIdentityKey;
 
-/// Who this node is.
+/// Identifies a store, and the node and cluster that it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeIdentity {
-    /// Name of the cluster.
+    /// The name of the cluster.
     pub cluster: String,
-    /// The node.
+    /// The id of the node.
     pub node: NodeId,
-    /// Random identity of this store.
+    /// The random id of this store.
     pub store: u128,
-    /// The generation of the node's storage; `None` until the node is a member.
+    /// The node's store generation, or `None` until the node has been admitted to the cluster.
     pub admitted: Option<Generation>,
 }
 
 impl NodeIdentityKey {
-    /// The stored key.
+    /// Returns the storage key of the node identity.
     pub fn encode() -> Vec<u8> {
         prefix(Kind::NodeIdentity, Place::NODE, 0)
     }
 
-    /// The record.
+    /// Encodes the record of the node identity.
     pub fn encode_record(identity: &NodeIdentity) -> Bytes {
         record::encode(FORMAT, Header::default(), identity, 64)
     }
 
-    /// Reads a record.
+    /// Decodes the record of the node identity.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<NodeIdentity, Error> {
         record::decode(record, FORMAT)
             .map(|(_, identity)| identity)

@@ -1,4 +1,5 @@
-//! Prepared parts of transactions: present from the entry that prepares until the one that resolves.
+//! The prepared parts of transactions. The entry that prepares a part writes its record, and the
+//! entry that resolves the part deletes it.
 
 use bytes::Bytes;
 
@@ -11,31 +12,31 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// `[Intent][keyspace][shard][transaction u128 BE]` to an [`Intent`].
+/// Maps `[Intent][keyspace][shard][transaction u128 BE]` to an [`Intent`].
 pub struct IntentKey;
 
 impl IntentKey {
-    /// The stored key.
+    /// Returns the storage key of the intent of transaction `id`.
     pub fn encode(place: Place, id: TransactionId) -> Vec<u8> {
         key(Kind::Intent, place, &id.0.to_be_bytes())
     }
 
-    /// All intents of a shard.
+    /// Returns the key range of all intents of a shard.
     pub fn all(place: Place) -> (Vec<u8>, Vec<u8>) {
         range(Kind::Intent, place)
     }
 
-    /// The transaction.
+    /// Extracts the transaction id from a storage key.
     pub fn id(stored: &[u8]) -> Result<TransactionId, Error> {
         read_sixteen(stored).map(|id| TransactionId(u128::from_be_bytes(id)))
     }
 
-    /// The record.
+    /// Encodes the record of an intent.
     pub fn encode_record(header: Header, intent: &Intent) -> Bytes {
         record::encode(FORMAT, header, intent, intent.encoded_bytes())
     }
 
-    /// Reads a record.
+    /// Decodes the record of an intent.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<(Header, Intent), Error> {
         record::decode(record, FORMAT).map_err(at(stored))
     }

@@ -1,4 +1,5 @@
-//! Leases that stand, and the keys attached to leases of any shard.
+//! The active leases of a shard, and the index of its keys that are attached to a lease of any
+//! shard.
 
 use bytes::Bytes;
 use meridian_causal::OpId;
@@ -11,61 +12,62 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// `[Lease][keyspace][shard][name]` to a [`LeaseRecord`].
+/// Maps `[Lease][keyspace][shard][name]` to a [`LeaseRecord`].
 pub struct LeaseKey;
 
 impl LeaseKey {
-    /// The stored key.
+    /// Returns the storage key of the lease `name`.
     pub fn encode(place: Place, name: &[u8]) -> Vec<u8> {
         key(Kind::Lease, place, name)
     }
 
-    /// The lease's name.
+    /// Extracts the lease name from a storage key.
     pub fn name(stored: &[u8]) -> Result<&[u8], Error> {
         rest(stored)
     }
 
-    /// All leases of a shard.
+    /// Returns the key range of all leases of a shard.
     pub fn all(place: Place) -> (Vec<u8>, Vec<u8>) {
         range(Kind::Lease, place)
     }
 
-    /// The record.
+    /// Encodes the record of a lease.
     pub fn encode_record(header: Header, lease: &LeaseRecord) -> Bytes {
         record::encode(FORMAT, header, lease, 40)
     }
 
-    /// Reads a record.
+    /// Decodes the record of a lease.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<(Header, LeaseRecord), Error> {
         record::decode(record, FORMAT).map_err(at(stored))
     }
 }
 
-/// `[LeasedKey][keyspace][shard][length of name u16 BE][name][token u64 BE][key]` to the op id of the write that attached
-/// the key. An op id, and not a dot: it stays the same when a restored group renames its dots.
+/// Maps `[LeasedKey][keyspace][shard][length of name u16 BE][name][token u64 BE][key]` to the op id
+/// of the write that attached the key. Unlike a dot, the op id does not change when a restored
+/// group renames its dots.
 pub struct LeasedKey;
 
 impl LeasedKey {
-    /// The stored key.
+    /// Returns the storage key that attaches `user_key` to `lease`.
     pub fn encode(place: Place, lease: &LeaseRef, user_key: &[u8]) -> Vec<u8> {
         let mut stored = Self::of_lease(place, lease);
         stored.extend_from_slice(user_key);
         stored
     }
 
-    /// All keys attached to any lease.
+    /// Returns the key range of all keys of a shard that are attached to any lease.
     pub fn all(place: Place) -> (Vec<u8>, Vec<u8>) {
         range(Kind::LeasedKey, place)
     }
 
-    /// All keys attached to a lease.
+    /// Returns the key range of all keys of a shard that are attached to `lease`.
     pub fn range(place: Place, lease: &LeaseRef) -> (Vec<u8>, Vec<u8>) {
         let from = Self::of_lease(place, lease);
         let to = prefix_end(&from);
         (from, to)
     }
 
-    /// The lease and the key.
+    /// Extracts the lease and the user key from a storage key.
     pub fn parts(stored: &[u8]) -> Result<(LeaseRef, &[u8]), Error> {
         let parts = rest(stored)?
             .split_first_chunk()
@@ -81,12 +83,13 @@ impl LeasedKey {
         Ok((lease, user_key))
     }
 
-    /// The record.
+    /// Encodes the record of an attachment that the write `op_id` made.
     pub fn encode_record(header: Header, op_id: OpId) -> Bytes {
         record::encode(FORMAT, header, &op_id, 24)
     }
 
-    /// The op id of the write that attached the key.
+    /// Decodes the record of an attachment, and returns the op id of the write that attached the
+    /// key.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<OpId, Error> {
         record::decode(record, FORMAT)
             .map(|(_, op_id)| op_id)

@@ -1,8 +1,9 @@
-//! What a node keeps of a keyspace that it mirrors: versions by key and generation, which keys each generation changed,
-//! how far each shard is, and which generation the zone shows.
+//! The records that a node stores for a mirrored keyspace: the versions by key and generation, the
+//! keys that each generation changed, the progress of each shard, and the generation that the zone
+//! serves.
 //!
-//! A key may hold any byte, so it is escaped where something follows it: a zero byte becomes `00 ff`, and `00 01` ends the
-//! key. Escaped keys sort as the keys do.
+//! A user key may contain any byte, so it is escaped if another field follows it. A zero byte
+//! becomes `00 ff`, and `00 01` terminates the key. Escaping preserves the sort order.
 
 use bytes::Bytes;
 use meridian_causal::{Incarnation, VersionVector};
@@ -17,28 +18,31 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// Of how far a shard is mirrored. 2: a generation bears the vector of its cut.
+/// The format of a mirrored shard's progress record. In format 2, each generation includes the
+/// version vector of its cut.
 const PART_FORMAT: u8 = 2;
 
-/// What follows a zero byte of a key.
+/// The byte that follows `00` to encode a zero byte of the user key.
 const ZERO: u8 = 0xff;
 
-/// What follows the zero byte that ends a key.
+/// The byte that follows `00` to terminate the user key.
 const END: u8 = 0x01;
 
-/// `[MirrorVersion][keyspace][shard][key, escaped][generation u64 BE, inverted]` to a record of
-/// [`VersionKey`](super::VersionKey): the newest generation of a key comes first.
+/// Maps `[MirrorVersion][keyspace][shard][key, escaped][generation u64 BE,
+/// inverted]` to a record in the format of [`VersionKey`](super::VersionKey). The newest generation
+/// of a key sorts first.
 pub struct MirrorVersionKey;
 
 impl MirrorVersionKey {
-    /// The stored key.
+    /// Returns the storage key of `user_key` in `generation`.
     pub fn encode(place: Place, user_key: &[u8], generation: u64) -> Vec<u8> {
         let mut stored = Self::start(place, user_key);
         stored.extend_from_slice(&(!generation).to_be_bytes());
         stored
     }
 
-    /// The first stored key of `user_key` and of all that follow it.
+    /// Returns the prefix of all generations of `user_key`. A scan from it visits that key and all
+    /// greater ones.
     pub fn start(place: Place, user_key: &[u8]) -> Vec<u8> {
         let mut stored = prefix(Kind::MirrorVersion, place, user_key.len() + 10);
         for byte in user_key {
@@ -51,18 +55,18 @@ impl MirrorVersionKey {
         stored
     }
 
-    /// The versions of `user_key` of generations up to `through`, newest first.
+    /// Returns the key range of `user_key` in the generations up to `through`, newest first.
     pub fn versions(place: Place, user_key: &[u8], through: u64) -> (Vec<u8>, Vec<u8>) {
         let end = prefix_end(&Self::start(place, user_key));
         (Self::encode(place, user_key, through), end)
     }
 
-    /// Everything of a shard.
+    /// Returns the key range of all mirrored versions of a shard.
     pub fn all(place: Place) -> (Vec<u8>, Vec<u8>) {
         range(Kind::MirrorVersion, place)
     }
 
-    /// The key and the generation.
+    /// Extracts the user key and the generation from a storage key.
     pub fn decode(stored: &[u8]) -> Result<(Vec<u8>, u64), Error> {
         let damaged = || {
             corrupt(
@@ -87,11 +91,12 @@ impl MirrorVersionKey {
     }
 }
 
-/// `[MirrorChange][keyspace][shard][generation u64 BE][key]` to nothing: the keys that a generation changed.
+/// Maps `[MirrorChange][keyspace][shard][generation u64 BE][key]` to an empty body. These records
+/// list the keys that each generation changed.
 pub struct MirrorChangeKey;
 
 impl MirrorChangeKey {
-    /// The stored key.
+    /// Returns the storage key that marks `user_key` as changed in `generation`.
     pub fn encode(place: Place, generation: u64, user_key: &[u8]) -> Vec<u8> {
         let mut stored = prefix(Kind::MirrorChange, place, 8 + user_key.len());
         stored.extend_from_slice(&generation.to_be_bytes());
@@ -99,7 +104,7 @@ impl MirrorChangeKey {
         stored
     }
 
-    /// The keys of generations from `first` to `last`, both included.
+    /// Returns the key range of the generations from `first` to `last`, inclusive.
     pub fn range(place: Place, first: u64, last: u64) -> (Vec<u8>, Vec<u8>) {
         let from = Self::encode(place, first, &[]);
         let to = match last.checked_add(1) {
@@ -109,7 +114,7 @@ impl MirrorChangeKey {
         (from, to)
     }
 
-    /// The generation and the key.
+    /// Extracts the generation and the user key from a storage key.
     pub fn decode(stored: &[u8]) -> Result<(u64, &[u8]), Error> {
         let (generation, user_key) = rest(stored)?.split_first_chunk::<8>().ok_or_else(|| {
             corrupt(
@@ -120,86 +125,89 @@ impl MirrorChangeKey {
         Ok((u64::from_be_bytes(*generation), user_key))
     }
 
-    /// The record.
+    /// Encodes a change marker, which has no body.
     pub fn encode_record() -> Bytes {
         Bytes::from(record::begin(FORMAT, Header::default(), 0))
     }
 }
 
-/// `[MirrorPart][keyspace][shard]` to a [`MirrorPart`].
+/// Maps `[MirrorShard][keyspace][shard]` to a [`MirrorShardRecord`].
 pub struct MirrorPartKey;
 
-/// How far this node has mirrored a shard.
+/// The stored progress of this node in mirroring one shard.
 ///
-/// Invariants: `have` ascends by generation and holds each once; `partial` is of a greater generation than all of `have`.
+/// Invariants:
+/// * `complete` is sorted by generation and has no duplicates.
+/// * `partial` has a greater generation than every element of `complete`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPart {
-    /// Generations held whole.
+    /// The generations that have been received completely.
     pub have: Vec<HeldGeneration>,
-    /// The one that is being received.
+    /// The generation that is being received, if any.
     pub partial: Option<PartialGeneration>,
-    /// Keys that generations up to this one changed have no older versions any more.
+    /// The generation up to which garbage collection is done: keys changed in these generations
+    /// have no older versions left.
     pub swept: u64,
 }
 
-/// A generation of a shard, held whole.
+/// A generation of a shard that has been received completely.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldGeneration {
-    /// Its number.
+    /// The generation number.
     pub generation: u64,
-    /// The view that the cut was.
+    /// The id of the view from which the cut was read.
     pub view: u64,
-    /// When the cut was taken, by the wall clock of the home zone.
+    /// The time of the cut, by the wall clock of the home zone.
     pub cut_ms: u64,
-    /// Whose log.
+    /// The incarnation of the home group, which identifies the log that `index` refers to.
     pub source: Incarnation,
-    /// Up to where of that log.
+    /// The log index of the cut in the home group.
     pub index: u64,
-    /// What the shard had received there.
+    /// The writes that the home shard had received at that index.
     pub received: VersionVector,
-    /// Bytes of the messages that came for it.
+    /// The total size of the messages received for this generation.
     pub bytes: u64,
-    /// Keys that came for it.
+    /// The number of keys received for this generation.
     pub keys: u64,
 }
 
-/// A generation of a shard of which pages are missing.
+/// A generation of a shard of which some pages have not been received yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartialGeneration {
-    /// Its number.
+    /// The generation number.
     pub generation: u64,
-    /// The view that the cut is.
+    /// The id of the view from which the cut is being read.
     pub view: u64,
-    /// The first key that has not been asked for.
+    /// The first key that has not been requested yet.
     pub from: Bytes,
-    /// Bytes of the messages that have come.
+    /// The total size of the messages received so far.
     pub bytes: u64,
-    /// Keys that have come.
+    /// The number of keys received so far.
     pub keys: u64,
 }
 
 impl MirrorPartKey {
-    /// The stored key.
+    /// Returns the storage key of a mirrored shard's progress.
     pub fn encode(place: Place) -> Vec<u8> {
         key(Kind::MirrorPart, place, &[])
     }
 
-    /// The shard.
+    /// Extracts the keyspace and shard from a storage key.
     pub fn place(stored: &[u8]) -> Result<Place, Error> {
         place_of(stored)
     }
 
-    /// Those of all keyspaces.
+    /// Returns the key range of the progress records of all keyspaces.
     pub fn everywhere() -> (Vec<u8>, Vec<u8>) {
         everywhere(Kind::MirrorPart)
     }
 
-    /// The record.
+    /// Encodes the progress record of a mirrored shard.
     pub fn encode_record(part: &MirrorPart) -> Bytes {
         record::encode(PART_FORMAT, Header::default(), part, 128)
     }
 
-    /// Reads a record.
+    /// Decodes the progress record of a mirrored shard.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<MirrorPart, Error> {
         record::decode(record, PART_FORMAT)
             .map(|(_, part)| part)
@@ -207,31 +215,31 @@ impl MirrorPartKey {
     }
 }
 
-/// `[MirrorPointer][keyspace][0]` to a [`MirrorPointer`].
+/// Maps `[MirrorPointer][keyspace][0]` to a [`MirrorPointer`].
 pub struct MirrorPointerKey;
 
 impl MirrorPointerKey {
-    /// The stored key.
+    /// Returns the storage key of a keyspace's mirror pointer.
     pub fn encode(keyspace: KeyspaceId) -> Vec<u8> {
         key(Kind::MirrorPointer, first_shard(keyspace), &[])
     }
 
-    /// The keyspace.
+    /// Extracts the keyspace from a storage key.
     pub fn keyspace(stored: &[u8]) -> Result<KeyspaceId, Error> {
         place_of(stored).map(|place| place.keyspace)
     }
 
-    /// Those of all keyspaces.
+    /// Returns the key range of the mirror pointers of all keyspaces.
     pub fn everywhere() -> (Vec<u8>, Vec<u8>) {
         everywhere(Kind::MirrorPointer)
     }
 
-    /// The record.
+    /// Encodes the record of a mirror pointer.
     pub fn encode_record(pointer: &MirrorPointer) -> Bytes {
         record::encode(FORMAT, Header::default(), pointer, 64)
     }
 
-    /// Reads a record.
+    /// Decodes the record of a mirror pointer.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<MirrorPointer, Error> {
         record::decode(record, FORMAT)
             .map(|(_, pointer)| pointer)
@@ -252,7 +260,7 @@ fn everywhere(kind: Kind) -> (Vec<u8>, Vec<u8>) {
     (from, to)
 }
 
-/// The shard that stands in front of every stored key.
+/// Extracts the keyspace and shard from a storage key of any kind.
 pub(crate) fn place_of(stored: &[u8]) -> Result<Place, Error> {
     match stored.first_chunk::<PREFIX_BYTES>() {
         Some(&[_, k0, k1, k2, k3, s0, s1]) => Ok(Place {
@@ -263,7 +271,8 @@ pub(crate) fn place_of(stored: &[u8]) -> Result<Place, Error> {
     }
 }
 
-/// Everything that a mirror keeps of a shard.
+/// Returns the key ranges of all records that a mirror stores for one shard, excluding the mirror
+/// pointer.
 pub fn mirror_part_ranges(place: Place) -> Vec<(Vec<u8>, Vec<u8>)> {
     let part = MirrorPartKey::encode(place);
     vec![
@@ -273,7 +282,8 @@ pub fn mirror_part_ranges(place: Place) -> Vec<(Vec<u8>, Vec<u8>)> {
     ]
 }
 
-/// The same; of the first shard, the pointer of the keyspace too.
+/// Returns the key ranges of all records that a mirror stores for one shard. For shard 0, they
+/// include the keyspace's mirror pointer.
 pub fn mirror_ranges(place: Place) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut ranges = mirror_part_ranges(place);
     if place.shard.0 == 0 {

@@ -1,14 +1,16 @@
-//! What stands where on the disk: `[kind u8][keyspace u32 BE][shard u16 BE][rest]`, one file per kind.
+//! The layout of storage keys: `[kind u8][keyspace u32 BE][shard u16 BE][suffix]`. Each kind has
+//! its own file.
 //!
-//! Kinds below 0x80 are lasting state, the others live in the engine's log family: written once, read seldom, deleted
-//! soon. A node stands in one zone, so a shard has one group on it at a time, and state needs no zone in its key;
-//! records that name a group do.
+//! Kinds below 0x80 are long-lived state. The others are in the engine's `log` column family,
+//! because they are written once, rarely read and soon deleted. A node belongs to one zone, so it
+//! hosts at most one group of a shard at a time, and the keys of shard state need no zone. Only the
+//! keys of records that belong to a specific group include the zone.
 //!
 //! Invariants:
-//! * a number of [`Kind`] is never used for anything else;
-//! * every value begins with the frame of [`crate::store::record`], except those of [`raft_log`], which the groups frame
-//!   themselves;
-//! * keys of a kind and shard are adjacent, and sort as their rest does.
+//! * The number of a [`RecordKind`] is never reused.
+//! * Every value begins with the frame of [`crate::store::record`], except those of [`raft_log`],
+//!   which the groups frame themselves.
+//! * The keys of one kind and shard are adjacent, and are sorted by their suffix.
 
 mod catalog;
 mod change;
@@ -67,72 +69,76 @@ use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 use crate::store::record::RecordError;
 
-/// What a record is. The numbers are on disk for ever.
+/// The kind of a record, which is the first byte of its storage key. The numbers are stored on disk
+/// and must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Kind {
-    /// A key's sibling set: rest is the key.
+    /// The sibling set of a key. Suffix: the user key.
     Version = 0x01,
-    /// The key is in conflict: rest is the key.
+    /// Marks a key that is in conflict. Suffix: the user key.
     Conflict = 0x02,
-    /// A tombstone of a key that holds nothing else: rest is its dot, the value names the key.
+    /// Indexes a tombstone of a key that has only tombstones. Suffix: the dot. The value is the
+    /// user key.
     Tombstone = 0x03,
-    /// Reserved: what a remembered operation did, by its id.
+    /// Reserved for the result of an operation, indexed by op id.
     OpId = 0x04,
-    /// What the operations of a log entry did: rest is its index.
+    /// The op ids and results of the operations in one log entry. Suffix: the log index.
     OpOrder = 0x05,
-    /// What a group knows of its shard: rest is zone and epoch.
+    /// A group's metadata about its shard. Suffix: zone and epoch.
     ShardMeta = 0x06,
-    /// The catalog, at the control group.
+    /// The catalog, which the control group stores.
     Catalog = 0x07,
-    /// Who this node is.
+    /// The identity of this node and its store.
     NodeIdentity = 0x08,
-    /// Stores of other nodes as they were told here: rest is the node.
+    /// The store id that another node has reported. Suffix: the node id.
     PeerStore = 0x09,
-    /// Why this store is served from no more.
+    /// The reason why this store may no longer be served from.
     Denial = 0x0a,
-    /// Users and roles, at the control group.
+    /// The users and roles, which the control group stores.
     Users = 0x0b,
-    /// What a store that has gone back adds to the number of its changes.
+    /// The offset that a rolled-back store adds to its write sequence number.
     StoreOffset = 0x0c,
-    /// Writes of a deposed home zone came back to the key: rest is the key.
+    /// The writes to a key that were recovered from a deposed home zone. Suffix: the user key.
     Returned = 0x10,
-    /// Reserved: keys by log index of their last change.
+    /// Reserved for an index of keys by the log index of their last change.
     ChangeIndex = 0x11,
-    /// A lease that stands: rest is its name.
+    /// An active lease. Suffix: the lease name.
     Lease = 0x12,
-    /// A key holds a version that expires: rest is the time, then the key.
+    /// Indexes a key that has a version with an expiry time. Suffix: the time, then the user key.
     Expiry = 0x13,
-    /// A prepared part of a transaction: rest is its attempt.
+    /// A prepared part of a transaction. Suffix: the id of the transaction attempt.
     Intent = 0x14,
-    /// A transaction decided here: rest is its attempt.
+    /// A transaction that this shard has decided. Suffix: the id of the transaction attempt.
     Decision = 0x15,
-    /// A key is attached to a lease: rest is the lease's name and token, then the key.
+    /// Attaches a key to a lease. Suffix: the lease name and token, then the user key.
     LeasedKey = 0x16,
-    /// A key whose record has gone since the last backup: rest is the log index at which it went, then the key.
+    /// A key whose record was removed since the last backup. Suffix: the log index of the removal,
+    /// then the user key.
     Gone = 0x17,
-    /// The progress of the handover from the keyspace before an alter: no rest.
+    /// The progress of the handover from the previous keyspace in an alter. No suffix.
     Handover = 0x18,
-    /// What a mirror holds of a key in a generation: rest is the key, escaped, and the generation, inverted.
+    /// A mirror's record of a key in one generation. Suffix: the escaped user key, then the
+    /// inverted generation.
     MirrorVersion = 0x20,
-    /// How far a shard is mirrored.
+    /// The progress of a mirrored shard.
     MirrorPart = 0x21,
-    /// Which generation of a keyspace is shown.
+    /// The generation of a keyspace that a mirror serves.
     MirrorPointer = 0x22,
-    /// An effect kept for other zones and for watchers: rest is its dot.
+    /// An effect that is retained for other zones and for watches. Suffix: its dot.
     Outbox = 0x80,
-    /// An entry of a Raft log: rest is zone, epoch, index.
+    /// An entry of a Raft log. Suffix: zone, epoch and log index.
     RaftEntry = 0x81,
-    /// What Raft must not forget: rest is zone and epoch.
+    /// The persistent Raft state of a group. Suffix: zone and epoch.
     RaftState = 0x82,
-    /// A change that no effect tells of: rest is its number.
+    /// A local change that has no effect in the outbox. Suffix: its sequence number.
     Change = 0x83,
-    /// A key that a generation of a mirror changed: rest is the generation, then the key.
+    /// A key that changed in one generation of a mirror. Suffix: the generation, then the user key.
     MirrorChange = 0x90,
 }
 
 impl Kind {
-    /// All kinds.
+    /// All kinds, in ascending order of their numbers.
     pub const ALL: [Self; 29] = [
         Self::Version,
         Self::Conflict,
@@ -165,28 +171,29 @@ impl Kind {
         Self::MirrorChange,
     ];
 
-    /// Its number on disk.
+    /// Returns the number that represents this kind on disk.
     pub const fn number(self) -> u8 {
         self as u8
     }
 
-    /// The kind with that number.
+    /// Returns the kind with the given number, if there is one.
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.number() == number)
     }
 }
 
-/// The shard a key belongs to. The zone is not part of it: see the module's text.
+/// The keyspace and shard in a storage key. It has no zone, because a node hosts at most one group
+/// of a shard at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// The keyspace.
+    /// The keyspace that the record belongs to.
     pub keyspace: KeyspaceId,
-    /// The shard.
+    /// The shard within that keyspace.
     pub shard: ShardId,
 }
 
 impl Place {
-    /// Where records of the whole node, and of the control group, stand.
+    /// The prefix of node-wide records and of the control group's records.
     pub const NODE: Self = Self {
         keyspace: KeyspaceId::CONTROL,
         shard: ShardId(0),
@@ -202,10 +209,10 @@ impl From<GroupId> for Place {
     }
 }
 
-/// Bytes of kind, keyspace and shard.
+/// The encoded size of the kind, keyspace and shard.
 const PREFIX_BYTES: usize = 1 + 4 + 2;
 
-/// Kind, keyspace and shard, with room for `rest_bytes` more.
+/// Encodes the kind, keyspace and shard, and reserves capacity for a suffix of `suffix_bytes`.
 fn prefix(kind: Kind, place: Place, rest_bytes: usize) -> Vec<u8> {
     let mut key = Vec::with_capacity(PREFIX_BYTES + rest_bytes);
     key.push(kind.number());
@@ -214,28 +221,28 @@ fn prefix(kind: Kind, place: Place, rest_bytes: usize) -> Vec<u8> {
     key
 }
 
-/// Kind, keyspace, shard and `rest`.
+/// Builds a storage key from its kind, keyspace, shard and suffix.
 fn key(kind: Kind, place: Place, rest: &[u8]) -> Vec<u8> {
     let mut key = prefix(kind, place, rest.len());
     key.extend_from_slice(rest);
     key
 }
 
-/// What follows kind, keyspace and shard.
+/// Returns the part of a storage key that follows the kind, keyspace and shard.
 fn rest(stored: &[u8]) -> Result<&[u8], Error> {
     stored
         .get(PREFIX_BYTES..)
         .ok_or_else(|| corrupt(stored, "the key is truncated"))
 }
 
-/// All keys of a kind and shard.
+/// Returns the range of all storage keys of one kind and shard.
 fn range(kind: Kind, place: Place) -> (Vec<u8>, Vec<u8>) {
     let from = prefix(kind, place, 0);
     let to = prefix_end(&from);
     (from, to)
 }
 
-/// The key that follows `key` with nothing in between.
+/// Returns the smallest key that is greater than `key`.
 pub fn successor(key: &[u8]) -> Vec<u8> {
     let mut next = Vec::with_capacity(key.len() + 1);
     next.extend_from_slice(key);
@@ -243,7 +250,7 @@ pub fn successor(key: &[u8]) -> Vec<u8> {
     next
 }
 
-/// The kinds of state that belong to a shard and travel in its Raft snapshot.
+/// The kinds that make up the state of a shard and are included in its Raft snapshot.
 const SHARD_STATE: [Kind; 14] = [
     Kind::Version,
     Kind::Conflict,
@@ -261,8 +268,8 @@ const SHARD_STATE: [Kind; 14] = [
     Kind::Change,
 ];
 
-/// The ranges of a group's state, in key order: what a Raft snapshot carries, and what installing one deletes first. The
-/// Raft log and state are not among them.
+/// Returns the key ranges of a group's state, in key order. A Raft snapshot contains these ranges,
+/// and installing one first deletes them. They exclude the Raft log and the Raft state.
 pub fn group_state_ranges(group: GroupId) -> Vec<(Vec<u8>, Vec<u8>)> {
     if group == GroupId::CONTROL {
         return [Kind::Catalog, Kind::Users]
@@ -280,7 +287,7 @@ pub fn group_state_ranges(group: GroupId) -> Vec<(Vec<u8>, Vec<u8>)> {
     ranges
 }
 
-/// A stored key in words, for errors.
+/// Formats a storage key for an error message.
 pub fn describe(stored: &[u8]) -> String {
     let Some((&[kind, k0, k1, k2, k3, s0, s1], rest)) = stored.split_first_chunk::<PREFIX_BYTES>()
     else {
@@ -296,14 +303,15 @@ pub fn describe(stored: &[u8]) -> String {
     )
 }
 
-/// The error of a record that does not read.
+/// Returns the corruption error for the record under `store_key`.
 pub fn corrupt(stored: &[u8], reason: impl std::fmt::Display) -> Error {
     Error::Corruption {
         detail: format!("{}: {reason}", describe(stored)),
     }
 }
 
-/// Turns a record's error into one that names its key.
+/// Returns a function that converts a `RecordError` into an error that names the record's storage
+/// key.
 fn at(stored: &[u8]) -> impl Fn(RecordError) -> Error + '_ {
     move |error| corrupt(stored, error)
 }

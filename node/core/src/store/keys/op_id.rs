@@ -1,4 +1,5 @@
-//! What a remembered operation did: how a retry takes effect once.
+//! The stored result of an operation. A retry with the same op id returns this result instead of
+//! taking effect again.
 
 use bytes::Bytes;
 use meridian_causal::{CausalContext, Dot};
@@ -6,29 +7,30 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::record::{self, RecordError};
 
-/// What a remembered operation did. It is stored with the others of its log entry, in an [`OpOrder`](super::OpOrder).
+/// The result of an operation whose op id is retained. It is stored in an
+/// [`OpOrder`](super::OpOrder), together with the other operations of its log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpIdRecord {
-    /// The dot it got.
+    /// The dot that was assigned to the write.
     pub dot: Dot,
-    /// The context its writer may go on with.
+    /// The causal context that the client can pass with its next write.
     pub context: CausalContext,
-    /// Hash of the key it wrote.
+    /// The hash of the written key.
     pub key_hash: u64,
-    /// When the zone issued the op id.
+    /// The stamp of the op id, which is the time at which the zone issued it.
     pub stamp_ms: u64,
 }
 
 impl OpIdRecord {
-    /// Its bytes: postcard.
+    /// Encodes the record in postcard.
     pub fn encode(&self) -> Bytes {
         Bytes::from(record::append(Vec::new(), self))
     }
 
-    /// Reads its bytes.
+    /// Decodes a record from postcard.
     ///
     /// # Errors
-    /// They are not such a record.
+    /// Fails if `bytes` is not a valid encoding of the record.
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         record::decode_body(bytes)
     }

@@ -1,5 +1,7 @@
-//! What the operations of a log entry did. One record for each entry, in the order of the log: that is the order in which they are
-//! forgotten, and writing them side by side is cheap. Which entry an op id stands in, the shard knows (`shard/op_index.rs`).
+//! The op ids and results of each log entry, stored as one record per entry in log order.
+//!
+//! Op ids are evicted in the same order, and adjacent keys are cheap to write. The shard finds the
+//! entry of an op id with an in-memory index (`shard/op_index.rs`).
 
 use bytes::Bytes;
 
@@ -9,46 +11,48 @@ use crate::store::record::{self, Header, RecordError};
 
 const FORMAT: u8 = 2;
 
-/// Bytes to reserve for an operation: more than one of a few zones takes.
+/// The capacity to reserve per operation. It exceeds the encoded size of an operation in a cluster
+/// of a few zones.
 const OPERATION_BYTES: usize = 96;
 
-/// `[OpOrder][keyspace][shard][log index u64 BE]` to an [`OpOrder`].
+/// Maps `[OpOrder][keyspace][shard][log index u64 BE]` to an [`OpOrder`].
 pub struct OpOrderKey;
 
-/// The operations of one log entry: `[largest stamp u64 BE][number u32 BE]([id u128 BE][bytes u32 BE][operation])*`.
+/// The operations of one log entry, encoded as `[largest stamp u64 BE][number u32 BE]([id u128
+/// BE][bytes u32 BE][operation])*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpOrder {
-    /// Largest stamp among them.
+    /// The largest stamp among the operations.
     pub stamp_ms_max: u64,
-    /// Ids and what they did, in the order they were entered.
+    /// The id and result of each operation, in the order in which they were recorded.
     pub operations: Vec<(u128, OpIdRecord)>,
 }
 
-/// An [`OpOrder`] as it is stored.
+/// An [`OpOrder`] whose results have not been decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredOpOrder<'r> {
-    /// Largest stamp among them.
+    /// The largest stamp among the operations.
     pub stamp_ms_max: u64,
-    /// Ids and the bytes of what they did.
+    /// The id and encoded result of each operation.
     pub operations: Vec<(u128, &'r [u8])>,
 }
 
-/// What forgetting needs to know of an [`OpOrder`].
+/// The fields of an [`OpOrder`] that eviction needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpOrderSummary {
-    /// Largest stamp among its operations.
+    /// The largest stamp among the operations.
     pub stamp_ms_max: u64,
-    /// How many they are.
+    /// The number of operations.
     pub operations: u32,
 }
 
 impl OpOrderKey {
-    /// The stored key.
+    /// Returns the storage key for the log entry `index`.
     pub fn encode(place: Place, index: u64) -> Vec<u8> {
         key(Kind::OpOrder, place, &index.to_be_bytes())
     }
 
-    /// The log index.
+    /// Extracts the log index from a storage key.
     pub fn index(stored: &[u8]) -> Result<u64, Error> {
         let bytes = rest(stored)?.try_into().map_err(|_length| {
             corrupt(
@@ -59,7 +63,7 @@ impl OpOrderKey {
         Ok(u64::from_be_bytes(bytes))
     }
 
-    /// Entries from log index `first` to `last`, both included.
+    /// Returns the key range of the log entries from `first` to `last`, inclusive.
     pub fn range(place: Place, first: u64, last: u64) -> (Vec<u8>, Vec<u8>) {
         (
             Self::encode(place, first),
@@ -67,7 +71,7 @@ impl OpOrderKey {
         )
     }
 
-    /// The record.
+    /// Encodes the operations of one log entry.
     pub fn encode_record(header: Header, order: &OpOrder) -> Bytes {
         let body_bytes = HEAD_BYTES + OPERATION_BYTES * order.operations.len();
         let mut record = record::begin(FORMAT, header, body_bytes);
@@ -87,7 +91,7 @@ impl OpOrderKey {
         Bytes::from(record)
     }
 
-    /// Reads a record, but for what the operations did.
+    /// Parses a record without decoding the results of its operations.
     pub fn open_record<'r>(
         stored: &[u8],
         record: &'r [u8],
@@ -97,7 +101,7 @@ impl OpOrderKey {
         Ok((header, order))
     }
 
-    /// Reads a record.
+    /// Decodes a record, including the results of its operations.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<(Header, OpOrder), Error> {
         let (header, opened) = Self::open_record(stored, record)?;
         let operations = opened.operations.into_iter().map(|(id, bytes)| {
@@ -111,7 +115,7 @@ impl OpOrderKey {
         Ok((header, order))
     }
 
-    /// Reads of a record what forgetting needs.
+    /// Decodes only the fields of a record that eviction needs.
     pub fn summary(stored: &[u8], record: &[u8]) -> Result<(Header, OpOrderSummary), Error> {
         let (header, body) = record::open(record, FORMAT).map_err(at(stored))?;
         let (summary, _) = head(body).ok_or_else(|| at(stored)(truncated(record)))?;

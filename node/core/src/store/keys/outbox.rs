@@ -1,8 +1,9 @@
-//! Effects kept for other zones and for watchers, by dot.
+//! The outbox: the effects that a shard retains for other zones and for watches, indexed by dot.
 //!
-//! A record knows how many bytes of its incarnation were ever put into the outbox up to and with it; so the bytes
-//! between two counters are a difference of two records, and no scan. It also knows which change of its group it was;
-//! within an incarnation, change numbers grow with the counter.
+//! Each record stores the total bytes that its incarnation has appended to the outbox, up to and
+//! including the record. The bytes between two counters are therefore the difference of two
+//! records, and need no scan. A record also stores its sequence number among the group's changes.
+//! Within an incarnation, these numbers increase with the counter.
 
 use bytes::Bytes;
 use meridian_causal::{Dot, Incarnation};
@@ -15,30 +16,31 @@ use crate::store::record::{self, Header, RecordError};
 
 const FORMAT: u8 = 2;
 
-/// The format before: without the change's number.
+/// The older format, which lacks the change's sequence number.
 const FORMAT_BEFORE: u8 = 1;
 
-/// Bytes of a number in a record.
+/// The encoded size of an integer in a record.
 const NUMBER_BYTES: usize = 8;
 
-/// `[Outbox][keyspace][shard][incarnation u64 BE][counter u64 BE]` to an [`OutboxRecord`].
+/// Maps `[Outbox][keyspace][shard][incarnation u64 BE][counter u64 BE]` to an [`OutboxRecord`].
 pub struct OutboxKey;
 
-/// An effect and its places, in the byte count of its incarnation and among the changes of its group:
-/// `[bytes through it u64 BE][change u64 BE][effect]`.
+/// An effect with its byte offset in its incarnation and its sequence number among the group's
+/// changes. Encoded as `[bytes_through u64 BE][change u64 BE][effect]`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OutboxRecord {
-    /// Bytes of effects of this incarnation before this one, since the group was founded.
+    /// The total bytes of this incarnation's earlier effects, since the group was created.
     pub bytes_before: u64,
-    /// Bytes of effects up to and with this one.
+    /// The total bytes of this incarnation's effects, up to and including this one.
     pub bytes_through: u64,
-    /// Its number among the changes of the group; 0 when it was written before changes were numbered.
+    /// The sequence number among the group's changes, or 0 if the record has the older format
+    /// without one.
     pub change: u64,
-    /// The effect.
+    /// The effect to replicate.
     pub effect: Effect,
 }
 
-/// A record whose effect is not read yet.
+/// An outbox record whose effect has not been decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutboxFrame<'r> {
     /// See [`OutboxRecord::bytes_before`].
@@ -47,29 +49,30 @@ pub struct OutboxFrame<'r> {
     pub bytes_through: u64,
     /// See [`OutboxRecord::change`].
     pub change: u64,
-    /// The effect, as it is stored.
+    /// The encoded effect.
     pub effect: &'r [u8],
 }
 
 impl OutboxFrame<'_> {
-    /// Reads the effect.
+    /// Decodes the effect.
     pub fn read(&self, stored: &[u8]) -> Result<Effect, Error> {
         record::decode_body(self.effect).map_err(at(stored))
     }
 }
 
 impl OutboxKey {
-    /// The stored key.
+    /// Returns the storage key of the effect `dot`.
     pub fn encode(place: Place, dot: Dot) -> Vec<u8> {
         dotted(Kind::Outbox, place, dot)
     }
 
-    /// The effect's dot.
+    /// Extracts the effect's dot from a storage key.
     pub fn dot(stored: &[u8]) -> Result<Dot, Error> {
         read_dot(stored)
     }
 
-    /// Effects of `incarnation` from counter `first` to `last`, both included.
+    /// Returns the key range of the effects of `incarnation` from counter `first` to `last`,
+    /// inclusive.
     pub fn range(
         place: Place,
         incarnation: Incarnation,
@@ -79,7 +82,7 @@ impl OutboxKey {
         dotted_range(Kind::Outbox, place, incarnation, (first, last))
     }
 
-    /// The record, and the bytes through it.
+    /// Encodes an outbox record, and returns it together with its `bytes_through`.
     pub fn encode_record(
         header: Header,
         bytes_before: u64,
@@ -105,7 +108,7 @@ impl OutboxKey {
         (Bytes::from(record), bytes_through)
     }
 
-    /// Reads a record.
+    /// Decodes an outbox record, including its effect.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<OutboxRecord, Error> {
         let frame = Self::open_record(stored, record)?;
         Ok(OutboxRecord {
@@ -116,7 +119,7 @@ impl OutboxKey {
         })
     }
 
-    /// Reads everything of a record but its effect.
+    /// Parses an outbox record without decoding its effect.
     pub fn open_record<'r>(stored: &[u8], record: &'r [u8]) -> Result<OutboxFrame<'r>, Error> {
         let numbered = record.first() != Some(&FORMAT_BEFORE);
         let format = if numbered { FORMAT } else { FORMAT_BEFORE };

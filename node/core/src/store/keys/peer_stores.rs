@@ -1,4 +1,5 @@
-//! Stores of other nodes as they were told here: how a wiped node is recognised by those who knew it.
+//! The store ids that other nodes have reported to this node. A peer that later reports a different
+//! id has been wiped.
 
 use bytes::Bytes;
 
@@ -9,16 +10,16 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// `[PeerStore][0][0][node u64 BE]` to the identity of its store.
+/// Maps `[PeerStore][0][0][node u64 BE]` to the id of that node's store.
 pub struct PeerStoreKey;
 
 impl PeerStoreKey {
-    /// The stored key.
+    /// Returns the storage key for the store id of `node`.
     pub fn encode(node: NodeId) -> Vec<u8> {
         key(Kind::PeerStore, Place::NODE, &node.0.to_be_bytes())
     }
 
-    /// The node.
+    /// Extracts the node id from a storage key.
     pub fn node(stored: &[u8]) -> Result<NodeId, Error> {
         let bytes = rest(stored)?.try_into().map_err(|_length| {
             corrupt(stored, "the record's storage key is not a valid node id")
@@ -26,17 +27,17 @@ impl PeerStoreKey {
         Ok(NodeId(u64::from_be_bytes(bytes)))
     }
 
-    /// All of them.
+    /// Returns the key range of the store ids of all peers.
     pub fn range() -> (Vec<u8>, Vec<u8>) {
         range(Kind::PeerStore, Place::NODE)
     }
 
-    /// The record.
+    /// Encodes the record of a store id.
     pub fn encode_record(store: u128) -> Bytes {
         record::encode(FORMAT, Header::default(), &store, 19)
     }
 
-    /// Reads a record.
+    /// Decodes the record of a store id.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<u128, Error> {
         record::decode(record, FORMAT)
             .map(|(_, store)| store)

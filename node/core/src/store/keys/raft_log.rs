@@ -1,4 +1,5 @@
-//! Keys of Raft logs and of what Raft must not forget. The values are the groups' own.
+//! The storage keys of Raft log entries and of the persistent Raft state. The groups encode the
+//! values themselves.
 
 use meridian_causal::ZoneId;
 
@@ -6,10 +7,11 @@ use super::{Kind, Place, corrupt, prefix, rest};
 use crate::error::Error;
 use crate::ids::{GroupId, KeyspaceId, ShardId};
 
-/// Bytes of zone and epoch.
+/// The encoded size of the zone and epoch.
 const GROUP_BYTES: usize = 2 + 4;
 
-/// A key whose rest begins with zone and epoch, with room for `more_bytes`.
+/// Starts a storage key whose suffix begins with the group's zone and epoch, and reserves capacity
+/// for `more_bytes`.
 pub(super) fn grouped(kind: Kind, group: GroupId, more_bytes: usize) -> Vec<u8> {
     let mut key = prefix(kind, Place::from(group), GROUP_BYTES + more_bytes);
     key.extend_from_slice(&group.zone.0.to_be_bytes());
@@ -17,18 +19,19 @@ pub(super) fn grouped(kind: Kind, group: GroupId, more_bytes: usize) -> Vec<u8> 
     key
 }
 
-/// `[RaftEntry][keyspace][shard][zone u16 BE][epoch u32 BE][index u64 BE]` to an entry of the log.
+/// Maps `[RaftEntry][keyspace][shard][zone u16 BE][epoch u32 BE][index u64 BE]` to a Raft log
+/// entry.
 pub struct RaftEntryKey;
 
 impl RaftEntryKey {
-    /// The stored key.
+    /// Returns the storage key of the log entry `index`.
     pub fn encode(group: GroupId, index: u64) -> Vec<u8> {
         let mut key = grouped(Kind::RaftEntry, group, 8);
         key.extend_from_slice(&index.to_be_bytes());
         key
     }
 
-    /// The index.
+    /// Extracts the log index from a storage key.
     pub fn index(stored: &[u8]) -> Result<u64, Error> {
         let index = rest(stored)?
             .get(GROUP_BYTES..)
@@ -41,12 +44,12 @@ impl RaftEntryKey {
         })
     }
 
-    /// Entries with indexes in `[first, end)`.
+    /// Returns the key range of the entries with indexes in `[first, end)`.
     pub fn range(group: GroupId, first: u64, end: u64) -> (Vec<u8>, Vec<u8>) {
         (Self::encode(group, first), Self::encode(group, end))
     }
 
-    /// All entries of a group.
+    /// Returns the key range of all entries of a group.
     pub fn all(group: GroupId) -> (Vec<u8>, Vec<u8>) {
         let from = grouped(Kind::RaftEntry, group, 0);
         let to = meridian_storage::prefix_end(&from);
@@ -54,23 +57,24 @@ impl RaftEntryKey {
     }
 }
 
-/// `[RaftState][keyspace][shard][zone u16 BE][epoch u32 BE]` to hard state, configuration and where the log begins.
+/// Maps `[RaftState][keyspace][shard][zone u16 BE][epoch u32 BE]` to the hard state, the
+/// configuration and the start of the log.
 pub struct RaftStateKey;
 
 impl RaftStateKey {
-    /// The stored key.
+    /// Returns the storage key of a group's Raft state.
     pub fn encode(group: GroupId) -> Vec<u8> {
         grouped(Kind::RaftState, group, 0)
     }
 
-    /// Those of all groups.
+    /// Returns the key range of the Raft states of all groups.
     pub fn all() -> (Vec<u8>, Vec<u8>) {
         let from = vec![Kind::RaftState.number()];
         let to = meridian_storage::prefix_end(&from);
         (from, to)
     }
 
-    /// The group.
+    /// Extracts the group id from a storage key.
     pub fn group(stored: &[u8]) -> Result<GroupId, Error> {
         let parts = || {
             let (_kind, stored) = stored.split_first()?;

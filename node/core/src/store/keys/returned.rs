@@ -1,4 +1,4 @@
-//! Keys to which writes of a deposed home zone came back.
+//! The list of writes that were recovered from a deposed home zone, indexed by key.
 
 use bytes::Bytes;
 use meridian_storage::prefix_end;
@@ -10,49 +10,49 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// `[Returned][keyspace][shard][key]` to the writes that came back to the key, oldest first; the record of the empty key, which
-/// no client has, counts all.
+/// Maps `[RecoveredWrite][keyspace][shard][key]` to the recovered writes of the key, oldest first.
+/// The empty key, which no client can use, holds the totals of the shard.
 pub struct ReturnedKey;
 
 impl ReturnedKey {
-    /// The stored key.
+    /// Returns the storage key for the recovered writes of `user_key`.
     pub fn encode(place: Place, user_key: &[u8]) -> Vec<u8> {
         key(Kind::Returned, place, user_key)
     }
 
-    /// The key a client knows.
+    /// Extracts the user key from a storage key.
     pub fn user_key(stored: &[u8]) -> Result<&[u8], Error> {
         rest(stored)
     }
 
-    /// The end of those of a shard.
+    /// Returns the exclusive end of the key range of a shard's recovered writes.
     pub fn end(place: Place) -> Vec<u8> {
         prefix_end(&prefix(Kind::Returned, place, 0))
     }
 
-    /// The stored key of the counts.
+    /// Returns the storage key of the shard's totals.
     pub fn counts(place: Place) -> Vec<u8> {
         Self::encode(place, &[])
     }
 
-    /// The record of the counts.
+    /// Encodes the record of the shard's totals.
     pub fn encode_counts(header: Header, counts: ReturnedCounts) -> Bytes {
         record::encode(FORMAT, header, &counts, 16)
     }
 
-    /// Reads the record of the counts.
+    /// Decodes the record of the shard's totals.
     pub fn decode_counts(stored: &[u8], record: &[u8]) -> Result<ReturnedCounts, Error> {
         record::decode(record, FORMAT)
             .map(|(_, counts)| counts)
             .map_err(at(stored))
     }
 
-    /// The record.
+    /// Encodes the recovered writes of one key.
     pub fn encode_record(header: Header, writes: &[ReturnedWrite]) -> Bytes {
         record::encode(FORMAT, header, &writes, 64)
     }
 
-    /// Reads a record.
+    /// Decodes the recovered writes of one key.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<Vec<ReturnedWrite>, Error> {
         record::decode(record, FORMAT)
             .map(|(_, writes)| writes)

@@ -1,4 +1,4 @@
-//! What a group knows of its shard as a whole.
+//! The storage key and record formats of a shard's metadata.
 
 use std::ops::ControlFlow;
 
@@ -14,36 +14,41 @@ use crate::ids::GroupId;
 use crate::store::meta::{GoneKeys, ShardMeta};
 use crate::store::record::{self, Header};
 
-/// The meta, the feature level, the revision that last changed the members, what is known of keys that have gone, what is shown of
-/// conflicts, which adds may have taken effect elsewhere, then since when versions have lost and which operations were forgotten.
+/// The format from feature level 10 on. It contains the metadata, the feature level, the members'
+/// revision, the deletion log state, the conflict policy, the increment floor, and finally
+/// `lww_since_ms` and `ops_lost_before_ms`.
 const FORMAT: u8 = 12;
 
-/// The format of the levels before [`Level::AGREED_TIME`], without the last.
+/// The format of feature level 9, which lacks `lww_since_ms` and `ops_lost_before_ms`.
 const FORMAT_OF_COUNTS: u8 = 11;
 
-/// The format of the levels before [`Level::COUNTS`], without what is known of conflicts.
+/// The format of feature levels 7 and 8, which also lacks the conflict policy and the increment
+/// floor.
 const FORMAT_OF_BACKUPS: u8 = 10;
 
-/// The format of the levels before [`Level::BACKUPS`], and without keys that have gone.
+/// The format of feature levels 3 to 6, which also lacks the deletion log state.
 const FORMAT_OF_MEMBERS: u8 = 9;
 
-/// The format of the levels before [`Level::MEMBERS`], and without the members' revision.
+/// The format of feature levels 1 and 2, which also lacks the members' revision.
 const FORMAT_OF_LEVELS: u8 = 8;
 
-/// The format of the first level, without it. Before 7, what operations did was stored elsewhere: a shard that does not find it would
-/// let retries take effect twice.
+/// The format of feature level 0, which also lacks the feature level. Formats below 7 are rejected,
+/// because they stored the results of operations elsewhere. A shard that did not find those results
+/// would apply retries twice.
 const FORMAT_BEFORE: u8 = 7;
 
-/// `[ShardMeta][keyspace][shard][zone u16 BE][epoch u32 BE]` to a [`ShardMeta`].
+/// Maps `[ShardMeta][keyspace][shard][zone u16 BE][epoch u32 BE]` to a [`ShardMeta`].
 pub struct ShardMetaKey;
 
 impl ShardMetaKey {
-    /// The stored key.
+    /// Returns the storage key of a group's shard metadata.
     pub fn encode(group: GroupId) -> Vec<u8> {
         grouped(Kind::ShardMeta, group, 0)
     }
 
-    /// That of the group which holds a shard here. One that was founded anew has a later epoch than what may be left of the one before.
+    /// Loads the metadata of the group that currently stores a shard on this node. A recreated
+    /// group has a later epoch than any leftover record of its predecessor, so the last record is
+    /// the current one.
     pub fn newest(read: &dyn Read, place: Place) -> Result<Option<ShardMeta>, Error> {
         let (from, to) = range(Kind::ShardMeta, place);
         let mut newest = None;
@@ -54,7 +59,8 @@ impl ShardMetaKey {
         newest.transpose()
     }
 
-    /// The record, in the format of the shard's own feature level; its header is the last entry applied.
+    /// Encodes the metadata in the format of the shard's own feature level. The header identifies
+    /// the last applied entry.
     pub fn encode_record(meta: &ShardMeta) -> Bytes {
         let header = Header {
             index: meta.applied,
@@ -82,7 +88,7 @@ impl ShardMetaKey {
         record::encode(FORMAT, header, &((backups, counts), times), 256)
     }
 
-    /// Reads a record.
+    /// Decodes a metadata record in any supported format.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<ShardMeta, Error> {
         if record.first() == Some(&FORMAT_BEFORE) {
             let (_, meta) = record::decode(record, FORMAT_BEFORE).map_err(at(stored))?;

@@ -1,4 +1,5 @@
-//! What a store that has once gone back adds to the number of its changes, so that it is never as far as it was before.
+//! The offset that a rolled-back store adds to its write sequence number, so that it never reports
+//! a position that it had before the rollback.
 
 use bytes::Bytes;
 
@@ -8,21 +9,21 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// `[StoreOffset][0][0]` to a number.
+/// Maps `[StoreOffset][0][0]` to the offset.
 pub struct StoreOffsetKey;
 
 impl StoreOffsetKey {
-    /// The stored key.
+    /// Returns the storage key of the offset.
     pub fn encode() -> Vec<u8> {
         prefix(Kind::StoreOffset, Place::NODE, 0)
     }
 
-    /// The record.
+    /// Encodes the record of the offset.
     pub fn encode_record(offset: u64) -> Bytes {
         record::encode(FORMAT, Header::default(), &offset, 8)
     }
 
-    /// Reads a record.
+    /// Decodes the record of the offset.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<u64, Error> {
         record::decode(record, FORMAT)
             .map(|(_, offset)| offset)

@@ -1,4 +1,5 @@
-//! Every key and record reads back, sorts as it must, and refuses damage by name.
+//! Tests that all storage keys and records round-trip and sort correctly, and that damaged ones are
+//! rejected with an error that names the key.
 
 use bytes::Bytes;
 use meridian_causal::{
@@ -475,7 +476,7 @@ fn a_shard_meta_of_a_format_before_is_refused() {
     }
 }
 
-/// Of the records whose format depends on the feature level.
+/// Round-trips a catalog and a shard's metadata at `level`, and returns their two format numbers.
 fn formats_at(level: Level) -> [u8; 2] {
     let has_members = level >= Level::MEMBERS;
     let shows = Conflicts::Newest { keep_ms: 7 };

@@ -1,4 +1,5 @@
-//! Tombstones of keys that hold nothing else, by dot: what a search for droppable ones walks, oldest first.
+//! The index of tombstones in keys that have only tombstones, ordered by dot. Garbage collection
+//! scans it, oldest first, for tombstones that can be dropped.
 
 use bytes::Bytes;
 use meridian_causal::{Dot, Incarnation};
@@ -9,33 +10,33 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// `[Tombstone][keyspace][shard][incarnation u64 BE][counter u64 BE]` to the key.
+/// Maps `[Tombstone][keyspace][shard][incarnation u64 BE][counter u64 BE]` to the user key.
 pub struct TombstoneKey;
 
 impl TombstoneKey {
-    /// The stored key.
+    /// Returns the storage key of the index entry for the tombstone `dot`.
     pub fn encode(place: Place, dot: Dot) -> Vec<u8> {
         dotted(Kind::Tombstone, place, dot)
     }
 
-    /// The dot.
+    /// Extracts the tombstone's dot from a storage key.
     pub fn dot(stored: &[u8]) -> Result<Dot, Error> {
         read_dot(stored)
     }
 
-    /// Tombstones of `incarnation` with counters up to `through`.
+    /// Returns the key range of the tombstones of `incarnation` with counters up to `through`.
     pub fn through(place: Place, incarnation: Incarnation, through: u64) -> (Vec<u8>, Vec<u8>) {
         dotted_range(Kind::Tombstone, place, incarnation, (0, through))
     }
 
-    /// The record.
+    /// Encodes an index entry, whose body is `user_key`.
     pub fn encode_record(header: Header, user_key: &[u8]) -> Bytes {
         let mut record = record::begin(FORMAT, header, user_key.len());
         record.extend_from_slice(user_key);
         Bytes::from(record)
     }
 
-    /// The key that holds the tombstone.
+    /// Decodes an index entry and returns the user key that has the tombstone.
     pub fn decode_record<'r>(stored: &[u8], record: &'r [u8]) -> Result<&'r [u8], Error> {
         record::open(record, FORMAT)
             .map(|(_, user_key)| user_key)
@@ -43,7 +44,7 @@ impl TombstoneKey {
     }
 }
 
-/// A key whose rest is a dot.
+/// Builds a storage key whose suffix is a dot.
 pub(super) fn dotted(kind: Kind, place: Place, dot: Dot) -> Vec<u8> {
     let mut key = prefix(kind, place, 16);
     key.extend_from_slice(&dot.incarnation.raw().to_be_bytes());
@@ -51,7 +52,7 @@ pub(super) fn dotted(kind: Kind, place: Place, dot: Dot) -> Vec<u8> {
     key
 }
 
-/// The dot of such a key.
+/// Extracts the dot from a storage key whose suffix is a dot.
 pub(super) fn read_dot(stored: &[u8]) -> Result<Dot, Error> {
     let raw = u128::from_be_bytes(read_sixteen(stored)?);
     let [incarnation, counter] =
@@ -59,7 +60,7 @@ pub(super) fn read_dot(stored: &[u8]) -> Result<Dot, Error> {
     Ok(Dot::new(Incarnation::from_raw(incarnation), counter))
 }
 
-/// The rest of a key, which is sixteen bytes.
+/// Returns the suffix of a storage key. Fails unless it is exactly 16 bytes long.
 pub(super) fn read_sixteen(stored: &[u8]) -> Result<[u8; 16], Error> {
     rest(stored)?.try_into().map_err(|_length| {
         corrupt(
@@ -69,7 +70,7 @@ pub(super) fn read_sixteen(stored: &[u8]) -> Result<[u8; 16], Error> {
     })
 }
 
-/// Such keys of `incarnation` with counters in `[first, last]`.
+/// Returns the key range of the dots of `incarnation` with counters in `[first, last]`.
 pub(super) fn dotted_range(
     kind: Kind,
     place: Place,

@@ -1,4 +1,4 @@
-//! Users and roles: one record of the control group.
+//! The storage key and record of the users and roles, which the control group stores in one record.
 
 use bytes::Bytes;
 
@@ -9,21 +9,22 @@ use crate::store::record::{self, Header};
 
 const FORMAT: u8 = 1;
 
-/// `[Users][0][0]` to [`Users`]. Written from [`Level::USERS`](crate::catalog::level::Level::USERS) on, when somebody has a name.
+/// Maps `[Users][0][0]` to [`Users`]. The record is written from feature level 8 on, once a user or
+/// role has been created.
 pub struct UsersKey;
 
 impl UsersKey {
-    /// The stored key.
+    /// Returns the storage key of the users and roles.
     pub fn encode() -> Vec<u8> {
         prefix(Kind::Users, Place::NODE, 0)
     }
 
-    /// The record.
+    /// Encodes the record of the users and roles.
     pub fn encode_record(header: Header, users: &Users) -> Bytes {
         record::encode(FORMAT, header, users, 1024)
     }
 
-    /// Reads a record.
+    /// Decodes the record of the users and roles.
     pub fn decode_record(stored: &[u8], record: &[u8]) -> Result<Users, Error> {
         let read = record::decode(record, FORMAT).map_err(at(stored));
         read.map(|(_, users)| users)

@@ -1,4 +1,4 @@
-//! What a key holds: the key to its sibling set.
+//! The version records, which map each user key to its sibling set.
 
 use bytes::Bytes;
 use meridian_causal::SiblingSet;
@@ -10,29 +10,31 @@ use crate::store::record::{self, Header, RecordError};
 
 const FORMAT: u8 = 1;
 
-/// Of a key that has parts: [`Parts`] stands before the set.
+/// The format for a key that has subkeys. A [`SubkeySummary`] precedes the sibling set.
 const FORMAT_WITH_PARTS: u8 = 2;
 
-/// `[Version][keyspace][shard][key]` to the set's canonical bytes.
+/// Maps `[Version][keyspace][shard][key]` to the canonical encoding of the key's sibling set.
 pub struct VersionKey;
 
 impl VersionKey {
-    /// The stored key.
+    /// Returns the storage key of `user_key`.
     pub fn encode(place: Place, user_key: &[u8]) -> Vec<u8> {
         key(Kind::Version, place, user_key)
     }
 
-    /// The shard of a stored key. All kinds of keys that belong to a shard begin with it.
+    /// Extracts the keyspace and shard from a storage key. Works for every kind of key that belongs
+    /// to a shard.
     pub fn place(stored: &[u8]) -> Result<Place, Error> {
         super::mirror::place_of(stored)
     }
 
-    /// The key a client knows.
+    /// Extracts the user key from a storage key.
     pub fn user_key(stored: &[u8]) -> Result<&[u8], Error> {
         rest(stored)
     }
 
-    /// Stored keys of the keys in `[from, to)`; without `to`, to the end of the shard.
+    /// Returns the storage key range for the user keys in `[from, to)`. Without `to`, the range
+    /// extends to the end of the shard.
     pub fn range(place: Place, from: &[u8], to: Option<&[u8]>) -> (Vec<u8>, Vec<u8>) {
         let end = match to {
             Some(to) => key(Kind::Version, place, to),
@@ -41,12 +43,12 @@ impl VersionKey {
         (key(Kind::Version, place, from), end)
     }
 
-    /// The record of a key without parts, or of a part.
+    /// Encodes the record of a subkey, or of a key that has no subkeys.
     pub fn encode_record(header: Header, set: &SiblingSet) -> Bytes {
         Self::encode_with_parts(header, set, None)
     }
 
-    /// The record.
+    /// Encodes the record of a key, with the summary of its subkeys if it has any.
     pub fn encode_with_parts(header: Header, set: &SiblingSet, parts: Option<Parts>) -> Bytes {
         let body_bytes: usize = set
             .siblings()
@@ -62,7 +64,7 @@ impl VersionKey {
         Bytes::from(record)
     }
 
-    /// Reads a record; values share its memory.
+    /// Decodes a record. The values share the memory of `record`.
     pub fn decode_record(stored: &[u8], record: &Bytes) -> Result<(Header, SiblingSet), Error> {
         let (header, _, body) = open(record).map_err(at(stored))?;
         let set = SiblingSet::decode_shared(&record.slice_ref(body))
@@ -71,7 +73,7 @@ impl VersionKey {
         Ok((header, set))
     }
 
-    /// Reads a record that a scan shows; values are copied.
+    /// Decodes a record that is borrowed from a scan. The values are copied.
     pub fn decode_visited(stored: &[u8], record: &[u8]) -> Result<(Header, SiblingSet), Error> {
         let (header, _, body) = open(record).map_err(at(stored))?;
         let set = SiblingSet::decode(body)
@@ -80,12 +82,12 @@ impl VersionKey {
         Ok((header, set))
     }
 
-    /// What a record says of its last change.
+    /// Decodes only the header of a record, which identifies its last change.
     pub fn header(stored: &[u8], record: &[u8]) -> Result<Header, Error> {
         open(record).map(|(header, ..)| header).map_err(at(stored))
     }
 
-    /// What a record says of the parts of its key, if that has any.
+    /// Decodes only the subkey summary of a record. Returns `None` if the key has no subkeys.
     pub fn parts(stored: &[u8], record: &[u8]) -> Result<Option<Parts>, Error> {
         if record.first() == Some(&FORMAT) {
             return Ok(None);
@@ -93,24 +95,25 @@ impl VersionKey {
         open(record).map(|(_, parts, _)| parts).map_err(at(stored))
     }
 
-    /// The canonical bytes of the set in a record, unread.
+    /// Returns the canonical encoding of the sibling set in a record, without decoding it.
     pub fn set_bytes<'r>(stored: &[u8], record: &'r [u8]) -> Result<&'r [u8], Error> {
         open(record).map(|(.., body)| body).map_err(at(stored))
     }
 }
 
-/// What a replica knows of a key's parts without reading them. It follows from them, and no zone tells it to another.
+/// A summary of a key's subkeys, which a replica can use without reading them. Each replica derives
+/// it from the subkeys, and it is not replicated between zones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Parts {
-    /// How many have a record, tombstones too.
+    /// The number of subkeys that have a record, including tombstones.
     pub records: u64,
-    /// Fields that show.
+    /// The number of visible fields.
     pub fields: u64,
-    /// Of their names and values.
+    /// The total size of the names and values of the visible fields.
     pub bytes: u64,
-    /// Fields that began before this time are over; 0 while none are.
+    /// Fields that were created before this time have expired. 0 if none have.
     pub over_before_ms: u64,
-    /// No field was written later than this.
+    /// An upper bound on the time of the last write to any field.
     pub written_ms: u64,
 }
 
@@ -125,7 +128,7 @@ impl Parts {
         ]
     }
 
-    /// Whether readers find a map.
+    /// Returns whether reads see a map, which requires at least one visible field.
     pub fn show(parts: Option<Self>) -> bool {
         parts.is_some_and(|parts| parts.fields > 0)
     }

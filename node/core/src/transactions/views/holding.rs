@@ -1,4 +1,5 @@
-//! The side of a core that holds part of a view: the state of its store, and what is prepared in it.
+//! The participant side of a view: a core pins a snapshot of its store, and tracks the transactions
+//! that were prepared in that snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,17 +24,20 @@ use crate::replica::groups::Groups;
 use crate::shard::{PreparedPart, Resolved};
 use crate::time::Now;
 
-/// This core's part of a view.
+/// One core's share of a view: a snapshot of the store for the groups that the core led at the time
+/// of the pin.
 pub(crate) struct HeldView {
     view: Arc<dyn View>,
     until_ns: u64,
-    /// Log index and term at which each group was taken.
+    /// The log index and term at which each group was pinned.
     pub(super) groups: BTreeMap<GroupId, (u64, u64)>,
-    /// Prepared when the view was taken, and not resolved since.
+    /// The transactions that were prepared at the time of the pin and have not been resolved since.
     pending: BTreeMap<(GroupId, TransactionId), PreparedPart>,
-    /// Resolved before it was known where the other shards stand: the anchor, the index that decided, the records.
+    /// The transactions that committed before the other shards' pins were known. Each has its
+    /// anchor shard, the log index of its decision, and the records that it wrote.
     early: Vec<Early>,
-    /// Per shard, who holds it and since which log index; empty until all are known.
+    /// For each shard, the node that pinned it and the log index of the pin. Empty until all pins
+    /// are known.
     pub(super) pins: Vec<(NodeId, u64)>,
     over: BTreeMap<Bytes, Option<Bytes>>,
 }
@@ -41,7 +45,7 @@ pub(crate) struct HeldView {
 type Early = (ShardId, u64, Vec<(Bytes, Option<Bytes>)>);
 
 impl HeldView {
-    /// Prepared transactions that a read of a group in this view would have to know of.
+    /// Returns the unresolved transactions of `group` that write a key that `query` reads.
     pub(super) fn blockers(&self, group: GroupId, query: &Query) -> BTreeSet<TransactionId> {
         let ids = (group, TransactionId(0))..=(group, TransactionId(u128::MAX));
         self.pending
@@ -51,8 +55,10 @@ impl HeldView {
             .collect()
     }
 
-    /// A group's part of a cut: its log index, and its state once nothing that is prepared in it is open. Asking keeps the
-    /// view. `None`: not all shards are known to be pinned, or the group is not.
+    /// Returns a group's share of a cut: the pinned log index and, once all its prepared
+    /// transactions are resolved, the state to read. Extends the lifetime of the view.
+    ///
+    /// Returns `None` if the group is not pinned here, or if not all shards are known to be pinned.
     pub(crate) fn of_cut(&mut self, now: Now, group: GroupId) -> Option<(u64, Option<Pinned>)> {
         let (index, _) = *self.groups.get(&group)?;
         if self.pins.is_empty() {
@@ -77,7 +83,8 @@ impl HeldView {
         }
     }
 
-    /// What was decided within the view counts.
+    /// Adds to the overlay the records of the committed transactions whose decision is at or before
+    /// their anchor's pin. Does nothing until all pins are known.
     fn settle_early(&mut self) {
         if self.pins.is_empty() {
             return;
@@ -103,7 +110,8 @@ impl HeldView {
 }
 
 impl Views {
-    /// Takes this core's part of a view: all groups of the keyspace that it leads, at once.
+    /// Handles `ViewPin`. The first request for a view pins all groups of the keyspace that this
+    /// core leads, in one step.
     pub(crate) fn pin(
         &mut self,
         node: &Node,
@@ -140,7 +148,8 @@ impl Views {
         }
     }
 
-    /// What is said of a group's part of a view.
+    /// Returns the response to `ViewPin` for one group: the pinned log index, or an error if the
+    /// group is not pinned here.
     pub(crate) fn pinned_at(
         &self,
         node: &Node,
@@ -217,7 +226,9 @@ impl Views {
         Ok(())
     }
 
-    /// All parts are taken: the group may speak again, and shows that it was led from here all the while.
+    /// Handles `ViewConfirm`, which means that all shards are pinned. Releases the group's
+    /// responses, and requests a read index to prove that this replica has led the group since the
+    /// pin.
     pub(crate) fn confirm(
         &mut self,
         _: &Node,
@@ -242,7 +253,8 @@ impl Views {
             held.settle_early();
             held.groups.get(&of).copied()
         });
-        // A part that was given up and taken again is not the one that was told.
+        // If the pin was dropped and taken again, its index may differ from the one that the
+        // coordinator received.
         let same = |(index, taken)| taken == term && Some(index) == named;
         if !taken.is_some_and(same) || !replica.group.leads() {
             self.held.remove(&id);
@@ -255,7 +267,7 @@ impl Views {
         });
     }
 
-    /// A view is given up: groups hold nothing back for it any longer.
+    /// Drops a view, and ends its hold in every group.
     pub(crate) fn drop_view(&mut self, groups: &mut Groups, id: u64) {
         self.held.remove(&id);
         for (of, replica) in &mut groups.all {
@@ -266,14 +278,15 @@ impl Views {
         }
     }
 
-    /// A backup reads a view for as long as it takes, and asks for all parts of it meanwhile.
+    /// Extends the lifetime of a view for a backup. A backup reads from its view for as long as it
+    /// needs, and keeps sending requests to all shards in the meantime.
     pub(crate) fn keep_for_backup(&mut self, now: Now, id: u64) {
         if let Some(held) = self.held.get_mut(&id) {
             held.until_ns = now.after_ms(VIEW_MS_MAX);
         }
     }
 
-    /// Views past their time go, and holds that nobody ended.
+    /// Drops the views that have expired, and those with a hold that was not ended in time.
     pub(crate) fn tick(&mut self, now: Now, groups: &mut Groups, awake: &[GroupId]) {
         let mut broken = Vec::new();
         for of in awake {

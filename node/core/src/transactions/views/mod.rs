@@ -1,28 +1,33 @@
-//! Views of a whole keyspace at one point in time, for transactions that only read.
+//! Views: snapshots of an entire keyspace at one point in time, for read-only transactions.
 //!
 //! ```text
-//! opener      ViewPin      -> leader of each shard: takes the state of its store, and from then on holds back what the
-//!                             group would say (lead::holds)                                           -> ViewPinned
-//!             ViewConfirm  -> the same: what was held back may be said; a read index shows that nobody else led the
-//!                             group since the part was taken                                          -> ViewConfirmed
+//! coordinator -> leader of each shard
+//!
+//! ViewPin      takes a snapshot of the store, and from then on holds back
+//!              the group's responses (leader::view_barrier)              -> ViewPinned
+//! ViewConfirm  releases the responses; a read index proves that no other
+//!              replica has led the group since the pin                   -> ViewConfirmed
 //! ```
 //!
-//! Between the last `ViewPinned` and the first `ViewConfirm` lies the point in time of the view: what is in it had begun
-//! by then, and nothing that is not in it had been told to anybody.
+//! The view's point in time lies between the last `ViewPinned` and the first `ViewConfirm`. Every
+//! write in the view had begun by then, and no write outside the view had been exposed to a client.
 //!
-//! Two views that are taken at a time agree on an order. The later one of a group may show what is held back for the
-//! earlier; then its part counts as taken only when that has left, hence after all parts of the earlier one are taken.
-//! So that no two wait for one another, a view waits for those of greater numbers only; otherwise it is begun anew, with
-//! a smaller number.
+//! Two concurrent views agree on the order of writes. The view that pins a group later may include
+//! writes whose outcomes are held back for the earlier view. In that case its pin counts only after
+//! those outcomes are released, and hence after all shards of the earlier view are pinned. To
+//! prevent a deadlock, a view waits only for views with greater ids. Otherwise it restarts with a
+//! smaller id.
 //!
-//! A transaction over several shards is in a view if its deciding entry is. Where its part was only prepared when the
-//! view was taken, a read of its keys waits until it is resolved, and takes the records that came of it.
+//! A view includes a transaction over several shards if it includes the transaction's deciding
+//! entry. If a participant had only prepared the transaction at the time of its pin, a read of the
+//! transaction's keys waits for the resolution, and uses the records that the resolution wrote.
 //!
-//! What it is not: it locks nothing, and no write waits longer for its acknowledgement than a view takes to be pinned.
-//! Views are in memory; after a crash of a node that holds a part they are lost.
+//! A view takes no locks, and delays the acknowledgement of a write at most for as long as the
+//! pinning takes. Views exist only in memory, and are lost if a node that has pinned one of the
+//! shards crashes.
 //!
-//! Read `opening` (who brings the parts together), `holding` (a core's part), `reading` (reads of views, and reads that
-//! wait for prepared transactions).
+//! `coordinator` opens a view across the shards, and `participant` keeps one core's pinned state.
+//! `reads` serves reads from views, and reads that wait for prepared transactions.
 
 mod holding;
 mod opening;
@@ -38,31 +43,33 @@ use crate::ids::{GroupId, RequestId};
 
 pub(crate) use holding::HeldView;
 
-/// What a core does of views.
+/// A core's state for views, both as coordinator and as participant.
 #[derive(Default)]
 pub(crate) struct Views {
-    /// Those that it opens.
+    /// The views that this core is opening, by view id.
     openings: BTreeMap<u64, Opening>,
-    /// Parts of them that it holds.
+    /// The views for which this core has pinned shards, by view id.
     held: BTreeMap<u64, HeldView>,
-    /// Reads that wait for prepared transactions, of a view or not.
+    /// The reads that wait for prepared transactions, whether or not they read from a view.
     blocked: BTreeMap<RequestId, BlockedRead>,
 }
 
 impl Views {
-    /// This core's part of a view, while it is held.
+    /// Returns this core's pinned state for a view, if the view is still open.
     pub(crate) fn held(&mut self, id: u64) -> Option<&mut HeldView> {
         self.held.get_mut(&id)
     }
 
-    /// A group's state was replaced as a whole, or is gone: what was prepared in it may never be seen resolved.
+    /// Drops the pinned views and blocked reads of a group whose state was replaced or removed. The
+    /// resolution of its prepared transactions might never be observed here.
     pub(crate) fn drop_of(&mut self, group: GroupId) {
         self.held
             .retain(|_, held| !held.groups.contains_key(&group));
         self.blocked.retain(|_, blocked| blocked.group != group);
     }
 
-    /// The store failed: who waits for a view.
+    /// Abandons all views that are being opened after a store failure, and returns the origins that
+    /// wait for them.
     pub(crate) fn take_origins(&mut self) -> Vec<Origin> {
         let openings = std::mem::take(&mut self.openings);
         openings.values().map(Opening::origin).collect()

@@ -1,4 +1,5 @@
-//! The opener's side: parts are asked for, then confirmed; what fails is begun anew.
+//! The coordinator side of a view: it pins every shard, then confirms every pin, and starts again
+//! if a step fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,23 +20,25 @@ use crate::limits::READ_VIEWS_MAX;
 use crate::node::Node;
 use crate::time::Now;
 
-/// How often the opening of a view is begun anew before its client is told.
+/// The maximum number of attempts to open a view before the client receives an error.
 const OPEN_ATTEMPTS_MAX: u32 = 4;
 
-/// By how many bits the number of a view is shorter at each attempt: whoever was sent away is more likely to wait.
+/// The number of bits by which the random view id shrinks with each attempt. A view may wait only
+/// for views with greater ids, so a view that was rejected is more likely to be allowed to wait
+/// next time.
 const ATTEMPT_BITS: u32 = 4;
 
-/// How long the parts of a view may take to answer, in milliseconds.
+/// How long the shards may take to respond to a pin or a confirmation, in milliseconds.
 const OPEN_STEP_MS: u64 = 500;
 
-/// A view that is being opened here.
+/// The state of a view that this core is opening.
 #[derive(Debug)]
 pub(crate) struct Opening {
     keyspace: KeyspaceId,
     origin: Origin,
     deadline_ns: u64,
     attempts: u32,
-    /// Per shard, who holds it and since which log index.
+    /// For each shard that has responded, the node that pinned it and the log index of the pin.
     pins: BTreeMap<ShardId, (NodeId, u64)>,
     confirmed: BTreeSet<ShardId>,
     shards: u16,
@@ -48,7 +51,7 @@ impl Opening {
 }
 
 impl Views {
-    /// Opens a view: what is to be asked.
+    /// Starts to open a view of a keyspace. Returns the `ViewPin` calls to make.
     pub(crate) fn open(
         &mut self,
         node: &Node,
@@ -124,7 +127,8 @@ impl Views {
         questions
     }
 
-    /// A shard's part is taken, or not.
+    /// Handles a shard's response to `ViewPin`. Returns the next calls to make: the confirmations
+    /// after the last pin, or those of a retry after an error.
     pub(crate) fn pinned(
         &mut self,
         node: &Node,
@@ -162,7 +166,8 @@ impl Views {
         self.reopen(node, desk, rng, view, error)
     }
 
-    /// A shard's part is good, or not.
+    /// Handles a shard's response to `ViewConfirm`. Responds to the client after the last
+    /// confirmation, or returns the calls of a retry after an error.
     pub(crate) fn confirmed(
         &mut self,
         node: &Node,
@@ -188,7 +193,8 @@ impl Views {
         Vec::new()
     }
 
-    /// A view could not be opened: what there is of it goes, and it is begun anew.
+    /// Handles a failed attempt to open a view. Drops the pins that were taken, and then either
+    /// starts a new attempt or returns the error to the client.
     fn reopen(
         &mut self,
         node: &Node,
@@ -223,7 +229,7 @@ impl Views {
 }
 
 impl Opening {
-    /// Until when the parts may answer.
+    /// Returns the deadline for the shards' responses to the current step.
     fn step_ns(&self, now: Now) -> u64 {
         self.deadline_ns.min(now.after_ms(OPEN_STEP_MS))
     }
@@ -255,7 +261,7 @@ impl Opening {
 }
 
 impl OpenView {
-    /// What is to be said when it is no longer needed.
+    /// Returns the `ViewDrop` calls that release the view's pins once the view is no longer needed.
     pub(crate) fn closing(&self) -> impl Iterator<Item = Question> {
         let parts = (0..).map(ShardId).zip(self.pins.iter().copied());
         closing(self.keyspace, self.id, parts)

@@ -1,4 +1,4 @@
-//! Reads: from a view, and of the newest state where it meets prepared transactions.
+//! Reads from a view, and linearizable reads that must wait for prepared transactions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,19 +26,21 @@ pub(crate) struct BlockedRead {
     pub(super) group: GroupId,
     waits: BTreeSet<TransactionId>,
     from: Source,
-    /// What the group had applied when it met the transactions; 0 for a view.
+    /// The group's applied index when the read encountered the transactions, or 0 for a read from a
+    /// view.
     applied: u64,
 }
 
-/// Which state a blocked read will see.
+/// The state from which a blocked read will be served.
 enum Source {
-    /// The one in which it met the transactions, with what became of them.
+    /// A snapshot from when the read encountered the transactions, overlaid with the records of
+    /// those that commit.
     Pinned(Pinned),
-    /// A view's.
+    /// The view with this id.
     View(u64),
 }
 
-/// Whether a query reads a key.
+/// Returns whether `query` reads `key`.
 pub(super) fn touches(query: &Query, key: &Bytes) -> bool {
     let within = |from: &[u8], to: Option<&[u8]>| {
         from <= key.as_ref() && to.is_none_or(|to| key.as_ref() < to)
@@ -64,7 +66,7 @@ pub(super) fn touches(query: &Query, key: &Bytes) -> bool {
     }
 }
 
-/// The transactions because of which a query cannot be answered now.
+/// Returns the prepared transactions that must be resolved before `query` can be served.
 fn blockers(locks: &Locks, query: &Query) -> BTreeSet<TransactionId> {
     if locks.is_empty() {
         return BTreeSet::new();
@@ -89,7 +91,7 @@ fn blockers(locks: &Locks, query: &Query) -> BTreeSet<TransactionId> {
     }
 }
 
-/// Whether a query reads more than one key at a time: it must see one state of its shard.
+/// Returns whether a query reads several keys, and so needs a consistent snapshot of its shard.
 fn is_wide(query: &Query) -> bool {
     match query {
         Query::Scan { .. }
@@ -98,7 +100,8 @@ fn is_wide(query: &Query) -> bool {
         | Query::Count { .. }
         | Query::Touched(_)
         | Query::Changed(_) => true,
-        // Keys that are unchanged at some later time were so, together, when the read was released.
+        // Keys that are each unchanged at some later time were all unchanged when the read was
+        // released, so they need no snapshot.
         Query::Validate { compare, .. } => !compare
             .iter()
             .all(|one| matches!(one, Compare::Unchanged { .. })),
@@ -111,7 +114,8 @@ fn is_wide(query: &Query) -> bool {
 }
 
 impl Views {
-    /// A read of a view that this core holds a part of: handed back once it may be served.
+    /// Handles a read from a view that this core has pinned. Returns the read if it can be served
+    /// now, or `None` if it was rejected or waits for prepared transactions.
     pub(crate) fn read(
         &mut self,
         desk: &mut Desk,
@@ -141,7 +145,8 @@ impl Views {
         None
     }
 
-    /// A linearizable read may be served, once the prepared transactions that it meets are resolved.
+    /// Handles a linearizable read whose read index has been applied. Returns the read if it can be
+    /// served now, or `None` if it was rejected or waits for prepared transactions.
     pub(crate) fn release(
         &mut self,
         node: &Node,
@@ -153,7 +158,8 @@ impl Views {
         let What::Read(_, read) = &waiter.what else {
             return None;
         };
-        // The read passed this check on arrival, but a new leader may have applied a committed `Seal` only since then.
+        // The read passed this check on arrival, but a new leader may have applied a committed
+        // `Seal` only since then.
         if let Err(error) = group.gate(node, Asked::Newest) {
             desk.answer(waiter.origin, Err(error));
             return None;
@@ -166,8 +172,8 @@ impl Views {
         if waits.is_empty() && !is_wide(&read.query) {
             return Some((waiter.origin, (**read).clone(), (None, applied)));
         }
-        // What waits keeps the state in which it met the transactions: a later one may hold what the group keeps to
-        // itself for a view.
+        // A blocked read keeps a snapshot of the current state, because a later state may contain
+        // writes whose outcomes the group holds back for a view.
         let pinned = match node.engine.view() {
             Ok(view) => Pinned {
                 view: Arc::from(view),
@@ -192,7 +198,8 @@ impl Views {
         None
     }
 
-    /// Prepared transactions were resolved: views take note, and reads that waited may be served.
+    /// Records resolved transactions in the pinned views and blocked reads. Returns the reads that
+    /// can now be served.
     pub(crate) fn resolved(
         &mut self,
         node: &Node,
@@ -232,7 +239,7 @@ impl Views {
         Some((waiter.origin, *read, (pinned, blocked.applied)))
     }
 
-    /// Blocked reads whose client no longer waits are forgotten.
+    /// Drops the blocked reads whose client no longer waits.
     pub(crate) fn tick_blocked(&mut self, desk: &Desk) {
         self.blocked
             .retain(|ticket, _| desk.waiting.get(*ticket).is_some());
@@ -240,7 +247,9 @@ impl Views {
 }
 
 impl BlockedRead {
-    /// `now`: the store with all of the entry that has resolved it.
+    /// Stops waiting for a resolved transaction and, if it committed, adds its records to the
+    /// read's snapshot. `engine` must contain all writes of the entry that resolved the
+    /// transaction.
     fn take(&mut self, group: GroupId, resolved: &Resolved, now: &dyn Engine) {
         if self.group != group || !self.waits.remove(&resolved.id) {
             return;

@@ -1,4 +1,5 @@
-//! What all tests of whole cores need: a core's configuration in zones of equal size, and the time.
+//! Helpers shared by the tests that run complete cores: node ids, simulated time, and a core's
+//! configuration in a cluster of equally sized zones.
 
 use meridian_causal::ZoneId;
 use meridian_core::Now;
@@ -9,7 +10,7 @@ use meridian_core::config::{
 };
 use meridian_core::ids::NodeId;
 
-/// Nodes are numbered from 0, zone by zone.
+/// Returns the id of the node at `index`. Nodes are indexed from 0, zone by zone.
 pub(crate) fn node_id(index: usize) -> NodeId {
     NodeId(u64::try_from(index).unwrap() + 1)
 }
@@ -25,7 +26,10 @@ pub(crate) const fn now(ms: u64) -> Now {
     }
 }
 
-/// Of a node among so many zones of so many nodes, with a keyspace `default`; `start` tells its starts apart.
+/// Returns the configuration of a node in a cluster of `zones` zones with `per_zone` nodes each.
+///
+/// `shards` and `policy` apply to the keyspace `default`. `start` seeds the core's randomness, so
+/// that each start of a node differs from the others.
 pub(crate) fn config(
     node: usize,
     start: u8,
@@ -44,7 +48,7 @@ pub(crate) fn config(
         default_shards: shards,
         default_policy: policy.clone(),
         timing: Timing {
-            // Messages take no time here.
+            // A short timeout is enough, because messages have no latency in these tests.
             clearance_ms: 100,
             ..Timing::default()
         },

@@ -1,4 +1,5 @@
-//! Groups that span zones: what is acknowledged, what a zone that is cut off answers, who leads.
+//! Tests for the groups of a `sync` keyspace, which span zones: when writes are acknowledged, how a
+//! partitioned zone responds, and which node leads.
 
 mod world;
 
@@ -79,7 +80,7 @@ fn an_answer_does_not_wait_for_the_disk_to_sync_what_others_ask_for() {
     let mut world = World::new(1, Policy::default());
     let leader = world.leader().unwrap();
     let first = world.begin_put(leader, "first");
-    // Both followers write it down; their word is on its way.
+    // Both followers persist the entry. Their acknowledgements are still in flight.
     world.deliver(2);
     let (durability, second) = world.deliver_with_put("second");
     assert_eq!(durability, Durability::Buffered);
@@ -141,7 +142,8 @@ fn a_node_without_a_replica_in_a_zone_cut_off_says_so() {
     let mut world = World::new(2, Policy::default());
     world.written(0, "v");
     let leader = world.leader().unwrap();
-    // Another zone than the leader's: its two nodes hear nobody, not even one another.
+    // Isolate both nodes of a zone other than the leader's. They reach no node, not even each
+    // other.
     let zone = (leader / 2 + 1) % 3;
     let cut = [zone * 2, zone * 2 + 1];
     for node in cut {
@@ -274,7 +276,7 @@ fn a_home_zone_whose_disk_is_full_leads_again_once_it_has_room() {
     world.written(2, "at home");
 }
 
-/// What a zone lacks, as the leader says.
+/// Returns the replication lag of `zone`, as reported by the leader.
 fn lag_of(world: &mut World, leader: usize, zone: ZoneId) -> ZoneLag {
     let lag = Request::Lag {
         keyspace: KeyspaceId::DEFAULT,
@@ -464,7 +466,8 @@ fn a_write_for_more_zones_than_are_heard_is_refused_and_has_no_effect() {
 fn a_read_of_several_zones_shows_what_two_acknowledged_wherever_it_is_asked() {
     let mut world = World::new(2, Policy::default());
     for node in 0..6 {
-        // At once: followers have the entry by now, and hear of its commit later.
+        // Read right after the write. The followers have the entry by then, but learn of its commit
+        // only later.
         let value = format!("by {node}");
         world.written(node, &value);
         let shown = world.shown(node, 2, TICK_MS * 4).unwrap();
@@ -511,7 +514,7 @@ fn a_zone_that_holds_what_nobody_committed_does_not_show_it() {
     assert!(matches!(short, Error::ZonesShort { .. }), "{short:?}");
 }
 
-/// A transaction that writes a key of each of two shards.
+/// Returns a transaction that writes one key in each of two shards.
 fn over_two_shards() -> Transaction {
     let key = |shard: u16| {
         let keys = (0..100).map(|number| format!("k{number}"));

@@ -1,5 +1,6 @@
-//! Zones of one or two nodes and a sync keyspace: cores over engines in memory, messages without delay, time that only a
-//! test moves.
+//! A test cluster with a `sync` keyspace and three zones of one or two nodes each.
+//!
+//! The cores use in-memory engines and simulated time, and messages are delivered without delay.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,35 +21,37 @@ use meridian_core::ids::{KeyspaceId, RequestId};
 use meridian_core::{Core, Error, Input, Outputs};
 use meridian_storage::{Durability, Engine, MemoryEngine};
 
-/// One tick of every core.
+/// The interval at which every core receives a tick.
 pub(crate) const TICK_MS: u64 = 50;
 
-/// The longest time without a leader before an election (`Timing::default()`).
+/// The longest time without a leader before an election starts, as set by `Timing::default()`.
 pub(crate) const ELECTION_MS: u64 = 500;
 
 const SHARDS: u16 = 1;
 
 pub(crate) type Outcome = Result<Response, Error>;
 
-/// See the module. Nodes are numbered from 0, zone by zone.
+/// A simulated cluster of three zones with a `sync` keyspace. Nodes are indexed from 0, zone by
+/// zone.
 pub(crate) struct World {
     engines: Vec<Arc<MemoryEngine>>,
     cores: Vec<Core>,
     ms: u64,
     requests: u64,
     messages: VecDeque<(usize, usize, PeerMessage)>,
-    /// Nodes that hear nobody and are not heard.
+    /// For each node, whether all its messages to and from other nodes are dropped.
     pub(crate) cut: Vec<bool>,
     answers: BTreeMap<u64, Outcome>,
 }
 
 impl World {
-    /// Three zones of so many nodes, with a leader.
+    /// Starts three zones of `per_zone` nodes with one shard, and runs them long enough to elect a
+    /// leader.
     pub(crate) fn new(per_zone: usize, policy: Policy) -> Self {
         Self::of_shards(per_zone, policy, SHARDS)
     }
 
-    /// The same, with so many shards.
+    /// Like `new`, but with the given number of shards.
     pub(crate) fn of_shards(per_zone: usize, policy: Policy, shards: u16) -> Self {
         let policy = Policy {
             mode: Mode::Sync,
@@ -84,7 +87,8 @@ impl World {
         self.take_turns(node, out);
     }
 
-    /// One turn of a node; how it was written, if there was anything to do.
+    /// Runs one turn of a node. Returns the durability of the turn's batch, or `None` if the node
+    /// had no work.
     fn turn(&mut self, node: usize, out: &mut Outputs) -> Option<Durability> {
         let now = now(self.ms);
         let turn = self.cores[node].turn(now, out)?;
@@ -126,14 +130,17 @@ impl World {
         }
     }
 
-    /// Lets time pass in which no tick falls: cores take a turn only because they asked for one.
+    /// Advances time by `ms` without a tick, so a core runs a turn only if it has requested one.
     pub(crate) fn wake(&mut self, ms: u64) {
         self.ms += ms;
         (0..self.cores.len()).for_each(|node| self.take_turns(node, Outputs::default()));
         self.settle();
     }
 
-    /// The next message and a put come to a node while it writes. How it writes its next turn, and the number of the put.
+    /// Passes the next message and a new put to the message's receiver together, as if both had
+    /// arrived during a disk write, and runs one turn.
+    ///
+    /// Returns the durability of that turn and the request id of the put.
     pub(crate) fn deliver_with_put(&mut self, value: &'static str) -> (Durability, u64) {
         let (from, node, message) = self.messages.pop_front().unwrap();
         let from = node_id(from);
@@ -151,7 +158,7 @@ impl World {
         (durability, self.requests)
     }
 
-    /// Lets time pass.
+    /// Advances time by `ms`. Every tick is followed by the delivery of all messages.
     pub(crate) fn run(&mut self, ms: u64) {
         for _ in 0..ms / TICK_MS {
             self.ms += TICK_MS;
@@ -160,7 +167,7 @@ impl World {
         }
     }
 
-    /// A node is like this from now on, and everybody hears of it.
+    /// Sets the condition of a node and notifies all nodes of it.
     pub(crate) fn is(&mut self, node: usize, fitness: Fitness) {
         let id = node_id(node);
         for core in 0..self.cores.len() {
@@ -169,7 +176,7 @@ impl World {
         self.settle();
     }
 
-    /// What every node tells of the group that holds the data, where it has a replica.
+    /// Returns a node's status for each data group of which it has a replica.
     pub(crate) fn groups(&mut self, node: usize) -> Vec<GroupStatus> {
         let id = self.ask(node, Request::Groups);
         let Some(Ok(Response::Groups(groups))) = self.answer(id) else {
@@ -180,7 +187,7 @@ impl World {
             .collect()
     }
 
-    /// The node that leads and is not cut off.
+    /// Returns the leader among the nodes that are not isolated, if there is one.
     pub(crate) fn leader(&mut self) -> Option<usize> {
         let free: Vec<usize> = (0..self.cores.len())
             .filter(|node| !self.cut[*node])
@@ -189,7 +196,7 @@ impl World {
             .find(|node| self.groups(*node).iter().any(|group| group.leads))
     }
 
-    /// Lets at most so many messages arrive.
+    /// Delivers at most `count` messages.
     pub(crate) fn deliver(&mut self, count: usize) {
         for _ in 0..count {
             let Some((from, to, message)) = self.messages.pop_front() else {
@@ -206,7 +213,7 @@ impl World {
         id
     }
 
-    /// Asks, and lets no message arrive yet.
+    /// Submits a request to a node without delivering any messages, and returns the request id.
     pub(crate) fn begin(&mut self, node: usize, request: Request) -> u64 {
         self.requests += 1;
         let input = Input::Request {
@@ -239,19 +246,20 @@ impl World {
         self.ask(node, Request::Write(write))
     }
 
-    /// A put of which no message has arrived yet.
+    /// Submits a put without delivering any messages, and returns the request id.
     pub(crate) fn begin_put(&mut self, node: usize, value: &str) -> u64 {
         let write = self.write(value);
         self.begin(node, Request::Write(write))
     }
 
-    /// A put that so many zones are to hold.
+    /// Sends a put that must reach the given number of zones, and returns the request id.
     pub(crate) fn put_at(&mut self, node: usize, value: &str, zones: u16) -> u64 {
         let write = self.write(value);
         self.ask(node, Request::WriteAt { write, zones })
     }
 
-    /// What a read of several zones answers, within so many milliseconds.
+    /// Reads the key from the given number of zones, and returns the result, which must arrive
+    /// within `ms`.
     pub(crate) fn shown(&mut self, node: usize, zones: u16, ms: u64) -> Result<Shown, Error> {
         let id = self.get(node, ReadLevel::Zones { count: zones });
         self.run(ms);
@@ -274,7 +282,8 @@ impl World {
         self.ask(node, Request::Read(read))
     }
 
-    /// A put that is acknowledged at once.
+    /// Sends a put and returns its receipt. Panics unless the put is acknowledged without advancing
+    /// time.
     pub(crate) fn written(&mut self, node: usize, value: &str) -> Receipt {
         let id = self.put(node, value);
         match self.answer(id) {
@@ -283,7 +292,8 @@ impl World {
         }
     }
 
-    /// The values that a read answers at once.
+    /// Reads the key and returns its values. Panics unless the read succeeds without advancing
+    /// time.
     pub(crate) fn found(&mut self, node: usize, level: ReadLevel) -> Vec<Bytes> {
         let id = self.get(node, level);
         match self.answer(id) {
@@ -295,7 +305,7 @@ impl World {
         }
     }
 
-    /// The shard of the one key.
+    /// Returns the shard of `k`, the only key that this harness reads and writes.
     pub(crate) fn shard() -> u16 {
         shard_of(b"k", SHARDS).0
     }

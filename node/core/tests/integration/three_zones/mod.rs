@@ -1,4 +1,6 @@
-//! Three zones of one node each: cores over engines in memory, messages without delay, time that only the test moves.
+//! A test cluster of three zones, by default with one node each.
+//!
+//! The cores use in-memory engines and simulated time, and messages are delivered without delay.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -37,28 +39,29 @@ pub(crate) struct World {
     shards: u16,
     policy: Policy,
     per_zone: usize,
-    /// Of nodes that are started from now on.
+    /// The bugs to inject into nodes that are started from now on.
     pub(crate) planted: PlantedBugs,
-    /// Nodes that are started from now on come by `--join`: they know nothing before they have a catalog.
+    /// Whether nodes that are started from now on behave as with `--join`. Such a node knows
+    /// nothing about the cluster until it has received a catalog.
     pub(crate) joins: bool,
     operations: u128,
     asked: u64,
     answers: Vec<(RequestId, Result<Response, Error>)>,
     pub(crate) messages: VecDeque<(usize, usize, PeerMessage)>,
-    /// Which nodes hear nothing and are not heard.
+    /// For each node, whether all its messages to and from other nodes are dropped.
     pub(crate) cut: Vec<bool>,
-    /// Links that are cut: from and to.
+    /// The directed links, as `(from, to)`, on which messages are dropped.
     pub(crate) cut_links: BTreeSet<(usize, usize)>,
-    /// A node whose replication reaches nobody; all else does.
+    /// A node whose outgoing replication messages are dropped. Its other messages are delivered.
     pub(crate) replicates_nothing: Option<usize>,
     pub(crate) damage: Vec<String>,
-    /// Bytes of keys and their states that were sent from one zone to another, by replication and to mirrors.
+    /// The bytes of keys and key states sent between zones, by anti-entropy and to mirrors.
     pub(crate) crossed_bytes: usize,
-    /// Bytes that a node wrote in one turn, at most.
+    /// The largest number of bytes that any node has written in one turn.
     pub(crate) turn_bytes: usize,
-    /// Subscriptions that were sent.
+    /// The number of `Subscribe` messages sent.
     pub(crate) subscriptions: usize,
-    /// By how much the clock that a node goes by is ahead.
+    /// For each node, how far ahead the wall clock that it uses is.
     pub(crate) ahead_ms: Vec<u64>,
 }
 
@@ -86,17 +89,18 @@ fn is_subscription(message: &PeerMessage) -> bool {
 }
 
 impl World {
-    /// Three zones of one node, founded, with a keyspace `default` of so many shards.
+    /// Bootstraps three zones of one node, with a keyspace `default` of `shards` shards.
     pub(crate) fn new(shards: u16) -> Self {
         Self::with_policy(shards, Policy::default())
     }
 
-    /// The same with another policy.
+    /// Like `new`, but with the given policy for the keyspace `default`.
     pub(crate) fn with_policy(shards: u16, policy: Policy) -> Self {
         Self::of_nodes(1, shards, policy)
     }
 
-    /// The same with so many nodes in each zone, which stand side by side.
+    /// Like `with_policy`, but with `per_zone` nodes in each zone. The nodes of a zone have
+    /// consecutive indexes.
     pub(crate) fn of_nodes(per_zone: usize, shards: u16, policy: Policy) -> Self {
         let mut world = Self {
             shards,
@@ -131,7 +135,8 @@ impl World {
         world
     }
 
-    /// Every node hears that the others are of this release, and the cluster rises to its feature level.
+    /// Announces to every node that all nodes run this release, and raises the cluster to the
+    /// release's feature level.
     pub(crate) fn rise(&mut self) {
         self.announce_release();
         let risen = self.ask(0, Request::UpgradeFinish);
@@ -177,7 +182,8 @@ impl World {
         self.nodes[node].core = Some(Core::open(config, engine, self.now()).unwrap());
     }
 
-    /// The node is gone, and comes back with `image` for a store.
+    /// Kills a node and restarts it with `image` as its store. Messages in flight to or from the
+    /// node are dropped.
     pub(crate) fn restore(&mut self, node: usize, image: MemoryEngine) {
         self.nodes[node] = Node {
             engine: Arc::new(image),
@@ -188,7 +194,8 @@ impl World {
         self.start(node);
     }
 
-    /// The node as it runs, taken out of the world.
+    /// Removes a running node from the cluster and returns it, leaving a stopped node with an empty
+    /// store at its index.
     pub(crate) fn take(&mut self, node: usize) -> Node {
         let nobody = Node {
             engine: Arc::new(MemoryEngine::new()),
@@ -197,7 +204,7 @@ impl World {
         std::mem::replace(&mut self.nodes[node], nobody)
     }
 
-    /// The node is gone, and comes back with what is durable.
+    /// Kills a node and restarts it with only its durable data.
     pub(crate) fn restart(&mut self, node: usize) {
         let image = self.nodes[node].engine.durable_copy();
         self.restore(node, image);
@@ -207,7 +214,7 @@ impl World {
         self.turn(node, Some(input));
     }
 
-    /// A node takes an input in, if there is one, and its turns.
+    /// Passes `input`, if any, to a node, runs the node's pending turns, and routes their outputs.
     pub(crate) fn turn(&mut self, node: usize, input: Option<Input>) {
         let mut now = self.now();
         now.wall_ms += self.ahead_ms[node];
@@ -253,7 +260,7 @@ impl World {
         while self.deliver_one() {}
     }
 
-    /// Delivers the oldest message. Returns false if there is none.
+    /// Delivers the oldest message. Returns `false` if there is none.
     pub(crate) fn deliver_one(&mut self) -> bool {
         let Some((from, to, message)) = self.messages.pop_front() else {
             return false;
@@ -298,7 +305,7 @@ impl World {
         self.put(node, key, Content::Add(1))
     }
 
-    /// What a key holds ends after that time.
+    /// Sets the current contents of `key` to expire after `ttl_ms`.
     pub(crate) fn end_after(
         &mut self,
         node: usize,
@@ -340,8 +347,12 @@ impl World {
         }
     }
 
-    /// A node writes a key, and what it tells another one comes there together with a write of another key: for each turn of that
-    /// node, whether its own write was answered by then, and whether the other was merged.
+    /// Makes a replicated write and a client's write arrive at one node together. `remote` and
+    /// `local` each give a node and a key.
+    ///
+    /// The `remote` node writes its key. Its messages then reach the `local` node together with a
+    /// write of the `local` key. For each turn of the `local` node, returns whether the local write
+    /// had been acknowledged by then, and whether the remote write had been merged.
     pub(crate) fn meet(&mut self, theirs: (usize, &str), own: (usize, &str)) -> Vec<(bool, bool)> {
         let content = || Content::Value(Bytes::from_static(b"v"));
         let request = Request::Write(self.write_of(theirs.0, theirs.1, content()));
@@ -377,7 +388,8 @@ impl World {
         seen
     }
 
-    /// A node takes a write in, and begins a turn for it; nothing is written.
+    /// Submits a write to a node and returns the turn that the node starts for it. The turn's batch
+    /// is not written to the engine.
     pub(crate) fn begin_write(&mut self, node: usize, key: &str, text: &str) -> Turn {
         let content = Content::Value(Bytes::copy_from_slice(text.as_bytes()));
         let request = Request::Write(self.write_of(node, key, content));
@@ -394,7 +406,7 @@ impl World {
         turn
     }
 
-    /// The group of a node's zone, of shard 0.
+    /// Returns the group of shard 0 in a node's zone.
     pub(crate) fn group(&self, node: usize) -> GroupId {
         let core = self.nodes[node].core.as_ref().unwrap();
         let zone = ZoneId(u16::try_from(node).unwrap() + 1);
@@ -403,7 +415,8 @@ impl World {
         record.unwrap().id
     }
 
-    /// Asks a node and delivers everything; the answer, if there is one by then.
+    /// Sends a request to a node and delivers all messages, without advancing time. Returns the
+    /// response if there is one by then.
     pub(crate) fn ask(&mut self, node: usize, request: Request) -> Option<Result<Response, Error>> {
         self.asked += 1;
         let id = RequestId(self.asked);
@@ -423,7 +436,7 @@ impl World {
         own.map(|(_, result)| result)
     }
 
-    /// Asks a node, which may take its time.
+    /// Sends a request with a long deadline to a node, and returns its id for `take_response`.
     pub(crate) fn begin(&mut self, node: usize, request: Request) -> RequestId {
         self.asked += 1;
         let id = RequestId(self.asked);
@@ -438,7 +451,7 @@ impl World {
         id
     }
 
-    /// The answer to that, if there is one by now.
+    /// Removes and returns the response to the request `id`, if it has arrived.
     pub(crate) fn answer_to(&mut self, id: RequestId) -> Option<Result<Response, Error>> {
         let place = self.answers.iter().position(|(of, _)| *of == id)?;
         Some(self.answers.remove(place).1)
@@ -449,7 +462,8 @@ impl World {
         Request::Write(self.write_of(node, key, content))
     }
 
-    /// Asks a node, and lets time pass until it answers.
+    /// Sends a request to a node, and advances time until the node responds. Panics if it does not
+    /// respond within `timeout_ms`.
     pub(crate) fn ask_for(
         &mut self,
         node: usize,
@@ -477,7 +491,7 @@ impl World {
         panic!("no answer in {timeout_ms} ms")
     }
 
-    /// The values of a key that a node answers with.
+    /// Reads `key` through a node at the given level, and returns its values.
     pub(crate) fn get(
         &mut self,
         node: usize,
@@ -504,7 +518,7 @@ impl World {
         Ok(values.cloned().collect())
     }
 
-    /// The keyspace `default`, as a node knows it.
+    /// Returns the id of the keyspace `default` in a node's catalog.
     pub(crate) fn keyspace(&self, node: usize) -> KeyspaceId {
         let core = self.nodes[node].core.as_ref().unwrap();
         let catalog = core.catalog();
@@ -529,7 +543,8 @@ impl World {
         set.siblings().to_vec()
     }
 
-    /// The values of a key, which must be the same in all zones.
+    /// Asserts that all zones store the same siblings of `key`, and returns their values in sorted
+    /// order.
     pub(crate) fn everywhere(&self, key: &str) -> Vec<String> {
         let first = self.siblings(0, key);
         for node in 1..ZONES {

@@ -1,11 +1,13 @@
-//! The shard that decides loses its only disk before the other parts have heard what it decided.
+//! Tests for an anchor shard that loses its only disk before the participants have received its
+//! decision.
 
 use meridian_causal::ZoneId;
 use meridian_core::api::node::{NodeAdd, NodeAsk};
 
 use super::*;
 
-/// A zone of two nodes that share its shards, each with one copy; and a shard of the second node, then one of the first.
+/// Returns a zone of two nodes in which each shard has a single replica, and two of its shards: one
+/// on the second node, then one on the first.
 fn shared() -> (World, [u16; 2]) {
     let mut world = World::of(1, 0);
     let add = NodeAsk::Add(NodeAdd {
@@ -34,7 +36,8 @@ fn shared() -> (World, [u16; 2]) {
     (world, shards)
 }
 
-/// The second node loses its disk, and with it the key of a shard, which is written again.
+/// Restarts the second node with an empty disk, and writes the key of `shard` again, since it was
+/// lost with the disk.
 fn lose_disk(world: &mut World, shard: u16) {
     let node = 1;
     world.die(node);

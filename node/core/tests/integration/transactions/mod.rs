@@ -1,5 +1,8 @@
-//! Transactions over several shards, views and full disks, in a zone of three nodes: cores over engines in memory, messages that
-//! this test holds up, nodes that die in the step in which they come to a stage, time that only this test moves.
+//! Tests for cross-shard transactions, views and full disks in a zone of three nodes, and the
+//! harness that these tests share.
+//!
+//! The cores use in-memory engines and simulated time. A test can delay selected messages, and can
+//! crash a node in the very step in which it reaches a given protocol stage.
 
 mod lost_anchor;
 mod outcomes;
@@ -28,15 +31,17 @@ use crate::cores;
 const NODES: usize = 3;
 const SHARDS: u16 = 4;
 const TICK_MS: u64 = 50;
-/// More than any timeout, election and inquiry of a transaction together.
+/// A period that is longer than all timeouts, elections and outcome queries of a transaction
+/// together.
 const LONG_MS: u64 = 10_000;
 
 type Outcome = Result<Response, Error>;
-/// Which messages do not arrive for now: from, to, what.
+/// A predicate that selects the messages to delay. Its arguments are the cluster, the sender, the
+/// receiver and the message.
 type Stop = fn(&World, usize, usize, &PeerMessage) -> bool;
 
 struct World {
-    /// How many nodes found the cluster; the others join it.
+    /// The number of nodes that bootstrap the cluster. Any further nodes join it.
     founders: usize,
     engines: Vec<Arc<MemoryEngine>>,
     cores: Vec<Option<Core>>,
@@ -46,10 +51,10 @@ struct World {
     messages: VecDeque<(usize, usize, PeerMessage)>,
     stopped: Vec<(usize, usize, PeerMessage)>,
     stop: Option<Stop>,
-    /// The node whose consensus nobody hears, and which hears no other's.
+    /// A node whose Raft messages to and from other nodes are dropped.
     deaf: Option<usize>,
     answers: BTreeMap<u64, Outcome>,
-    /// The next node to come to this stage dies of it.
+    /// The next node that reaches this stage crashes.
     deadly: Option<Stage>,
     died: Option<usize>,
 }
@@ -58,7 +63,7 @@ fn text(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// A key of each shard.
+/// Returns a key that belongs to `shard`.
 fn key(shard: u16) -> String {
     (0..1000)
         .map(|n| format!("k{n}"))
@@ -124,7 +129,8 @@ fn is_answer(_: &World, _: usize, _: usize, message: &PeerMessage) -> bool {
 }
 
 impl World {
-    /// A world in which the first two shards are led by different nodes, with a value for a key of each shard.
+    /// Returns a cluster in which the first two shards have different leaders, and one key per
+    /// shard has the value `old`.
     fn new() -> Self {
         let led_apart = (0..20)
             .map(Self::begin)
@@ -162,7 +168,7 @@ impl World {
         world
     }
 
-    /// A world in which the last node leads nothing.
+    /// Returns a cluster in which the last node leads no shard.
     fn leads_nothing(starts: u8) -> Self {
         let mut world = Self::begin(starts);
         world.deaf = Some(NODES - 1);
@@ -176,7 +182,7 @@ impl World {
         cores::now(self.ms)
     }
 
-    /// One more node, with an empty disk.
+    /// Adds a node with an empty disk and starts it.
     fn add(&mut self) {
         self.engines.push(Arc::new(MemoryEngine::new()));
         self.cores.push(None);
@@ -225,7 +231,7 @@ impl World {
         }
     }
 
-    /// The node goes down with everything it was about to say, and what it had not synced.
+    /// Crashes a node. Its unsent outputs and unsynced writes are lost.
     fn die(&mut self, node: usize) {
         self.deadly = None;
         self.died = Some(node);
@@ -267,7 +273,7 @@ impl World {
         }
     }
 
-    /// What was stopped arrives.
+    /// Stops delaying messages, and delivers those that were delayed.
     fn go_on(&mut self) {
         self.stop = None;
         self.messages.extend(self.stopped.drain(..));
@@ -282,7 +288,7 @@ impl World {
         }
     }
 
-    /// The node that leads a shard, as `node` sees it.
+    /// Returns the leader of `shard` according to `node`.
     fn leader_seen_by(&self, node: usize, shard: u16) -> Option<usize> {
         let core = self.cores[node].as_ref()?;
         let leader = core.leader_of(KeyspaceId::DEFAULT, ShardId(shard))?;
@@ -331,7 +337,8 @@ impl World {
         self.ask(node, Request::Write(write))
     }
 
-    /// Writes a value to a key of each of these shards, of which the first decides.
+    /// Sends a transaction that writes `value` to one key in each of `shards`. The first shard is
+    /// the anchor shard.
     fn transact(&mut self, shards: &[u16], value: &str) -> u64 {
         let node = self.leader(shards[0]);
         let transaction = Transaction {
@@ -390,7 +397,7 @@ impl World {
         }
     }
 
-    /// Values of the shards' keys in a view.
+    /// Returns the value of each shard's key in `view`.
     fn seen(&mut self, view: &OpenView, shards: &[u16]) -> Vec<String> {
         let reads: Vec<u64> = shards
             .iter()
@@ -402,7 +409,8 @@ impl World {
             .collect()
     }
 
-    /// The value that all these keys have, by a linearizable read of each: they were all changed, or none.
+    /// Reads each shard's key linearizably, and returns their common value. Panics if the values
+    /// differ, because a transaction must change all of the keys or none.
     fn one_value(&mut self, shards: &[u16]) -> String {
         let mut values = Vec::new();
         for shard in shards {
@@ -417,7 +425,8 @@ impl World {
         values.remove(0)
     }
 
-    /// Whoever wants to write these keys can.
+    /// Asserts that the keys of `shards` are not locked, by writing `after` to them in a new
+    /// transaction.
     fn expect_unlocked(&mut self, shards: &[u16]) {
         let id = self.transact(shards, "after");
         let done = self.answer(id);
@@ -438,5 +447,3 @@ fn comes_to(deadly: Option<Stage>, out: &Outputs) -> bool {
         Some(*stage) == deadly
     })
 }
-
-// ---------------------------------------------------------------- deaths

@@ -1,4 +1,5 @@
-//! What a transaction leaves behind, whoever dies, and what readers of its keys see.
+//! Tests for the outcome of a transaction when a node crashes, and for concurrent reads and writes
+//! of the transaction's keys.
 
 use super::*;
 
@@ -60,7 +61,7 @@ fn a_transaction_over_nodes_that_all_live_takes_effect_everywhere() {
     world.expect_unlocked(&[0, 1, 2, 3]);
 }
 
-// ---------------------------------------------------------------- readers and writers
+// Reads and writes of keys that a prepared transaction has locked.
 
 #[test]
 fn a_reader_of_a_prepared_key_waits_and_sees_what_was_decided() {
@@ -131,7 +132,7 @@ fn a_retry_of_a_decided_transaction_is_told_so() {
         Some(Ok(Response::Transacted(_)))
     ));
     world.run(1_000);
-    // The same operation: the op id counts requests.
+    // Reuse the previous op id, which is derived from the request counter.
     world.requests -= 1;
     let again = world.transact(&[0, 1], "new");
     let Some(Ok(Response::Transacted(repeated))) = world.answer(again) else {
@@ -140,5 +141,3 @@ fn a_retry_of_a_decided_transaction_is_told_so() {
     assert!(repeated.repeated && repeated.succeeded);
     world.expect_unlocked(&[0, 1]);
 }
-
-// ---------------------------------------------------------------- views

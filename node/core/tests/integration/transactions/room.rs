@@ -1,11 +1,12 @@
-//! Disks that run full and nodes that are stopping: who leads then, and what is taken.
+//! Tests for nodes whose disks fill up or that are shutting down: which node leads, and which
+//! writes are accepted.
 
 use meridian_core::api::fitness::Fitness;
 
 use super::*;
 
 impl World {
-    /// A node is like this from now on, and everybody hears of it.
+    /// Sets the condition of a node and notifies all nodes of it.
     fn is(&mut self, node: usize, fitness: Fitness) {
         let id = NodeId(u64::try_from(node).unwrap() + 1);
         for core in 0..NODES {
@@ -23,7 +24,8 @@ impl World {
         self.answer(id).unwrap()
     }
 
-    /// Deletes the keys of shards: of one by itself, of several in one transaction.
+    /// Deletes the key of each of `shards`, with a plain delete for one shard and with a
+    /// transaction for several.
     fn deleted(&mut self, shards: &[u16]) -> Outcome {
         let node = self.leader(shards[0]);
         let delete = |shard: &u16| Action::Write {
@@ -193,7 +195,7 @@ fn a_full_node_that_alone_has_the_whole_log_is_elected_and_hands_over_once_anoth
     world.deaf = Some(others[0]);
     world.run(LONG_MS);
     assert!(world.written(0).is_ok());
-    // Whoever heard of the last write besides is gone.
+    // Stop the only other node that has the last write.
     world.cores[others[1]] = None;
     world.is(full, Fitness::Low);
     world.deaf = None;

@@ -1,4 +1,5 @@
-//! Views over several shards, and what is kept back for them.
+//! Tests for views over several shards, and for the view barrier, which withholds responses while a
+//! view is being opened.
 
 use super::*;
 
@@ -124,7 +125,7 @@ fn a_view_that_shows_what_another_keeps_back_is_opened_after_it() {
     let first = world.open_view(openers[0]);
     let write = world.put(&key(0), "new");
     world.stop = None;
-    // Whoever is opened now has seen the write that the first one hides.
+    // A view that is opened now includes the write that the first view excludes.
     let second = world.open_view(openers[1]);
     assert!(world.answer(write).is_none(), "held back");
     assert!(
@@ -146,7 +147,8 @@ fn a_read_that_waited_does_not_tell_what_is_kept_back_for_a_view() {
     let participant = world.leader(1);
     let read = world.read(participant, 1, ReadLevel::Linearizable);
     assert!(world.answer(read).is_none(), "it waits");
-    // A view is taken here and not yet elsewhere; then one turn applies the resolution and a write behind it.
+    // Pin a view on this node but not yet on the others. Then make one turn apply both the
+    // transaction's resolution and a later write.
     let resolutions = std::mem::take(&mut world.stopped);
     world.stop = Some(is_pin_or_raft_to_the_second_leader);
     let opening = world.open_view(participant);
@@ -172,7 +174,8 @@ fn a_read_that_waited_does_not_tell_what_is_kept_back_for_a_view() {
     ));
 }
 
-/// The shard that a stopped message is to pin.
+/// Returns the shard that a delayed message pins, or `None` if the message is not a `ViewPin`
+/// request.
 fn pins(message: &PeerMessage) -> Option<u16> {
     if let Some(InnerRequest::ViewPin { shard, .. }) = inner(message) {
         Some(shard.0)
@@ -183,7 +186,8 @@ fn pins(message: &PeerMessage) -> Option<u16> {
 
 #[test]
 fn a_part_that_was_given_up_and_taken_again_makes_no_view() {
-    // A node that leads nothing opens the view; another leads two shards, `first` and `second`, a third one `other`.
+    // A node that leads no shard coordinates the view. Another node leads the two shards `first`
+    // and `second`, and the third node leads `other`.
     let places = |world: &World| {
         let leaders = [0, 1, 2, 3].map(|shard| world.leader(shard));
         let opener = (0..NODES).find(|node| !leaders.contains(node))?;
@@ -215,7 +219,8 @@ fn a_part_that_was_given_up_and_taken_again_makes_no_view() {
     world.messages.extend(early);
     world.settle();
     world.run(3 * TICK_MS);
-    // The part is given up by now. A transaction is decided, and the rest of the view is taken.
+    // The pin of `first` has timed out by now. Commit a transaction, then deliver the remaining pin
+    // requests.
     world.stop = Some(is_resolve);
     let transaction = world.transact(&[first, other], "new");
     assert!(matches!(

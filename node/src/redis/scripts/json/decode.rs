@@ -1,4 +1,4 @@
-//! `cjson.decode`.
+//! Implements `cjson.decode`.
 
 use mlua::{Lua, LuaString, Value};
 
@@ -19,7 +19,7 @@ pub(super) fn decode(lua: &Lua, run: &Run, text: &[u8]) -> mlua::Result<Value> {
     }
 }
 
-/// A position in a JSON text.
+/// A recursive-descent parser that builds Lua values from JSON text.
 struct Parser<'a> {
     lua: &'a Lua,
     run: &'a Run,
@@ -117,7 +117,7 @@ impl<'a> Parser<'a> {
         Ok(number)
     }
 
-    /// Reads a string from its opening quote.
+    /// Parses a string. The parser must be positioned at the opening quote.
     fn string(&mut self) -> mlua::Result<LuaString> {
         let mut out = Buffer::new(self.lua, self.run);
         self.at += 1;
@@ -158,7 +158,8 @@ fn hexadecimal(token: &str) -> Option<f64> {
     })
 }
 
-/// The character of the escape sequence at the start of `text`, and the length of that sequence.
+/// Decodes the escape sequence at the start of `text`, and returns its character and its length in
+/// bytes.
 fn unescape(text: &[u8]) -> Option<(char, usize)> {
     let character = match text.get(1)? {
         byte @ (b'"' | b'\\' | b'/') => char::from(*byte),
@@ -176,7 +177,7 @@ fn unescape(text: &[u8]) -> Option<(char, usize)> {
     Some((character, 2))
 }
 
-/// The value of `\uXXXX`.
+/// Parses a `\uXXXX` escape sequence into a UTF-16 code unit.
 fn code_unit(escape: &[u8]) -> Option<u16> {
     let digits = escape.strip_prefix(b"\\u")?;
     let digits = Some(digits)

@@ -1,4 +1,5 @@
-//! `cjson.encode`. A table whose keys are all positive integers is an array; an empty table is an object.
+//! Implements `cjson.encode`. A table whose keys are all positive integers is encoded as an array,
+//! and an empty table as an object.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -11,13 +12,14 @@ use super::DEPTH_MAX;
 use crate::redis::scripts::progress::{Buffer, Run};
 use crate::redis::scripts::values::{self, general};
 
-/// Significant digits of a number, as in Redis.
+/// The number of significant digits in an encoded number, as in Redis.
 const DIGITS: usize = 14;
 
-/// An array may have gaps up to this index, and beyond it if at least half of its elements are present.
+/// An array of up to this length may have any number of gaps. In a longer array, at least half of
+/// the elements must be present.
 const SPARSE_SAFE: usize = 10;
 
-/// Bytes of a string that are escaped between two checks of the time limit.
+/// The number of bytes of a string that are escaped between two checks of the time limit.
 const CHUNK_BYTES: usize = 16 << 10;
 
 pub(super) fn encode(lua: &Lua, run: &Run, value: &Value) -> mlua::Result<LuaString> {
@@ -30,7 +32,7 @@ fn refused(why: &str) -> mlua::Error {
     mlua::Error::runtime(why)
 }
 
-/// The JSON text so far.
+/// Encodes Lua values as JSON into a buffer.
 struct Writer<'a>(Buffer<'a>);
 
 impl Writer<'_> {
@@ -119,7 +121,8 @@ fn number(value: &Value) -> mlua::Result<String> {
     Ok(general(number, DIGITS))
 }
 
-/// The length of the array, if the table is one.
+/// Returns the length of `table` if it is encoded as an array, or `None` if it is encoded as an
+/// object. Fails if the array is too sparse.
 fn array_length(run: &Run, table: &Table) -> mlua::Result<Option<usize>> {
     let (mut count, mut last) = (0, 0);
     for pair in table.pairs::<Value, Value>() {

@@ -1,6 +1,7 @@
-//! `cjson`: JSON as the library in Redis reads and writes it.
+//! The Lua library `cjson`, which encodes and decodes JSON like the library in Redis.
 //!
-//! Strings are bytes, not necessarily UTF-8, and numbers such as `0x10` and `nan` are accepted. A strict JSON parser rejects both.
+//! Strings are bytes and need not be UTF-8, and numbers such as `0x10` and `nan` are accepted. A
+//! strict JSON parser would reject both.
 
 mod decode;
 mod encode;
@@ -11,7 +12,7 @@ use mlua::{Lua, LuaString, Table, Value};
 
 use super::progress::Run;
 
-/// The deepest nesting of tables, as in Redis.
+/// The maximum nesting depth of tables, as in Redis.
 const DEPTH_MAX: usize = 1000;
 
 pub(super) fn library(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {

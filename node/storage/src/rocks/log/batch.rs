@@ -1,40 +1,45 @@
-//! What a record of the log says of the batch in it, and the mark that each batch of ours bears.
+//! Parses the header of a batch in the WAL, and defines the sync mark that the engine adds to every
+//! batch.
 //!
 //! ```text
-//! record  number of the first write u64, number of writes u32, writes
-//! mark    a write of kind 3, which RocksDB logs and otherwise ignores: 3, 8, then up to which write all was synced u64
+//! record     sequence number of the first write u64, number of writes u32, writes
+//! sync mark  a write of kind 3, which RocksDB logs and otherwise ignores:
+//!            3, 8, then the sequence number up to which all writes were synced u64
 //! ```
 //!
-//! Writes are numbered without gaps. A batch says what was surely on the disk when it was written: so where something in front of it
-//! is missing, it tells damage from a crash. RocksDB merges batches that are written at the same time; the mark of the first counts.
+//! Sequence numbers have no gaps. The sync mark records which writes were known to be durable when
+//! the batch was written. If an earlier write is missing, the mark therefore distinguishes
+//! corruption from a crash. RocksDB merges concurrent batches into one record, and the mark of the
+//! first batch is used.
 
 use super::records::{Record, record};
 
 const MARK_KIND: u8 = 3;
 const MARK_BYTES: usize = 8;
 
-/// What a batch takes more because of its mark.
+/// The number of bytes that the sync mark adds to a batch.
 pub(in crate::rocks) const MARKED_BYTES: usize = 2 + MARK_BYTES;
 
-/// A batch in the log.
+/// The metadata of one batch in the WAL.
 #[derive(Debug)]
 pub(super) struct Logged {
-    /// Number of its first write.
+    /// The sequence number of the batch's first write.
     pub(super) first: u64,
-    /// Number of the first write behind it.
+    /// The sequence number of the first write after the batch.
     pub(super) next: u64,
-    /// Up to which write all was synced before. None: the release before wrote it.
+    /// The sequence number up to which all writes were synced before this batch. `None` if the
+    /// previous release wrote the batch, which then has no sync mark.
     pub(super) synced: Option<u64>,
-    /// Where the next one begins.
+    /// The file offset at which the next batch begins.
     pub(super) end: usize,
 }
 
-/// What a batch says when all writes up to `synced` are on the disk.
+/// Encodes the sync mark for a batch that is written when all writes up to `synced` are durable.
 pub(in crate::rocks) const fn mark(synced: u64) -> [u8; MARK_BYTES] {
     synced.to_le_bytes()
 }
 
-/// The batch at a place, or the place of what is none.
+/// Parses the batch at `offset`. On failure, returns the offset of the invalid data.
 pub(super) fn logged(file: &[u8], at: usize) -> Result<Logged, usize> {
     let Record { bytes, end } = record(file, at)?;
     let (first, rest) = number(&bytes).ok_or(at)?;

@@ -1,14 +1,17 @@
-//! What RocksDB's manifest says of its log files: from which on they count, and how much of those that are full was synced.
+//! Reads the WAL metadata in RocksDB's manifest: the oldest live WAL file, and the synced length of
+//! the closed WAL files.
 //!
-//! A manifest is a list of edits in the records of a log; each is synced before it counts. So one that is torn at the end has never
-//! counted, and is cut off: RocksDB takes it for damage unless the file ends in it.
+//! A manifest is a list of edits in the record format of the WAL. An edit takes effect only after
+//! it is synced, so a torn edit at the end never took effect. Such an edit is truncated here,
+//! because RocksDB treats it as corruption unless the file ends inside it.
 //!
 //! ```text
-//! edit     fields: tag varint, then a number (varint), a text (length varint, bytes), or a table file
-//! log      field 8199, a text: number of the log varint, 2, bytes synced varint, 1
+//! edit  fields: tag varint, then a varint, a string (length varint, bytes), or an SST file
+//! WAL   field 8199, a string: WAL file number varint, 2, synced bytes varint, 1
 //! ```
 //!
-//! Fields come in a fixed order, and what is wanted here before the table files; there we stop reading.
+//! Fields have a fixed order, and the WAL fields precede the SST files. Parsing of an edit
+//! therefore stops at the first SST file.
 
 use std::path::Path;
 
@@ -17,24 +20,24 @@ use super::{Place, as_u64, read, shorten};
 use crate::StorageError;
 use crate::rocks::errors;
 
-/// Field: log files before this one are done with.
+/// The tag of the field with the oldest live WAL file. All earlier WAL files are obsolete.
 const FIRST_LOG: u64 = 10;
-/// Field: a log file that was synced.
+/// The tag of the field that records the sync of a WAL file.
 const LOG_SYNCED: u64 = 8199;
-/// From this tag on, a field that is not known is a text.
+/// Unknown fields with this tag or a higher one are length-prefixed strings.
 const TEXTS: u64 = 8192;
 
-/// What it says.
+/// The WAL metadata from a manifest.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Manifest {
-    /// Number of the oldest log file that counts.
+    /// The number of the oldest live WAL file.
     pub(super) first_log: u64,
-    /// Up to here, all log files were surely synced.
+    /// The position up to which the WAL is known to have been synced.
     pub(super) synced: Place,
 }
 
 impl Manifest {
-    /// Of the manifest that `CURRENT` names.
+    /// Reads the manifest that the file `CURRENT` names, and truncates a torn last edit.
     pub(super) fn read(folder: &Path) -> Result<Self, StorageError> {
         let current = folder.join("CURRENT");
         let name = std::fs::read_to_string(&current)
@@ -61,17 +64,20 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Takes note of an edit; `None` where it is read no further.
+    /// Applies the WAL fields of one edit. Returns `None` when it reaches the end of the edit or a
+    /// field that it cannot parse.
     fn note(&mut self, mut edit: &[u8]) -> Option<()> {
         loop {
             match varint(&mut edit)? {
                 FIRST_LOG => self.first_log = self.first_log.max(varint(&mut edit)?),
                 LOG_SYNCED => self.synced = self.synced.max(synced_log(text(&mut edit)?)?),
-                // Names: of the order of keys, of a family; and what later versions have added.
+                // Skip strings: the comparator name, a column family name, and fields added by
+                // later RocksDB versions.
                 1 | 201 | TEXTS.. => {
                     text(&mut edit)?;
                 }
-                // Numbers: log, next file, last write, log before, family, largest family.
+                // Skip integers: WAL number, next file number, last sequence number, previous WAL
+                // number, column family id and largest column family id.
                 2 | 3 | 4 | 9 | 200 | 203 => {
                     varint(&mut edit)?;
                 }

@@ -1,10 +1,12 @@
-//! The log as it lies on the disk, before RocksDB reads it.
+//! Verifies and repairs RocksDB's write-ahead log (WAL) before RocksDB opens it.
 //!
-//! What a crash has torn is cut off here, so that RocksDB finds nothing but whole batches without gaps; what only damage explains
-//! is an error, and nothing has been touched. RocksDB's own ways to read a log do neither: one takes damage for the end of the log,
-//! another a torn end for damage, and none looks for missing writes.
+//! A tail that a crash has torn is truncated here, so that RocksDB finds only complete batches
+//! without gaps. A fault that only corruption can explain is an error, and no file is modified.
+//! RocksDB's own recovery modes do not make this distinction: one treats corruption as the end of
+//! the WAL, another treats a torn tail as corruption, and none detects missing writes.
 //!
-//! Read `reading` for how the two are told apart, `batch` for the marks that help, `records` for the bytes.
+//! `verify` distinguishes crashes from corruption, `batch` defines the sync marks that it relies
+//! on, and `records` parses the file format.
 
 mod batch;
 mod manifest;
@@ -22,10 +24,11 @@ use reading::{Reading, Reason};
 
 pub(super) use batch::{MARKED_BYTES, mark};
 
-/// A place in the log: number of the file, bytes before it.
+/// A position in the WAL: the file number and the byte offset in that file.
 type Place = (u64, u64);
 
-/// Cuts off what a crash has torn; with `accepts_loss` also what may have been damaged instead.
+/// Truncates a WAL tail that a crash has torn. With `accept_loss`, also truncates a tail that may
+/// instead be corrupt.
 pub(super) fn mend(folder: &Path, accepts_loss: bool) -> Result<(), StorageError> {
     let manifest = Manifest::read(folder)?;
     let logs = logs(folder, manifest.first_log)?;
@@ -55,7 +58,8 @@ pub(super) fn mend(folder: &Path, accepts_loss: bool) -> Result<(), StorageError
     }
 }
 
-/// Log files that count, by number.
+/// Returns the number and path of each live WAL file, starting at number `first`, in ascending
+/// order.
 fn logs(folder: &Path, first: u64) -> Result<Vec<(u64, PathBuf)>, StorageError> {
     let fail = |error: std::io::Error| errors::from_io("list", folder, &error);
     let mut logs = Vec::new();
@@ -75,7 +79,8 @@ fn logs(folder: &Path, first: u64) -> Result<Vec<(u64, PathBuf)>, StorageError> 
     Ok(logs)
 }
 
-/// Cuts the log off at a place. The newest file first: until the last one is cut, the next start finds the same fault.
+/// Truncates the WAL at a position. The newest file is truncated first, so that after an
+/// interruption the next startup finds the same fault.
 fn cut(logs: &[(u64, PathBuf)], (number, length): Place) -> Result<(), StorageError> {
     for (log, path) in logs.iter().rev().take_while(|(log, _)| *log >= number) {
         shorten(path, if *log == number { length } else { 0 })?;

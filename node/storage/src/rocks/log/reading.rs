@@ -1,49 +1,52 @@
-//! Reading the log from its oldest file to its newest: where it stops making sense, and whether a crash explains that. Pure.
+//! Scans the WAL from its oldest file to its newest, finds the first fault, and determines whether
+//! a crash explains it. This module performs no I/O.
 //!
-//! A crash takes only what was not synced. Of that, any part may be on the disk: files that are cut off anywhere, sectors full of
-//! zeros, an older file that is shorter than it was while a newer one is whole. So the log is good up to the first place where a
-//! record is broken or writes are missing, and what lies behind it tells what the reason is:
+//! A crash loses only unsynced data, but any part of that data may have reached the disk. A file
+//! can be truncated anywhere, sectors can be zeroed, and an older file can be truncated while a
+//! newer one is complete. The WAL is therefore valid up to the first position at which a record is
+//! invalid or writes are missing. The data after that position indicates the cause:
 //!
-//! | what is found | reason |
+//! | evidence | cause |
 //! |---|---|
-//! | the manifest, or the mark of a batch behind, says that what is missing was synced | damage |
-//! | zeros or nothing, and all batches behind bear marks that say otherwise | a crash |
-//! | other bytes, or batches behind that bear no mark | either |
+//! | the manifest or a later batch's sync mark shows that the missing data was synced | corruption |
+//! | zeros or end of file, and all later batches have marks that show it was unsynced | crash |
+//! | other bytes, or later batches without sync marks | ambiguous |
 //!
-//! The last synced batch has nothing behind it that could say so. If the disk loses that very one, and leaves zeros, it looks like a
-//! crash.
+//! The last synced batch has no later batch whose mark could cover it. If the disk loses exactly
+//! that batch and leaves zeros, the loss is indistinguishable from a crash.
 
 use super::batch::{Logged, logged};
 use super::records::{is_end, is_torn};
 use super::{Place, as_u64};
 
-/// Why the log ends before its files do.
+/// The cause of a fault in the WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
-    /// Writes that were synced are damaged or missing.
+    /// Synced writes are damaged or missing.
     Damage,
-    /// The power went before the rest was on the disk.
+    /// The machine lost power before the remaining writes reached the disk.
     Crash,
-    /// One or the other.
+    /// The evidence fits both corruption and a crash.
     Unsure,
 }
 
-/// The first place where the log does not go on.
+/// The first invalid record or sequence gap in the WAL.
 #[derive(Debug)]
 struct Fault {
-    /// All is well before it.
+    /// The position up to which the WAL is valid.
     place: Place,
-    /// Number of the first write that is missing, where a batch before it says.
+    /// The sequence number of the first missing write, if it is known from a preceding batch.
     missing: Option<u64>,
     reason: Reason,
 }
 
-/// How far the log has been read.
+/// The state of a scan over the WAL files.
 #[derive(Debug)]
 pub(super) struct Reading {
-    /// Up to here the log was surely synced.
+    /// The position up to which the WAL is known to have been synced.
     synced: Place,
-    /// Where the last good batch ends, and the number of the write that follows on it.
+    /// The position at which the last valid batch ends. `next_sequence` is the sequence number that
+    /// must follow that batch.
     good: Place,
     next: Option<u64>,
     fault: Option<Fault>,
@@ -59,7 +62,7 @@ impl Reading {
         }
     }
 
-    /// Reads the next log file.
+    /// Scans the next WAL file. Files must be passed in ascending order.
     pub(super) fn read(&mut self, number: u64, file: &[u8]) {
         let mut at = 0;
         while self.fault.is_none() && !is_end(file, at) {
@@ -82,7 +85,8 @@ impl Reading {
         self.look_behind(file, at);
     }
 
-    /// Where the log is to end and why, if it ends before its files do.
+    /// Returns the position at which the valid WAL ends and the cause of the fault, or `None` if
+    /// there is no fault.
     pub(super) fn end(self) -> Option<(Place, Reason)> {
         self.fault.map(|fault| (fault.place, fault.reason))
     }
@@ -102,7 +106,7 @@ impl Reading {
         });
     }
 
-    /// Asks the batches behind the fault.
+    /// Uses the sync marks of the batches after the fault to refine its cause.
     fn look_behind(&mut self, file: &[u8], mut at: usize) {
         let Some(fault) = &mut self.fault else { return };
         while fault.reason != Reason::Damage && at < file.len() {
@@ -119,7 +123,7 @@ impl Reading {
 
 impl Fault {
     fn ask(&mut self, behind: &Logged) {
-        // Without a batch before the fault, what is missing ends where this one begins.
+        // If no batch precedes the fault, the missing writes end where this batch begins.
         let missing = *self.missing.get_or_insert(behind.first.saturating_sub(1));
         match behind.synced {
             Some(synced) if synced >= missing => self.reason = Reason::Damage,

@@ -1,25 +1,29 @@
-//! Records as they lie in RocksDB's log files and manifests. Pure: bytes in, records out.
+//! Parses the record format of RocksDB's WAL files and manifests. This module performs no I/O.
 //!
 //! ```text
-//! file      blocks of 32 KiB; what is too short for a head at the end of a block is zeros
-//! record    fragments: one of kind 1, or one of kind 2, any number of kind 3, one of kind 4; none crosses a block
-//! fragment  checksum u32, length u16, kind u8, bytes; all little-endian, the checksum covers kind and bytes
+//! file      blocks of 32 KiB; a block's tail is zero-padded if it is too short for a header
+//! record    one fragment of kind 1, or one of kind 2, any number of kind 3 and one of kind 4;
+//!           no fragment crosses a block boundary
+//! fragment  checksum u32, length u16, kind u8, payload; all little-endian;
+//!           the checksum covers the kind and the payload
 //! ```
 //!
-//! Other kinds belong to options that we do not use (recycled or compressed logs); they count as damage.
+//! Other kinds belong to options that Meridian does not use (recycled or compressed WAL files), and
+//! are treated as corruption.
 
-/// Bytes of a block.
+/// The size of a block.
 const BLOCK: usize = 32 << 10;
-/// Bytes in front of each fragment.
+/// The size of the header of each fragment.
 const HEAD: usize = 7;
-/// What a disk writes as a whole, at least: after a power loss, each is as it was before or as it should be.
+/// The smallest unit that a disk writes atomically. After a power loss, each sector has either its
+/// old or its new contents.
 const SECTOR: usize = 512;
 
-/// A record that is whole.
+/// A complete record whose checksums are valid.
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) bytes: Vec<u8>,
-    /// Where the next one begins.
+    /// The file offset at which the next record begins.
     pub(super) end: usize,
 }
 
@@ -30,7 +34,8 @@ struct Head {
 }
 
 impl Head {
-    /// The head at the begin of some bytes, and what follows on it.
+    /// Parses the fragment header at the start of `bytes`, and returns it with the bytes that
+    /// follow it.
     fn of(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let (&[a, b, c, d, low, high, kind], rest) = bytes.split_first_chunk::<HEAD>()?;
         let head = Self {
@@ -49,12 +54,13 @@ struct Fragment<'a> {
     end: usize,
 }
 
-/// Whether a file ends where a record ended.
+/// Returns `true` if the file has no more data after a record that ends at `offset`, ignoring block
+/// padding.
 pub(super) fn is_end(file: &[u8], at: usize) -> bool {
     at == file.len() || (file.len().is_multiple_of(BLOCK) && head_from(at) == file.len())
 }
 
-/// The record at a place, or the place of the fragment that is not one.
+/// Parses the record at `offset`. On failure, returns the offset of the invalid fragment.
 pub(super) fn record(file: &[u8], at: usize) -> Result<Record, usize> {
     let mut bytes = Vec::new();
     let mut place = head_from(at);
@@ -72,8 +78,11 @@ pub(super) fn record(file: &[u8], at: usize) -> Result<Record, usize> {
     }
 }
 
-/// Whether a crash explains that there is no fragment at a place. A file grows in whole records, and is full of zeros where nothing
-/// was written yet: so it ends within the fragment, or a sector of the fragment is still empty.
+/// Returns `true` if a crash can explain the invalid fragment at `offset`.
+///
+/// A file grows by complete records, and contains zeros where data has not reached the disk yet.
+/// After a crash, either the file ends inside the fragment, or a sector of the fragment is all
+/// zeros.
 pub(super) fn is_torn(file: &[u8], at: usize) -> bool {
     let rest = file.get(at..).unwrap_or_default();
     let Some((head, bytes)) = Head::of(rest) else {
@@ -92,7 +101,8 @@ pub(super) fn is_torn(file: &[u8], at: usize) -> bool {
     })
 }
 
-/// Where a head is looked for that follows on `at`.
+/// Returns the offset of the first fragment header at or after `offset`, skipping the padding at
+/// the end of a block.
 fn head_from(at: usize) -> usize {
     if block_end(at) - at < HEAD {
         block_end(at)
@@ -125,7 +135,8 @@ fn fragment(file: &[u8], at: usize) -> Option<Fragment<'_>> {
     })
 }
 
-/// The checksum does not cover the length: with another length it may be right.
+/// Returns `true` if the checksum matches some prefix of `bytes`, which means that only the length
+/// field is corrupt. The checksum does not cover the length.
 fn is_whole_but_for_its_length(head: &Head, bytes: &[u8]) -> bool {
     let mut checksum = crc32c::crc32c(&[head.kind]);
     bytes.iter().any(|byte| {
@@ -134,7 +145,8 @@ fn is_whole_but_for_its_length(head: &Head, bytes: &[u8]) -> bool {
     })
 }
 
-/// Checksums are stored so, as a record may hold records.
+/// Masks a checksum as RocksDB does before storing it. The masking exists because a record may
+/// itself contain records with checksums.
 const fn masked(checksum: u32) -> u32 {
     checksum.rotate_right(15).wrapping_add(0xa282_ead8)
 }

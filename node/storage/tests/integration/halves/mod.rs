@@ -1,4 +1,5 @@
-//! An engine in memory whose records are made of small values: the first half of a record, and the second.
+//! An in-memory value log for tests. It treats the two halves of every record as large values, so
+//! that even tiny records use value files.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use meridian_storage::{
     ValueOptions,
 };
 
-/// A disk: records and files.
+/// A simulated disk that holds the records and the value files.
 #[derive(Debug, Default)]
 pub(crate) struct Disk {
     pub(crate) records: Arc<MemoryEngine>,
@@ -34,12 +35,12 @@ pub(crate) fn apart() -> ApartEngine {
 }
 
 impl Disk {
-    /// Files of a few values each.
+    /// Opens an engine on this disk, with value files so small that each holds only a few values.
     pub(crate) fn open(&self, planted: PlantedValueBugs) -> ApartEngine {
         self.open_with(self.files.clone(), planted).unwrap()
     }
 
-    /// Opens the records of this disk with other value files.
+    /// Opens the records of this disk with a different set of value files.
     pub(crate) fn open_over(&self, files: Arc<dyn Files>) -> Result<ApartEngine, StorageError> {
         self.open_with(files, PlantedValueBugs::default())
     }
@@ -62,7 +63,7 @@ impl Disk {
         Ok(engine)
     }
 
-    /// The power goes; so many writes that were not synced reach the disk.
+    /// Simulates a power loss in which the first `kept` unsynced writes reach the disk.
     pub(crate) fn crash(&self, kept: usize) {
         self.records.crash(kept);
         self.files.crash();

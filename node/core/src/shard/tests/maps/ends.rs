@@ -1,4 +1,4 @@
-//! One end for all fields of a map.
+//! Tests of a map's expiry time, which applies to all of its fields.
 
 use super::*;
 

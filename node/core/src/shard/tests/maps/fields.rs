@@ -1,4 +1,4 @@
-//! Writes of fields, and writes of the whole key beside them.
+//! Tests of writes to map fields, and of their interaction with puts and deletes of the entire key.
 
 use meridian_causal::NotCounted;
 

@@ -1,4 +1,5 @@
-//! Maps: fields that all zones write.
+//! Tests of maps, whose fields all zones can write independently, and the helpers that these tests
+//! share.
 
 mod ends;
 mod fields;
@@ -24,7 +25,8 @@ fn to(text: &str) -> FieldChange {
 }
 
 impl Zone {
-    /// The sum, or how many fields came or went.
+    /// Changes fields of the map at the key `k`. Returns the new value for an increment, and
+    /// otherwise the number of fields added or removed.
     fn change(&mut self, fields: &[(&str, FieldChange)]) -> i64 {
         let outcome = self.write("k", asked(fields), WriteIntent::Blind);
         let WriteOutcome::Written {
@@ -41,7 +43,8 @@ impl Zone {
         Whole::logged(&self.engine, PLACE).load(b"k").unwrap()
     }
 
-    /// What readers find, each version as its text.
+    /// Checks the shard's indexes, and returns the visible versions of the key `k` as sorted
+    /// strings. A map is returned as JSON.
     fn texts(&self) -> Vec<String> {
         self.check();
         let set = self.meta().shows.read(&self.whole()).into_owned();
@@ -63,7 +66,7 @@ impl Zone {
     }
 }
 
-/// Both have the map `{"a":"1","b":"1"}`.
+/// Returns two zones that both have the map `{"a":"1","b":"1"}` at the key `k`.
 fn two_zones() -> [Zone; 2] {
     let mut zones = [Zone::counting(1), Zone::counting(2)];
     assert_eq!(zones[0].change(&[("a", to("1")), ("b", to("1"))]), 2);
@@ -79,7 +82,7 @@ fn expect_everywhere(zones: &mut [Zone; 2], texts: &[&str]) {
     }
 }
 
-/// Rounds of replication and of collecting, until nothing is left to do.
+/// Runs enough rounds of replication and garbage collection to drop all data that can be dropped.
 fn collect_all(zones: &mut [Zone; 2]) {
     for _ in 0..6 {
         replicate(zones);

@@ -1,4 +1,4 @@
-//! What scans, watchers, transactions and readers of several zones find of maps.
+//! Tests of how maps appear to scans, watchers, transactions and multi-zone reads.
 
 use meridian_causal::{PARTS_TO, Sibling};
 

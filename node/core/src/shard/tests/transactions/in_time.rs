@@ -1,10 +1,12 @@
-//! What has had its time is over for whoever writes, whether or not a round of expiries has come by.
+//! Tests that writes and transactions treat a version as expired once the agreed time reaches its
+//! expiry time, even if no expiry round has run yet.
 
 use super::*;
 use crate::catalog::level::Level;
 
 impl Zone {
-    /// A zone with `k` = 100 that ends at 5,000, and entries from now on that say what time it is.
+    /// Creates a zone in which the key `k` has the value 100 and expires at 5,000 ms. Later entries
+    /// carry `agreed_ms` as the agreed time.
     fn with_an_end(agreed_ms: Option<u64>) -> Self {
         let mut zone = Self::new(1);
         let level = Level::NEWEST;
@@ -22,7 +24,7 @@ impl Zone {
         number
     }
 
-    /// Whether a transaction of one comparison and one put did its first list.
+    /// Runs a transaction with one comparison and one put. Returns whether its `then` branch ran.
     fn holds(&mut self, compare: Compare) -> bool {
         let write = Action::Write {
             key: bytes("k"),
@@ -47,7 +49,8 @@ const OVER: Option<u64> = Some(5_000);
 fn a_key_whose_time_is_up_is_free_for_a_put_that_wants_nothing_there() {
     for (agreed_ms, written) in [(IN_TIME, false), (OVER, true), (None, false)] {
         let mut zone = Zone::with_an_end(agreed_ms);
-        // A clock that ran ahead has left its time in the log, and that says nothing of ends.
+        // A clock that was ahead has advanced the log's timestamps. They must not cause the key to
+        // expire.
         zone.clock_ms = 90_000;
         let outcome = zone.write("k", value("mine"), WriteIntent::IfAbsent);
         let was_written = matches!(outcome, WriteOutcome::Written { .. });

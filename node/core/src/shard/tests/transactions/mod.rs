@@ -1,4 +1,7 @@
-//! Transactions in apply: one entry in one shard; prepared, locked and resolved where another shard decides.
+//! Tests of applying transactions, and the helpers that these tests share.
+//!
+//! This file tests single-shard transactions, which are applied in one entry. `prepared` tests
+//! two-phase commit, in which another shard decides the outcome.
 
 mod in_time;
 mod prepared;
@@ -187,7 +190,7 @@ impl Zone {
         }
     }
 
-    /// Nothing is locked, in memory or on disk.
+    /// Asserts that no key is locked, either in memory or in the store.
     fn expect_unlocked(&self) {
         assert!(self.shard.locks().is_empty());
         let again = Shard::load(self.shard.group(), &self.engine, PlantedBugs::default());
@@ -207,7 +210,7 @@ fn is_conflict<T>(result: &Result<T, Error>) -> bool {
     matches!(result, Err(Error::Conflict { .. }))
 }
 
-// ---------------------------------------------------------------- one shard
+// Single-shard transactions.
 
 #[test]
 fn all_writes_of_a_transaction_are_one_entry_with_consecutive_dots() {
@@ -443,5 +446,3 @@ fn effects_of_a_transaction_bear_its_tag_and_travel_as_one() {
         assert_eq!(b.set(key).siblings()[0].transaction, tag);
     }
 }
-
-// ---------------------------------------------------------------- prepared

@@ -1,4 +1,5 @@
-//! What is prepared, locked, decided and resolved where another shard may decide.
+//! Tests of a shard's steps in two-phase commit: preparing and locking a part, deciding as the
+//! anchor shard, and resolving the part.
 
 use super::*;
 use crate::store::keys::VersionKey;
@@ -247,7 +248,7 @@ fn a_bug_that_forgets_locks_at_a_restart_is_one() {
     assert!(!zone.is_locked("k"));
 }
 
-// ---------------------------------------------------------------- decided
+// Decisions in the anchor shard.
 
 #[test]
 fn a_decision_is_taken_once_per_op_id_and_refused_without_effect() {
@@ -306,7 +307,7 @@ fn a_decision_without_a_write_of_its_own_is_remembered_too() {
     );
 }
 
-// ---------------------------------------------------------------- what else there is
+// Interaction with limits, new incarnations and expiry.
 
 #[test]
 fn too_many_prepared_parts_are_refused_and_room_is_room_again() {

@@ -1,4 +1,5 @@
-//! What a cache is told: the keys that have changed, and those that a prepared transaction may have.
+//! Tests of the invalidations that a client's cache receives: the keys that have changed, and the
+//! keys that a prepared transaction may have changed.
 
 use super::*;
 use crate::api::request::Query;
